@@ -8,7 +8,7 @@ use swell_artifacts::pack::{PackOptions, pack};
 use swell_cli::{Check, Cli, ClusterCommand, Command, Hooks};
 use swell_sandbox::{isolation, shim, volume};
 
-/// Also for the C++ of RocksDB, which its `override` feature serves.
+/// The global allocator. Through mimalloc's `override` feature, it also serves RocksDB's C++ code.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -21,9 +21,11 @@ fn main() -> ExitCode {
         Err(exit) => return exit.into(),
     };
     if matches!(&command, Command::Runner(args) if args.command.is_none()) {
-        // Executed as /proc/self/exe, it would be listed as `exe`.
+        // Set the process name. When started as /proc/self/exe, the runner would be listed as
+        // `exe`.
         nix::sys::prctl::set_name(c"swell").ok();
-        // Fails only where containers do too, which the runner finds out and says.
+        // Ignore errors. This fails only where containers fail too, which the runner detects and
+        // reports.
         volume::keep_mounts_to_this_process().ok();
     }
     let ended = match command {

@@ -1,5 +1,5 @@
-//! Attempts from outside: real repositories, real shims and containers, real kills. Needs root, and
-//! says so where it is not.
+//! Black-box tests of build attempts, with real repositories, shims, containers and kills. The
+//! tests need root, and print a notice when they are skipped.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -73,11 +73,11 @@ const CAPS: BuildCaps = BuildCaps {
     image_disk: ByteSize(0),
 };
 
-/// State that outlives the process: every command that was applied is a line of a file.
+/// Cluster state that survives the process. Every applied command is stored as one line of a file.
 struct State {
     tables: Mutex<(MemoryTables, u64)>,
     file: PathBuf,
-    /// Reports to fail with "no leader" before one is heard.
+    /// The number of reports that fail with "no leader" before one is accepted.
     deaf_for: Mutex<u32>,
 }
 
@@ -149,7 +149,7 @@ impl State {
     }
 }
 
-/// State and content store, without a network in between.
+/// A fake server that gives direct access to the state and the content store, without a network.
 struct Server(Arc<State>, Arc<Embedded>);
 
 impl Cluster for Server {
@@ -208,7 +208,7 @@ impl Cluster for Server {
         unreachable!("it has no images")
     }
 
-    /// Offers nothing, and so is asked nothing else.
+    /// Offers no caches, so the runner makes no other cache call.
     fn caches(
         &self,
         _: AttemptKey,
@@ -227,7 +227,8 @@ impl Cluster for Server {
         self.1.upload_offset(digest.hex().parse().unwrap()).map(Result::ok).boxed()
     }
 
-    /// Each artifact breaks off after its first byte, and must be resumed.
+    /// Interrupts each upload of an artifact after its first byte, so that the runner must resume
+    /// it.
     fn upload(
         &self,
         _: AttemptKey,
@@ -268,7 +269,7 @@ fn git(dir: &Path, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A repository, a runner and state, all in one folder; nothing of them is left at the end.
+/// A repository, a runner and cluster state in one directory, which is removed at the end.
 struct Place {
     root: PathBuf,
     _owned: Option<tempfile::TempDir>,
@@ -312,7 +313,7 @@ impl Place {
         place
     }
 
-    /// What a runner does when it starts.
+    /// Opens the directory as a starting runner does.
     async fn open(root: &Path, isolation: Level) -> Self {
         Self::open_with(root, isolation, FETCH_TIMEOUT).await
     }
@@ -384,7 +385,7 @@ impl Place {
         self.state.build(build)
     }
 
-    /// Builds the head once, to its end.
+    /// Builds the head commit once, and waits until the build has ended.
     async fn build(&self) -> Build {
         self.run_to_end(self.assign(&self.head())).await
     }
@@ -398,7 +399,7 @@ impl Place {
         self.log(build).await.into_iter().map(|chunk| chunk.text).collect()
     }
 
-    /// Removes what the attempts left, and checks that they left nothing.
+    /// Discards the attempts on disk, and checks that nothing of them remains.
     async fn close(self) {
         for (build, attempt) in self.attempts.on_disk() {
             self.attempts.discard(build, attempt).await;
@@ -439,7 +440,7 @@ impl Place {
     }
 }
 
-/// A test that fails leaves no volume mounted.
+/// Unmounts the volumes, so that a failed test leaves none mounted.
 impl Drop for Place {
     fn drop(&mut self) {
         let attempts =
@@ -450,7 +451,7 @@ impl Drop for Place {
     }
 }
 
-/// Live processes whose command line or working folder names `root`.
+/// Live processes whose command line or working directory contains `root`.
 fn processes_of(root: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
@@ -476,13 +477,13 @@ async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Looked at once: two looks at a time would be in each other's way.
+/// Probes the isolation level only once, because concurrent probes would interfere with each other.
 fn isolation_level() -> Level {
     static LEVEL: LazyLock<Level> = LazyLock::new(|| isolation::probe().level);
     LEVEL.clone()
 }
 
-/// Whether containers can be made here; says so loudly where not, and fails in CI.
+/// Whether this machine can create containers. If not, prints a notice, or fails in CI.
 fn permitted() -> bool {
     let Level::None { why } = isolation_level() else { return true };
     eprintln!("SKIPPED: this machine does not allow isolation: {why}");
@@ -530,7 +531,8 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
     let chunks = place.content.get_range(manifest, 0..size).await.unwrap();
     let manifest =
         Manifest::from_bytes(&chunks.try_collect::<Vec<_>>().await.unwrap().concat()).unwrap();
-    // The first one stays: releases that name it are under way.
+    // The manifest of the first build is kept, because releases that refer to it may be rolling
+    // out.
     assert_eq!(
         (manifest.digest, manifest.commit, manifest.build),
         (artifact.digest, place.head(), Some(first.id))
@@ -723,7 +725,7 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
 async fn limits_end_a_phase_and_are_told_as_such() {
     needs_isolation!();
     let package = "[package]\nrun = \"true\"\n";
-    // The checkout counts, too.
+    // The timeout includes the checkout.
     let slow = Place::new(&format!(
         "[build]\nrun = \"echo begun; sleep 600 & sleep 600\"\ntimeout = \"8s\"\n{package}"
     ))
@@ -797,14 +799,14 @@ async fn an_attempt_that_is_not_live_is_killed_and_removed() {
     let build = place.assign(&place.head());
     let job = place.job(build);
     let end = AttemptEnd::Lost(LossReason::RunnerSilent);
-    // Fenced before it begins.
+    // The attempt is fenced before it begins.
     place
         .state
         .say(BuildAction::EndAttempt { build, attempt: 1, end: end.clone(), log: None })
         .unwrap();
     place.attempts.run(job, watch::channel(false).1).await;
     place.assert_nothing_left();
-    // Fenced while it runs, which the next thing that it says reveals.
+    // The attempt is fenced while it runs, and finds out when it sends its next report.
     place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
     let (attempts, job) = (place.attempts.clone(), place.job(build));
     let (stop, stopped) = watch::channel(false);
@@ -817,7 +819,7 @@ async fn an_attempt_that_is_not_live_is_killed_and_removed() {
     assert_eq!(place.state.build(build).state, BuildState::Queued);
 }
 
-/// A file system in a folder, until dropped: that folder cannot be removed meanwhile.
+/// A file system that stays mounted until drop. Its directory cannot be removed in the meantime.
 struct Mounted(PathBuf);
 
 impl Mounted {
@@ -839,7 +841,8 @@ async fn leftover_that_cannot_be_removed_does_not_keep_runner_from_starting() {
     needs_isolation!();
     let place = Place::new(GOOD).await;
     let leftover = place.root.join("runner/attempts/.removed-b9-1");
-    // Under another name first: the runner that has just started may still be removing leftovers.
+    // Mounts under another name first, because the runner that has just started may still be
+    // removing leftovers.
     let mut mounted = Mounted::at(place.root.join("new/busy"));
     fs::rename(place.root.join("new"), &leftover).unwrap();
     mounted.0 = leftover.join("busy");
@@ -873,7 +876,7 @@ async fn without_isolation_it_is_said_loudly() {
     bare.close().await;
 }
 
-/// How often `[build]` ran, by what it left in the artifact.
+/// The number of times that `[build]` ran, counted from the lines that it left in the artifact.
 fn times_built(place: &Place, build: BuildId) -> usize {
     let kept =
         fs::read_to_string(place.root.join(format!("runner/attempts/{build}-1/disk/out/bin/app")))
@@ -881,8 +884,8 @@ fn times_built(place: &Place, build: BuildId) -> usize {
     kept.lines().count()
 }
 
-/// The work of [`kill_9_at_any_point_leads_to_the_same_artifact`]: a server that runs the attempt
-/// in the folder it is given.
+/// The child process of [`kill_9_at_any_point_leads_to_the_same_artifact`]. It acts as a server
+/// that runs the attempt in the given directory.
 #[tokio::test]
 async fn child() {
     let Some(root) = std::env::var_os("ATTEMPTS_TEST_ROOT") else { return };
@@ -994,7 +997,8 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
             assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
             assert_eq!(times_built(&after, build), 1);
         }
-        // As for an attempt that was fenced meanwhile.
+        // If the attempt was not adopted, this discards it like an attempt that was fenced in the
+        // meantime.
         after.close().await;
     }
 }
@@ -1015,7 +1019,7 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
         let mut child = child_command(&place, build, None).spawn().unwrap();
         let begun = place.root.join(format!("runner/attempts/{build}-1/disk/workspace/begun"));
         eventually("the phase runs", || begun.exists()).await;
-        // The server asks the phase to end, and dies at once.
+        // Simulates a server that asks the phase to stop and dies right afterward.
         child.kill().unwrap();
         child.wait().unwrap();
         let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build"));
@@ -1094,8 +1098,8 @@ async fn a_killed_shim_loses_the_attempt() {
     place.close().await;
 }
 
-/// As an actor that is restarted again and again: the task is dropped at whatever it is doing, and
-/// the attempt taken up by the next.
+/// Simulates an actor that keeps being restarted. The task is dropped at an arbitrary point, and
+/// the next task resumes the attempt.
 #[tokio::test]
 async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
     needs_isolation!();

@@ -1,5 +1,5 @@
-//! The sandbox and the shim from outside: real containers, real processes, real kills. Needs root,
-//! and says so where it is not.
+//! Black-box tests of the sandbox and the shim, with real containers, processes and kills. The
+//! tests need root, and print a notice when they are skipped.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -31,7 +31,7 @@ use swell_sandbox::{
 const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A folder for one shim, removed with everything in it at the end, also of a failed test.
+/// A directory for one shim. It is removed with its contents on drop, even if the test failed.
 struct Place {
     root: tempfile::TempDir,
     cgroup: String,
@@ -171,7 +171,7 @@ fn processes_with(mark: &str) -> Vec<i32> {
     .collect()
 }
 
-/// Whether containers can be made here; says so loudly where not, and fails in CI.
+/// Whether this machine can create containers. If not, prints a notice, or fails in CI.
 fn permitted() -> bool {
     let report = isolation::probe();
     let Level::None { why } = report.level else { return true };
@@ -273,7 +273,7 @@ async fn the_sandbox_is_closed() {
     has("NoNewPrivs:\t1");
     has("Seccomp:\t2");
     has("Groups:");
-    // The shim has turned huge pages off for itself alone.
+    // The shim turns off transparent huge pages only for itself, not for the command.
     fs::read_to_string("/proc/self/status")
         .unwrap()
         .lines()
@@ -385,7 +385,7 @@ async fn an_out_of_memory_kill_is_told_with_its_peak() {
 async fn a_fork_bomb_is_bounded_and_removed() {
     needs_isolation!();
     let place = Place::new();
-    // The first shell forks only once: it would end where a second fork meets the limit.
+    // The first shell forks only once, because it would exit if a second fork hit the limit.
     let mut spec = place.container("bomb() { bomb | bomb & }; bomb & while :; do :; done");
     spec.limits.pids = Some(40);
     spec.time_limit = Some(Millis::from_secs(5));
@@ -403,7 +403,8 @@ async fn the_time_limit_kills_daemonised_children_too() {
             "31{}",
             1_000_000 + place.root.path().as_os_str().len() as u32 * 7 + std::process::id()
         );
-        // Double fork and a session of its own, output closed: nothing holds it to its starter.
+        // The daemon forks twice, starts its own session and closes its output, so nothing ties it
+        // to its parent.
         let script =
             format!("setsid sh -c 'sleep {mark} >/dev/null 2>&1 & echo daemon'; sleep 600");
         let mut spec = match kind {
@@ -603,7 +604,7 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
     let shim = runtime::adopt(&dir).await.unwrap().unwrap();
     let command = read_process(&dir, CHILD_PID_FILE).unwrap().unwrap();
     assert!(command.is_alive());
-    // A second shim in the same folder is refused, and harms nothing.
+    // A second shim in the same directory is refused, and does no harm.
     let second = Command::new(SWELL).args(["shim".as_ref(), dir.as_os_str()]).output().unwrap();
     assert!(
         !second.status.success()
@@ -618,7 +619,7 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
     assert!(String::from_utf8_lossy(&third.stdout).contains("was used before"));
 }
 
-/// A small disk of its own, unmounted at the end.
+/// A small separate file system, unmounted on drop.
 struct SmallDisk(PathBuf);
 
 impl Drop for SmallDisk {
@@ -701,7 +702,7 @@ async fn what_runs_already_is_neither_replaced_nor_harmed() {
     let runtime = ShimRuntime::with_executable(SWELL);
     let same_folder = runtime.start(&place.dir(), &place.process(None, "true")).await;
     assert!(matches!(same_folder, Err(runtime::RuntimeError::Used(_))), "{same_folder:?}");
-    // Another folder, by mistake the same control group.
+    // This shim has another directory, but by mistake the same control group.
     let other = place.root.path().join("other");
     let record = runtime
         .start(&other, &place.process(None, "true"))
@@ -737,7 +738,7 @@ async fn what_cannot_start_says_why_and_what_to_do() {
         ),
         ("no such user", |place| place.process(Some("no-such-user"), "true"), "no such user"),
         (
-            "no such folder",
+            "no such directory",
             |place| with(place.process(None, "true"), |s| s.cwd = "/no/such".into()),
             "working directory /no/such",
         ),

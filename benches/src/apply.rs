@@ -1,10 +1,12 @@
-//! What applying one command costs as the fleet grows: records read, bytes written and time, at
-//! 1,000, 10,000 and 50,000 targets.
+//! Measures the cost of applying one command as the fleet grows: records read, bytes written and
+//! time, at 1,000, 10,000 and 50,000 targets.
 //!
-//! State is in RocksDB. The time is that of the rules with their reads; writing the batch follows
-//! from the bytes. First the fleet grows around an environment that stays as it is, and nothing may
-//! cost more. Then the environment grows with the fleet, and the steps that check a whole rollout
-//! may cost no more for each target (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
+//! The state is in RocksDB. The time covers the rules and their reads. The cost of writing the
+//! batch follows from the bytes.
+//!
+//! First the fleet grows while the environment keeps its size, and no command may cost more. Then
+//! the environment grows with the fleet, and the steps that check a whole rollout may not cost more
+//! per target (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
 
 mod commands;
 pub mod world;
@@ -28,8 +30,8 @@ const SIZES: [u32; 3] = [1_000, 10_000, 50_000];
 /// How often each command is applied to the same state.
 const ROUNDS: usize = 101;
 
-/// How much longer a command may take and count as flat: a lookup in a larger table takes a few
-/// more steps.
+/// The factor by which a command may slow down and still count as constant time. A lookup in a
+/// larger table takes a few more steps.
 const FLAT: f64 = 1.5;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
@@ -42,8 +44,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     tokio::task::spawn_blocking(both).await.context("a measurement panicked")?
 }
 
-/// Applies every command to clusters of these sizes of fleet and environment, and reports each
-/// beside the first.
+/// Applies every command to clusters of these `sizes` of fleet and environment, and compares each
+/// cluster with the first.
 fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usize) -> Result<()> {
     let mut worlds = sizes
         .iter()

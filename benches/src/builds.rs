@@ -1,8 +1,8 @@
-//! 500 builds a minute on three servers for ten minutes: how long each waits until its runner knows
-//! of it, and whether memory grows.
+//! Runs 500 builds a minute on three servers for ten minutes. Measures how long each build waits
+//! until its runner learns of it, and whether memory grows.
 //!
-//! Builds are requested at all servers in turn, and each server has a simulated runner. Where a
-//! build leaves fewer than 20 events, further commands make up for the rest.
+//! Builds are requested from all servers in turn, and each server has a simulated runner. If a
+//! build produces fewer than 20 events, extra commands make up the difference.
 
 mod runner;
 
@@ -33,7 +33,7 @@ const BUILDS: usize = 5000;
 const BUILDS_QUICK: usize = 30;
 const EVENTS_PER_BUILD: u64 = 20;
 
-/// So many that no build waits for the one before it in its pipeline.
+/// Enough pipelines that no build waits for the previous build of its pipeline.
 const PIPELINES: usize = 100;
 
 /// The longest that a build may take.
@@ -68,7 +68,8 @@ fn pipeline(number: usize) -> String {
 
 async fn measure(cluster: &Cluster, built: &Built, count: usize, report: &Report) -> Result<()> {
     let leader = cluster.leader().await?;
-    // The first build waits for a runner to connect; the second shows how many events one leaves.
+    // The first build waits for a runner to connect. The second shows how many events one build
+    // produces.
     build(cluster, built, 0, 0).await?;
     let before = cluster.figure(leader, "events").await?;
     build(cluster, built, count, 0).await?;
@@ -115,7 +116,8 @@ async fn measure(cluster: &Cluster, built: &Built, count: usize, report: &Report
     )
 }
 
-/// Requests a build and waits until it has succeeded. Returns the time until its runner had it.
+/// Requests a build and waits until it has succeeded. Returns the time until its runner received
+/// the assignment.
 async fn build(
     cluster: &Cluster,
     built: &Built,

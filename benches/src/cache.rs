@@ -1,9 +1,9 @@
-//! Caches of builds: restoring 10 GiB beside 100 MiB, a rebuild of unchanged inputs, and the hit
-//! rate over a real history.
+//! Measures the caches of builds: restoring 10 GiB compared with 100 MiB, a rebuild of unchanged
+//! inputs, and the hit rate over a real history.
 //!
-//! `SWELL_BENCH_HISTORY` names a git repository, and `SWELL_BENCH_LOCK_FILE` its lock file unless
-//! that is `Cargo.lock`. Its newest commits are pushed one by one with a pipeline file added. None
-//! of their code runs: the cache holds a copy of the lock file.
+//! `SWELL_BENCH_HISTORY` names a git repository, and `SWELL_BENCH_LOCK_FILE` names its lock file
+//! (by default `Cargo.lock`). The repository's newest commits are pushed one by one, with a
+//! pipeline file added. None of their code runs, and the cache only holds a copy of the lock file.
 //!
 //! Needs 40 GiB of free disk.
 
@@ -31,10 +31,11 @@ use crate::{
 
 const ROUNDS: usize = 15;
 
-/// Commits of the history that are replayed, along first parents. It must have so many.
+/// The number of commits to replay, following first parents. The history must have at least this
+/// many.
 const COMMITS: usize = 500;
 
-/// Time for one build, and between two looks at it.
+/// The timeout for one build. The next constant is the interval at which the build is polled.
 const WAIT_MAX: Duration = Duration::from_secs(1800);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -43,14 +44,14 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("git", version(&git, &["--version"]).await?)]);
     let history = env::var_os("SWELL_BENCH_HISTORY").map(fs::canonicalize).transpose();
     let (history, folder) =
-        (history.context("failed to find the folder of SWELL_BENCH_HISTORY")?, folder()?);
+        (history.context("failed to find the directory of SWELL_BENCH_HISTORY")?, folder()?);
     let server = Server::start_with(
         setup,
         &["--runner", "--runner-config", "/dev/null", "--cache-size", "40GiB"],
     )
     .await?;
     let project = |name| Project::create(&server, &git, folder.path(), name);
-    // First, so that a history that will not do is noticed at once.
+    // The replay runs first, so that an unsuitable history is noticed at once.
     match history {
         Some(history) => replay(setup, &report, project("history").await?, &history).await?,
         None => eprintln!(
@@ -68,7 +69,7 @@ async fn restore(
     mut small: Project<'_>,
 ) -> Result<()> {
     let (large_mib, small_mib) = if setup.quick { (20, 1) } else { (10 << 10, 100) };
-    // Text of random digits compresses to half, as packages do.
+    // Random hex digits compress to half their size, as packages do.
     let fill = |mib: u32| {
         let write =
             format!("basenc --base16 /dev/urandom | head -c {mib}M | split -a 5 -b 128K - deps/");
@@ -79,8 +80,8 @@ async fn restore(
     let (mut restores, mut builds, mut unchanged) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..setup.rounds(ROUNDS) {
         let script = format!("test -s deps/aaaaa # {round}");
-        // Each follows a build that leaves nothing to clear away, so that neither pays for the
-        // other.
+        // Each measured build follows one that leaves nothing to clean up, so that neither side
+        // pays for the other's cleanup.
         let (ours, again) =
             (large.build("lock", &script).await?, large.build("lock", &script).await?);
         let peer = small.build("lock", &script).await?;
@@ -210,7 +211,7 @@ impl<'a> Project<'a> {
         run_git(self.program, &self.folder, arguments).await
     }
 
-    /// Pushes the folder with a pipeline file, and returns its build once that has succeeded.
+    /// Pushes the directory with a pipeline file, and returns its build once that has succeeded.
     async fn build(&mut self, lock: &str, script: &str) -> Result<Value> {
         let cache = format!("[[cache]]\nkey = ['{lock}']\npaths = ['deps']");
         let file = format!(

@@ -1,6 +1,6 @@
-//! What a bad release costs its users with the default settings, on two real targets: requests that
-//! fail until the traffic is back, and the time that `swell rollback` takes to reach them. The
-//! service is the one of the system tests.
+//! Measures what a bad release costs its users with the default settings, on two real targets: the
+//! requests that fail until traffic has moved back, and the time until `swell rollback` takes
+//! effect. The service is the one from the system tests.
 
 use std::{
     fs,
@@ -34,10 +34,10 @@ const SERVICE: &str = include_str!("../../tests/system/canary/shop.py");
 /// How often each case is measured.
 const ROUNDS: usize = 5;
 
-/// How long the cluster may take for anything that is waited for.
+/// The timeout for every wait on the cluster.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// The most requests in flight. Users who would exceed it stay away.
+/// The most requests in flight. A user who would exceed this limit sends no request.
 const IN_FLIGHT_MAX: usize = 512;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
@@ -102,7 +102,7 @@ struct Cluster {
 impl Cluster {
     async fn start(setup: &Setup) -> Result<Self> {
         let (folder, server, gateway) = (folder()?, free_address()?, free_address()?);
-        // Services run as users of their own, who must be able to pass through it.
+        // Services run as separate users, who must be able to traverse this directory.
         fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         let mut command = swell(&setup.swell);
         command

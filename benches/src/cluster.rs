@@ -1,4 +1,4 @@
-//! Three of `swell server` on loopback, joined as one cluster. Knows nothing of what is measured.
+//! Three `swell server` processes on loopback, joined as one cluster.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Setup, server::Server};
 
-/// Servers of a cluster.
+/// The number of servers in a cluster.
 pub const SERVERS: usize = 3;
 
-/// Time for all servers to name the same leader.
+/// The timeout for all servers to agree on a leader.
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Three voters.
+/// A cluster of three voting servers.
 #[derive(Debug)]
 pub struct Cluster {
     pub servers: Vec<Server>,
@@ -37,7 +37,7 @@ impl Cluster {
         Ok(Self { servers })
     }
 
-    /// The leader's place in `servers`, once all that run name it.
+    /// Waits until all running servers agree on a leader, and returns its index in `servers`.
     pub async fn leader(&self) -> Result<usize> {
         let deadline = Instant::now() + AGREED_WITHIN;
         loop {
@@ -59,7 +59,7 @@ impl Cluster {
         }
     }
 
-    /// A number of what the server at `place` tells of itself, such as `applied`.
+    /// A numeric field, such as `applied`, from the status of the server at index `place`.
     pub async fn figure(&self, place: usize, name: &str) -> Result<u64> {
         let view = self.servers[place].api()?.get("/v1/cluster").await?;
         Ok(view
@@ -69,7 +69,7 @@ impl Cluster {
             .unwrap_or(0))
     }
 
-    /// Ends the servers and removes what they kept.
+    /// Stops the servers and removes their data.
     pub async fn stop(self) -> Result<()> {
         for server in self.servers {
             server.stop().await?;

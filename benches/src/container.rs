@@ -1,9 +1,9 @@
-//! A build's container that runs nothing: created, started, waited for and deleted, beside runc
-//! with the same root, namespaces, filter and limits.
+//! Measures the life of a build's container that runs nothing: create, start, wait and delete. The
+//! peer is runc with the same root, namespaces, seccomp filter and limits.
 //!
-//! The peer's configuration is our own: it is read from a container that was started for that, and
-//! what only its shim can see (the staged root and the folders bound into it) is laid out once more
-//! for runc. The rules of our filter are added to it.
+//! runc's configuration is copied from one of our own containers, which is started as a model. The
+//! parts that only the model's shim can see (the staged root and the directories bound into it) are
+//! recreated for runc. The rules of our seccomp filter are added.
 
 use std::{
     fs,
@@ -37,7 +37,7 @@ use crate::{
     sample::{Paired, ms},
 };
 
-/// How often both sides are measured, after a few times that do not count.
+/// How often both sides are measured, after a few warm-up rounds.
 const ROUNDS: usize = 50;
 const WARM_UP: usize = 3;
 
@@ -50,7 +50,7 @@ const CPU_CORES: u64 = 2;
 const PIDS: u64 = 4096;
 const CPU_PERIOD_US: u64 = 100_000;
 
-/// The machine's id that root in the container really is.
+/// The user id on the host that the container's root maps to.
 const ID_BASE: u32 = 100_000;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
@@ -79,27 +79,27 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     )
 }
 
-/// A folder in which containers are run, one after the other.
+/// A directory in which containers are run, one after the other.
 pub struct Place {
     swell: PathBuf,
     folder: PathBuf,
-    /// In memory, as ours is, and as `/run/runc` usually is.
+    /// runc's state directory. It is in memory, like our own state and like the usual `/run/runc`.
     runc_state: TempDir,
 }
 
 impl Place {
-    /// Lays out `folder`.
+    /// Creates the subdirectories in `folder`.
     pub fn new(setup: &Setup, folder: &Path) -> Result<Self> {
         ensure!(geteuid().is_root(), "containers need root: run this benchmark as root");
         for name in ["workspace", "out"] {
             fs::create_dir(folder.join(name))?;
         }
         let runc_state =
-            TempDir::new_in("/dev/shm").context("failed to make a folder in /dev/shm")?;
+            TempDir::new_in("/dev/shm").context("failed to make a directory in /dev/shm")?;
         Ok(Self { swell: setup.swell.clone(), folder: folder.to_owned(), runc_state })
     }
 
-    /// What a build's phase writes for its shim.
+    /// The specification that a build's phase writes for its shim.
     fn spec(&self, name: &str, command: &[&str]) -> Value {
         let bind = |from: &str, to: &str| json!({ "source": self.folder.join(from), "destination": to, "read_only": false, "owned_by_container": true });
         json!({
@@ -130,7 +130,7 @@ impl Place {
         Ok((dir, child.spawn().context("failed to start a shim")?))
     }
 
-    /// How long one container of ours takes, from its folder to the end of its shim.
+    /// Times one of our containers, from creating its directory to the exit of its shim.
     pub async fn swell_once(&self, round: usize) -> Result<Duration> {
         let started = Instant::now();
         let (dir, mut shim) = self.start_shim(&format!("swell-{round}"), &["/bin/true"])?;
@@ -147,7 +147,7 @@ impl Place {
         Ok(took)
     }
 
-    /// How long one container of runc's takes.
+    /// Times one container run by runc.
     pub async fn runc_once(&self, runc: &Path, bundle: &Path, round: usize) -> Result<Duration> {
         let started = Instant::now();
         let mut command = Command::new(runc);
@@ -165,11 +165,11 @@ impl Place {
         Ok(started.elapsed())
     }
 
-    /// A bundle with which runc makes the container that the shim makes.
+    /// Creates a bundle from which runc makes the same container as our shim.
     pub async fn runc_bundle(&self) -> Result<PathBuf> {
         let (dir, mut shim) = self.start_shim("model", &["/bin/sleep", "60"])?;
         let copied = self.copy_model(&dir).await;
-        // SIGUSR1 is how a shim is told to kill what it runs.
+        // SIGUSR1 asks a shim to kill its command.
         let pid = Pid::from_raw(i32::try_from(shim.id().context("the shim ended")?)?);
         kill(pid, Signal::SIGUSR1).context("failed to end the model")?;
         timeout(WAIT_MAX, shim.wait()).await.context("the model does not end")??;
@@ -209,7 +209,7 @@ impl Place {
         resources["cpu"] = json!({ "quota": CPU_CORES * CPU_PERIOD_US, "period": CPU_PERIOD_US });
         resources["pids"] = json!({ "limit": PIDS });
         let mounts = config["mounts"].as_array_mut().context("a configuration without mounts")?;
-        // The shim binds most of these itself.
+        // The shim binds most of these directories itself, so the copied configuration lacks them.
         for entry in fs::read_dir(rootfs.join("etc"))? {
             let (entry, options) = (entry?, ["rbind", "nosuid", "nodev", "ro"]);
             let path = json!(Path::new("/etc").join(entry.file_name()));
@@ -222,8 +222,8 @@ impl Place {
         for mount in mounts {
             let destination =
                 mount["destination"].as_str().context("a mount without a destination")?.to_owned();
-            // Made here, since the container's root may not make them in folders that are not its
-            // own.
+            // Mount points are created here, because the container's root cannot create them in
+            // directories that it does not own.
             fs::create_dir_all(rootfs.join(destination.trim_start_matches('/')))?;
             if let Some(name) =
                 ["workspace", "out"].into_iter().find(|name| destination == format!("/{name}"))
@@ -231,7 +231,7 @@ impl Place {
                 mount["source"] = json!(self.folder.join(name));
             }
             if let Some(options) = mount["options"].as_array_mut() {
-                // Newer than the runc of Debian 12.
+                // The runc of Debian 12 does not know this option yet.
                 options.retain(|option| option != "rro");
             }
         }
@@ -239,7 +239,7 @@ impl Place {
     }
 }
 
-/// Our filter of system calls, as the OCI runtime specification writes one.
+/// Our seccomp filter in the format of the OCI runtime specification.
 fn seccomp() -> Value {
     let condition = |condition: &Condition| match condition {
         Condition::Equal { index, value } => {
@@ -257,8 +257,8 @@ fn seccomp() -> Value {
         let args = Value::from_iter(rule.conditions.iter().map(condition));
         json!({ "names": [rule.name], "action": action, "errnoRet": rule.errno, "args": args })
     };
-    // One entry for all calls without conditions, as Docker's profile has it: runc would be slower
-    // with an entry for each.
+    // All unconditional calls share one entry, as in Docker's profile. runc would be slower with an
+    // entry for each.
     let (plain, narrowed): (Vec<_>, Vec<_>) =
         syscalls::rules().into_iter().partition(|rule| rule.conditions.is_empty());
     let plain = json!({ "names": Value::from_iter(plain.iter().map(|rule| rule.name)), "action": "SCMP_ACT_ALLOW" });
@@ -271,17 +271,18 @@ fn running(dir: &Path) -> Option<(Value, PathBuf)> {
     let process =
         |file| Some(PathBuf::from(format!("/proc/{}", shim::read_process(dir, file).ok()??.pid)));
     let (shim, child) = (process(shim::SHIM_PID_FILE)?, process(shim::CHILD_PID_FILE)?);
-    // Not before it has become the command: until then its root is still being made.
+    // Waits until the child has executed the command. Before that, its root is still being set up.
     if fs::read_to_string(child.join("comm")).ok()?.trim() != "sleep" {
         return None;
     }
-    // The shim covers one of the machine's top folders with a tmpfs of its own.
+    // The shim mounts its own tmpfs over one of the machine's top-level directories.
     let mut places = fs::read_dir(shim.join("root")).ok()?.flatten();
     let config = places.find_map(|place| fs::read(place.path().join("bundle/config.json")).ok())?;
     Some((serde_json::from_slice(&config).ok()?, child.join("root")))
 }
 
-/// The folders and links of a root and of its `/etc`, and the files of that.
+/// Copies the directories and links at the top of a root and in its `/etc`, and the files in
+/// `/etc`.
 fn copy_root(from: &Path, to: &Path) -> Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -303,7 +304,7 @@ fn copy_root(from: &Path, to: &Path) -> Result<()> {
             fs::create_dir(target)?;
         }
     }
-    // The container's root makes what mount points are missing.
+    // The container's root needs to own the directory, to create any missing mount points.
     chown(to, Some(ID_BASE), Some(ID_BASE)).context("failed to hand over the root")?;
     if !to.join("etc").is_dir() {
         bail!("the model's root has no /etc");

@@ -1,5 +1,5 @@
-//! The time in which an artifact reaches real agents, and 50,000 targets in the simulator, beside
-//! the least that any protocol could take.
+//! Measures how long an artifact takes to reach real agents, and 50,000 targets in the simulator.
+//! Both are compared with the lower bound for any protocol.
 
 #[path = "../../tests/system/network.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "it belongs to the system tests")]

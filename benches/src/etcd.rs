@@ -31,7 +31,7 @@ use tokio::{
 
 use crate::process::{Process, free_address};
 
-/// Time for a whole call.
+/// The timeout for a whole call.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 /// The members of one etcd cluster.
@@ -39,14 +39,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 pub struct Etcd {
     program: PathBuf,
     folder: PathBuf,
-    /// The address for clients and that for peers of each.
+    /// The client address and the peer address of each member.
     addresses: Vec<(SocketAddr, SocketAddr)>,
     pub processes: Vec<Process>,
 }
 
 impl Etcd {
-    /// Starts `count` members with their data in `folder`, with our time-outs and otherwise as they
-    /// come: they sync every write.
+    /// Starts `count` members with their data in `folder`. They use our timeouts and otherwise
+    /// their defaults, so they sync every write.
     pub async fn start(program: &Path, folder: &Path, count: usize) -> Result<Self> {
         let addresses =
             (0..count).map(|_| Ok((free_address()?, free_address()?))).collect::<Result<_>>()?;
@@ -96,7 +96,7 @@ impl Etcd {
         Api { server: self.addresses[place].0, token: String::new() }
     }
 
-    /// Waits for a leader, and returns its place.
+    /// Waits for a leader, and returns its index.
     pub async fn leader(&self) -> Result<usize> {
         let found = async {
             let mut place = 0;
@@ -143,7 +143,7 @@ impl Drop for EtcdClient {
 }
 
 impl EtcdClient {
-    /// Connects.
+    /// Opens an HTTP/2 connection to the member at `address`.
     pub async fn connect(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address).await.context("failed to connect to etcd")?;
         stream.set_nodelay(true)?;
@@ -158,7 +158,7 @@ impl EtcdClient {
         Ok(Self { sender, uri: format!("http://{address}/etcdserverpb.KV/Put").parse()?, driver })
     }
 
-    /// Writes `message`, as [`put`] made it; returns once it is on disk.
+    /// Sends a `message` made by [`put`], and returns once the write is on disk.
     pub async fn send(&mut self, message: Bytes) -> Result<()> {
         let request = Request::post(self.uri.clone())
             .header(CONTENT_TYPE, "application/grpc")
@@ -176,7 +176,7 @@ impl EtcdClient {
             .context("etcd does not answer")?
             .context("a call broke")?;
         let status = |headers: &HeaderMap| headers.get("grpc-status").cloned();
-        // A call that fails at once has its status in the head.
+        // A call that fails at once has its status in the headers instead of the trailers.
         let status = trailers
             .as_ref()
             .and_then(status)
@@ -191,7 +191,7 @@ impl EtcdClient {
 pub fn put(key: &[u8], value: &[u8]) -> Bytes {
     let mut message = BytesMut::new();
     for (field, bytes) in [(1u8, key), (2, value)] {
-        // Wire type 2: a length and so many bytes.
+        // Wire type 2 is a length followed by that many bytes.
         message.put_u8((field << 3) | 2);
         varint(&mut message, bytes.len());
         message.put_slice(bytes);

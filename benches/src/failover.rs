@@ -1,9 +1,9 @@
-//! From the end of a leader to the next accepted write, beside three etcd with the same heartbeat
-//! and election time-out; and a planned transfer.
+//! Measures the time from the death of a leader to the next accepted write, and a planned transfer
+//! of leadership. The peer is three etcd members with the same heartbeat and election timeout.
 //!
-//! Both get the same client: it begins a new write at a survivor every 10 ms and gives none up, and
-//! the first that is accepted counts. A leader that is killed refuses connections; one that is
-//! stopped is silent, as a machine without power.
+//! Both sides get the same client. It starts a new write on a surviving server every 10 ms and
+//! abandons none, and the first accepted write counts. A killed leader refuses connections. A
+//! stopped leader is silent, like a machine without power.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ const TRANSFERS: usize = 30;
 const WRITE_EVERY: Duration = Duration::from_millis(10);
 /// The longest wait for a write.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Clients that write at each server during transfers.
+/// The number of clients that write to each server during transfers.
 const CLIENTS: usize = 2;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {

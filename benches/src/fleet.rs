@@ -1,7 +1,9 @@
-//! One server with 17,000 agents, whose sessions are real and whose instances are simulated in this
-//! process: memory, processor time, rollouts, going back, and a server that is killed. Then the
-//! same beside 33,000 more targets, 20 pipelines and 500 open rollouts, which must not make a step
-//! much slower; and the first again over TLS.
+//! Measures one server with 17,000 agents: memory, processor time, rollouts, rollbacks, and
+//! recovery from a kill. The agents' sessions are real, and their instances are simulated in this
+//! process.
+//!
+//! A second run adds 33,000 more targets, 20 pipelines and 500 open rollouts, which must not make
+//! any step much slower. A third run repeats the first over TLS.
 
 pub mod generator;
 mod measure;

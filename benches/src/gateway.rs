@@ -1,10 +1,10 @@
-//! Requests a second through the gateway, beside HAProxy and nginx: the same upstream, the same
-//! clients, the same forwarding headers, and keep-alive on both sides. Each is measured with plain
-//! HTTP, and with HTTP/1.1 over TLS.
+//! Measures requests per second through the gateway, compared with HAProxy and nginx. All have the
+//! same upstream, clients and forwarding headers, with keep-alive on both sides. Each is measured
+//! with plain HTTP, and with HTTP/1.1 over TLS.
 //!
-//! Our gateway gets its routes as it always does, from a server with two simulated agents. A canary
-//! is being judged all the while, so it also hashes each request's user and records the outcome.
-//! The peers do neither.
+//! Our gateway gets its routes in the usual way, from a server with two simulated agents. A canary
+//! is being judged throughout, so the gateway also hashes each request's user and records the
+//! outcome. The peers do neither.
 
 use std::{
     collections::BTreeSet,
@@ -42,10 +42,10 @@ use crate::{
     server::Server,
 };
 
-/// How often each is measured.
+/// How often each proxy is measured.
 const ROUNDS: usize = 5;
 
-/// Connections of the load, and bytes of an answer's body.
+/// The number of client connections, and the size of an answer's body in bytes.
 const CONNECTIONS: usize = 64;
 const BODY_BYTES: usize = 128;
 
@@ -53,7 +53,7 @@ const BODY_BYTES: usize = 128;
 const USER_HEADER: &str = "x-user-id";
 const USERS: usize = 1000;
 
-/// The peer that sets the goals.
+/// The peer against which the goals are set.
 const HAPROXY: &str = "HAProxy";
 
 /// How long a proxy may take until it serves.
@@ -87,7 +87,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let script = folder.path().join("users.lua");
     fs::write(&script, users_script())?;
     if !setup.quick {
-        // Until then the gateway records no latencies, which is less work.
+        // During the canary's warm-up the gateway records no latencies, and so has less work.
         sleep(round.warm_up.as_duration()).await;
     }
     let plain =
@@ -115,7 +115,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     ours.stop().await
 }
 
-/// Writes a self-signed certificate for `localhost`. HAProxy finds the key by its name.
+/// Writes a self-signed certificate for `localhost`. HAProxy finds the key by its file name.
 async fn make_certificate(folder: &Path) -> Result<()> {
     let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \
                      -out site.pem -keyout site.pem.key";
@@ -128,7 +128,7 @@ async fn make_certificate(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Reports `rounds`. `aim` is our share of HAProxy's requests.
+/// Reports `rounds`. `aim` is the goal for our throughput, as a fraction of HAProxy's.
 fn record(report: &Report, rounds: &[Proxies], over: &str, aim: f64) -> Result<()> {
     for (peer, of) in
         [(HAPROXY, Proxies::haproxy as fn(&Proxies) -> Load), ("nginx", Proxies::nginx)]
@@ -160,7 +160,7 @@ fn record(report: &Report, rounds: &[Proxies], over: &str, aim: f64) -> Result<(
     Ok(())
 }
 
-/// One round.
+/// The results of all three proxies in one round.
 struct Proxies {
     ours: Load,
     haproxy: Load,
@@ -202,8 +202,7 @@ impl Upstream {
                         stream.set_nodelay(true).ok();
                         connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(answer)));
                     }
-                    // A connection that broke is of no interest: whoever opened it counts the
-                    // error.
+                    // A broken connection is ignored here, because its client counts the error.
                     Some(_) = connections.join_next() => {}
                 }
             }
@@ -287,8 +286,8 @@ impl Ours {
         Ok(Self { address, https, admin, gateway, fleet, server })
     }
 
-    /// Waits until the gateway measures for a round. Returns that round and the addresses of all
-    /// instances.
+    /// Waits until the gateway is collecting measurements for a round of the judge. Returns that
+    /// round and the addresses of all instances.
     async fn judged_round(&self) -> Result<(Round, BTreeSet<SocketAddr>)> {
         let deadline = Instant::now() + SERVES_WITHIN;
         let admin = Api { server: self.admin, token: "none".to_owned() };
@@ -406,8 +405,8 @@ struct Load {
     p99_ms: f64,
 }
 
-/// Lets wrk send the requests of [`USERS`] users in turn. They are built once, so that wrk takes
-/// little of the processor.
+/// A script with which wrk sends the requests of [`USERS`] users in turn. The requests are built
+/// once, so that wrk uses little processor time.
 fn users_script() -> String {
     format!(
         "local requests, turn = {{}}, 0\n\

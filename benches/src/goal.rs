@@ -1,4 +1,4 @@
-//! What a figure should be. Knows nothing of what is measured.
+//! The goals that measured figures must meet.
 
 use std::fmt;
 
@@ -16,8 +16,8 @@ pub enum Goal {
 }
 
 impl Goal {
-    /// Whether a figure keeps the bound; `ratio` is ours divided by the peer's. Without a peer no
-    /// bound on a ratio is kept.
+    /// Whether a figure meets the goal. `ratio` is ours divided by the peer's. Without a peer, a
+    /// goal on the ratio is never met.
     pub fn is_met(self, ours: f64, ratio: Option<f64>) -> bool {
         match self {
             Self::Max(bound) => ours <= bound,

@@ -1,7 +1,7 @@
-//! A server that has been at work for 30 days beside the same one after its first day: neither its
-//! start nor a request may take longer.
+//! Compares a server that has run for 30 days with the same server after its first day. Neither its
+//! start nor any request may take longer.
 //!
-//! Both folders are written by [`make`], so their content is what the product itself would have
+//! Both data directories are written by [`make`], so they hold what the product itself would have
 //! left.
 
 pub mod make;
@@ -68,7 +68,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     Ok(())
 }
 
-/// One figure of one folder.
+/// One figure, measured on one data directory.
 struct Figure {
     case: &'static str,
     values: Vec<f64>,
@@ -76,7 +76,7 @@ struct Figure {
     goal: Option<Goal>,
 }
 
-/// Writes a folder and measures a server on it.
+/// Writes a data directory with a history, and measures a server on it.
 async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
     let kept = folder()?;
     make::make(&kept.path().join("data"), size).await.context("writing the history")?;
@@ -105,7 +105,7 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
         eprintln!("{case}: {values:.0?}");
         figures.push(Figure { case, values, unit: "ms", goal: Some(Goal::Max(50.0)) });
     }
-    // The leader's first round of retention and archiving is over by then.
+    // Waits until the leader's first round of retention and archiving is over.
     tokio::time::sleep(Duration::from_secs(if setup.quick { 1 } else { 15 })).await;
     let resident = server.usage()?.resident / f64::from(1 << 20);
     figures.push(Figure {

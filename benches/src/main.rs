@@ -1,9 +1,11 @@
-//! `swell-bench NAME`: measures the product beside its peer and prints JSON lines for
-//! `cargo xtask bench`, which says what they are. Without a name it lists what there is. With
-//! `--quick` a benchmark takes a few seconds: it shows that it works, and its figures mean nothing.
+//! `swell-bench NAME`: measures the product against its peer, a comparable third-party program. It
+//! prints JSON lines for `cargo xtask bench`, whose module documents the format. Without a name, it
+//! lists the benchmarks. With `--quick`, a benchmark takes a few seconds and only shows that it
+//! works: its figures mean nothing.
 //!
-//! It measures processes from outside: the `swell` beside it in the same folder (or `--swell PATH`)
-//! and the peers that are installed. What it starts it ends, and what it writes it removes.
+//! It measures processes from outside: the `swell` in the same directory (or `--swell PATH`) and
+//! the installed peers. It stops every process that it starts, and removes every file that it
+//! writes.
 
 mod apply;
 mod builds;
@@ -34,15 +36,16 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::report::Report;
 
-/// That of `swell`, whose rules and storage `apply` measures in this process.
+/// The same allocator as `swell`, because `apply` measures the product's rules and storage in this
+/// process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Writes a data folder with a history instead of measuring one:
+/// The command that only writes a data directory with a history:
 /// `make-history DIR [--days N] [--builds N] [--events N] [--releases N] [--seed N]`.
 const MAKE_HISTORY: &str = "make-history";
 
-/// What each benchmark is called and measures.
+/// The name and the description of each benchmark.
 const BENCHES: [(&str, &str); 17] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
@@ -83,7 +86,7 @@ const BENCHES: [(&str, &str); 17] = [
 struct Setup {
     /// The program that is measured.
     swell: PathBuf,
-    /// Whether it only shows that it works.
+    /// Whether to run a short form that only shows that the benchmark works.
     quick: bool,
 }
 
@@ -116,7 +119,7 @@ fn run() -> Result<()> {
         return runtime()?.block_on(history::make::make(&folder, size));
     }
     if arguments == [fleet::generator::GENERATE] {
-        // One thread serves its agents in the order in which their frames came.
+        // A single thread serves the agents in the order in which their frames arrived.
         return one_thread()?.block_on(fleet::generator::generate());
     }
     let mut arguments = arguments.into_iter();
@@ -166,9 +169,11 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
         .context("failed to start the runtime")
 }
 
-/// For clients that are to leave the processors to the servers, and for simulated agents whose
-/// frames are timed. Here tasks run in the order in which they were woken; on several threads some
-/// of thousands wait behind all later ones, and that would count as the server's time.
+/// A single-threaded runtime, for clients that should leave the processors to the servers, and for
+/// simulated agents whose frames are timed.
+///
+/// On one thread, tasks run in the order in which they were woken. On several threads, a few among
+/// thousands of tasks wait behind all later ones, and that delay would count as the server's time.
 fn one_thread() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,5 +1,5 @@
-//! Processes that a benchmark starts and ends, the folders they write to and the ports they listen
-//! on. Knows no program in particular.
+//! Helpers for the processes that a benchmark starts and stops, the directories that they write to,
+//! and the ports that they listen on.
 
 use std::{
     fs::{self, File},
@@ -20,29 +20,30 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// How long a process may take to listen, and to end when it is asked to.
+/// The timeouts for a process to start listening, and to exit when asked.
 const START_WITHIN: Duration = Duration::from_secs(60);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
-/// Between two looks whether a process listens.
+/// The interval between checks of whether a process is listening.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Clock ticks of /proc: `USER_HZ` of Linux on all that we build for.
+/// The clock ticks per second in /proc. This is Linux's `USER_HZ` on every platform that we build
+/// for.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Bytes of a failed process's output that are shown.
 const TAIL_BYTES: usize = 2000;
 
-/// A peer's program; else an error that says how to install it.
+/// Finds a peer's program, or fails with an error that says how to install it.
 pub fn installed(program: &str, package: &str) -> Result<PathBuf> {
     let path = std::env::var("PATH").unwrap_or_default();
-    // Where Debian keeps daemons, which is not on every user's path.
+    // Debian keeps daemons in these directories, which are not on every user's PATH.
     let folders = path.split(':').chain(["/usr/sbin", "/usr/local/sbin", "/sbin"]);
     let found = folders.map(|folder| Path::new(folder).join(program)).find(|path| path.is_file());
     found.with_context(|| format!("`{program}` is not installed: `apt-get install {package}`"))
 }
 
-/// The first line that a program prints about its version, without its name.
+/// The version number in the first line of a program's output.
 pub async fn version(program: &Path, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program).args(arguments).output().await;
     let output = output.with_context(|| format!("failed to run {}", program.display()))?;
@@ -55,26 +56,26 @@ pub async fn version(program: &Path, arguments: &[&str]) -> Result<String> {
     Ok(word.trim_start_matches(|c: char| !c.is_ascii_digit()).to_owned())
 }
 
-/// A folder that is removed when it is dropped. Others may pass through it, as containers and
-/// daemons must.
+/// A temporary directory, removed on drop. Other users may traverse it, which containers and
+/// daemons need.
 pub fn folder() -> Result<tempfile::TempDir> {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::Builder::new()
         .prefix("swell-bench-")
         .tempdir()
-        .context("failed to create a temporary folder")?;
+        .context("failed to create a temporary directory")?;
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755))?;
     Ok(folder)
 }
 
-/// Refuses a folder in memory, where fsync costs nothing.
+/// Refuses a directory on tmpfs, where fsync costs nothing.
 pub fn require_disk(folder: &Path) -> Result<()> {
     let kind = statfs::statfs(folder)
         .with_context(|| format!("failed to look at {}", folder.display()))?
         .filesystem_type();
     ensure!(
         kind != statfs::TMPFS_MAGIC,
-        "{} is in memory; set TMPDIR to a folder on a disk",
+        "{} is in memory; set TMPDIR to a directory on a disk",
         folder.display()
     );
     Ok(())
@@ -87,8 +88,8 @@ pub fn free_address() -> Result<SocketAddr> {
     Ok(listener.local_addr()?)
 }
 
-/// A process with its output in a file. Killed when dropped, and by the kernel should this program
-/// die.
+/// A process with its output in a file. It is killed on drop, and by the kernel if this program
+/// dies.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -117,7 +118,7 @@ impl Process {
         self.child.id().with_context(|| format!("{} has ended", self.name))
     }
 
-    /// Whether it has not ended.
+    /// Whether the process is still running.
     pub fn runs(&mut self) -> Result<bool> {
         Ok(self.child.try_wait()?.is_none())
     }
@@ -155,8 +156,8 @@ impl Process {
         self.child.kill().await.with_context(|| format!("failed to kill {}", self.name))
     }
 
-    /// Kills the process without waiting for it, or with `silently` stops it, so that its sockets
-    /// stay open.
+    /// Kills the process without waiting for it. With `silently`, pauses it instead, so that its
+    /// sockets stay open.
     pub fn halt(&self, silently: bool) -> Result<()> {
         self.signal(if silently { Signal::SIGSTOP } else { Signal::SIGKILL })
     }
@@ -179,19 +180,19 @@ impl Process {
     }
 }
 
-/// What a process takes of its machine, as /proc shows it.
+/// The resource usage of a process, as /proc shows it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Usage {
-    /// Resident memory in bytes, files mapped included.
+    /// Resident memory in bytes, including mapped files.
     pub resident: f64,
-    /// The part of it that belongs to no file: heap and stacks.
+    /// The resident memory that no file backs: heap and stacks.
     pub anonymous: f64,
     /// Processor time since the start, user and system, in seconds.
     pub cpu_seconds: f64,
 }
 
 impl Usage {
-    /// Of the process `id`, now.
+    /// Reads the current usage of the process `id`.
     pub fn of(id: u32) -> Result<Self> {
         let read = |name: &str| {
             let path = format!("/proc/{id}/{name}");
@@ -205,7 +206,8 @@ impl Usage {
             kib.map(|kib| kib * 1024.0).with_context(|| format!("no {field} in /proc/{id}/status"))
         };
         let stat = read("stat")?;
-        // Fields 14 and 15, counted after the name, which may contain anything (proc(5)).
+        // Reads fields 14 and 15 (proc(5)). Counting starts after the process name, which may
+        // contain any character.
         let fields = stat.rsplit_once(") ").map(|(_, fields)| fields).unwrap_or_default();
         let ticks: u64 = fields
             .split_whitespace()

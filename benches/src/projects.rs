@@ -1,5 +1,5 @@
-//! Six projects that others wrote, each built twice, tested, deployed and asked through the
-//! gateway. Their builds reach nothing but an index on this machine, over TLS with a CA of its own.
+//! Six third-party projects, each built twice, tested, deployed and queried through the gateway.
+//! Their builds can reach only a package index on this machine, over TLS with its own CA.
 //! `benches/projects/` has their pipeline files, and the script that fetches them.
 //!
 //! `PROJECTS=c,java` selects some of them.
@@ -27,7 +27,8 @@ use crate::{
     start::run_git,
 };
 
-/// The name of each project's files, what it is, a path that it serves, and text of that page.
+/// For each project: the name of its files, a description, a path that it serves, and text from
+/// that page.
 const PROJECTS: [[&str; 4]; 6] = [
     ["c", "Tinyproxy (C, autotools)", "/", "Number of requests"],
     ["python", "Flask (Python, wheel)", "/hello", "Hello, World!"],
@@ -44,7 +45,7 @@ const INDEX: &str = "index.test";
 const DEPLOY: &str =
     "\n[deploy.production]\nauto = [\"main\"]\nwaves = [\"100%\"]\nbake = \"1s\"\n";
 
-/// Time for each step: fetching, a build, a rollout.
+/// The timeout for each step: fetching, a build, a rollout.
 const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -90,7 +91,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         anyhow::Ok(())
     };
     let measured = measured.await;
-    // Also after a failure: services outlive a cluster that is killed.
+    // Stops the cluster even after a failure, because services outlive a cluster that is only
+    // killed.
     cluster.stop().await.and(measured)
 }
 
@@ -148,7 +150,7 @@ impl Site {
         for (before, (round, cache)) in
             [("first build", "miss"), ("second build", "hit")].into_iter().enumerate()
         {
-            // Another tree, or the first artifact would be the answer.
+            // Changes the tree, because an unchanged one would reuse the first artifact.
             fs::write(source.join("round"), round)?;
             run_git(git, &source, &["add", "--all", "--force"]).await?;
             run_git(git, &source, &["commit", "--quiet", "--message", round]).await?;
@@ -203,7 +205,7 @@ impl Site {
         Ok(())
     }
 
-    /// Puts a project's packages into the index, and returns the folder with its sources and its
+    /// Puts a project's packages into the index, and returns the directory with its sources and its
     /// pipeline file.
     async fn fetch(&self, name: &str) -> Result<PathBuf> {
         let (source, scratch, index) =
@@ -240,7 +242,8 @@ fn received(attempt: &Value) -> Result<f64> {
     Ok(reached().filter_map(|entry| entry["received_bytes"].as_u64()).sum::<u64>() as f64)
 }
 
-/// The build or rollout of a pipeline that follows `before` others, once it has ended.
+/// Waits until the build or rollout that follows `before` earlier ones of the pipeline has ended,
+/// and returns it.
 async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Result<Value> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {

@@ -1,5 +1,4 @@
-//! What a benchmark prints: JSON lines on standard output, progress on standard error. Must not
-//! know what is measured.
+//! The output of a benchmark: JSON lines on standard output, and progress on standard error.
 
 use anyhow::{Context as _, Result};
 use serde_json::{Map, Value, json};
@@ -48,7 +47,7 @@ impl Report {
         Ok(())
     }
 
-    /// Prints the median of what has no peer.
+    /// Prints the median of a case that has no peer.
     pub fn alone(
         &self,
         case: &str,

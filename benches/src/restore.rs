@@ -1,6 +1,6 @@
-//! A backup of 1 GiB of state, and the time from that file and its key to a server that is ready.
-//! The state is kept answers with random keys: records of the usual size that compress worse than
-//! real ones.
+//! Measures a backup of 1 GiB of state, and the time from that file and its key to a ready server.
+//! The state consists of idempotency records with random keys. They have the usual size of records,
+//! but compress worse than real ones.
 
 use std::{fs, path::Path, time::Instant};
 

@@ -35,7 +35,7 @@ pub fn percentile(values: &mut [Duration], percent: f64) -> Option<Duration> {
     values.get(rank.max(1) - 1).copied()
 }
 
-/// As milliseconds.
+/// Converts a duration to milliseconds.
 pub fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }

@@ -1,5 +1,4 @@
-//! `swell server` on loopback with a temporary data folder. Knows how it is started and reached,
-//! not what is measured.
+//! Starts and drives a `swell server` on loopback, with a temporary data directory.
 
 use std::{
     fs,
@@ -26,11 +25,11 @@ use crate::{
 /// How long a server may take until it is ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// A server and all that it keeps.
+/// A server with its data directory.
 #[derive(Debug)]
 pub struct Server {
     program: PathBuf,
-    /// Further arguments of the next start.
+    /// Additional arguments for the next start.
     arguments: Vec<String>,
     pub listen: SocketAddr,
     peer_listen: SocketAddr,
@@ -45,7 +44,7 @@ impl Server {
         Self::start_with(setup, &[]).await
     }
 
-    /// The same with more arguments.
+    /// Like `start`, with additional arguments.
     pub async fn start_with(setup: &Setup, arguments: &[&str]) -> Result<Self> {
         let server = Self::new(setup, folder()?, arguments)?;
         found(&server.program, &server.data()).await?;
@@ -63,8 +62,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a server on `folder`, whose `data` somebody wrote and gave to [`found`], and waits
-    /// until it is ready.
+    /// Starts a server on `folder`, and waits until it is ready. The caller must have written the
+    /// subdirectory `data` and passed it to [`found`].
     pub async fn start_on(setup: &Setup, folder: tempfile::TempDir) -> Result<Self> {
         Self::new(setup, folder, &[])?.started().await
     }
@@ -102,14 +101,15 @@ impl Server {
         self.process.as_ref().context("the server does not run")
     }
 
-    /// Returns the server's data folder.
+    /// Returns the server's data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
-    /// Starts the server again over what it kept.
+    /// Restarts the server on its existing data.
     pub async fn resume(&mut self) -> Result<()> {
-        // One token stands for thousands of clients. Arguments take precedence.
+        // Turns off the limits per token, because one token stands in for thousands of clients.
+        // Arguments override this file.
         let settings = self.folder.path().join("server.toml");
         fs::write(&settings, "token_rate = 0\ntoken_concurrency = 0\n")?;
         let mut command = swell(&self.program);
@@ -123,7 +123,7 @@ impl Server {
         process.listens(self.listen).await?;
         let process = self.process.insert(process);
         let deadline = Instant::now() + READY_WITHIN;
-        // Its tokens may not be written yet; whether it is ready anybody may ask.
+        // The server may not have written its tokens yet, but the readiness check needs no token.
         let api = Api {
             server: (Ipv4Addr::LOCALHOST, self.listen.port()).into(),
             token: "none".to_owned(),
@@ -140,7 +140,7 @@ impl Server {
         Ok(())
     }
 
-    /// Whether it runs, and the end of what it logged.
+    /// Describes whether the server is running, with the end of its log.
     pub fn condition(&mut self) -> String {
         let Some(process) = &mut self.process else { return "the server does not run".to_owned() };
         let runs = process.runs().unwrap_or_default();
@@ -151,15 +151,15 @@ impl Server {
         )
     }
 
-    /// Creates a token and returns its secret. A gateway's is for all environments.
+    /// Creates a token and returns its secret. A gateway's token is valid for all environments.
     pub async fn create_token(&self, role: Role, name: &str) -> Result<String> {
         let request =
             json!({ "name": name, "role": role, "all_environments": role == Role::Gateway });
         Ok(self.api()?.connect().await?.create_token(&request).await?)
     }
 
-    /// Creates a token with which so many simulated agents join the first zone. `arguments` of
-    /// `swell cluster token` grant more.
+    /// Creates a join token that admits `uses` simulated agents to the first zone. `arguments` are
+    /// passed to `swell cluster token`, to grant more.
     pub async fn join_token(&self, uses: u32, arguments: &[&str]) -> Result<String> {
         let line =
             format!("cluster token --role agent --region simulated --zone zone-0 --uses {uses}");
@@ -180,7 +180,7 @@ impl Server {
             .to_owned())
     }
 
-    /// The API, as an admin.
+    /// An API client with the admin's token.
     pub fn api(&self) -> Result<Api> {
         Ok(Api { server: self.listen, token: self.admin_token()? })
     }
@@ -205,7 +205,7 @@ impl Server {
         self.process.take().context("the server does not run")?.kill().await
     }
 
-    /// Ends the server and removes what it kept.
+    /// Stops the server and removes its data.
     pub async fn stop(mut self) -> Result<()> {
         match self.process.take() {
             Some(process) => process.stop().await,
@@ -221,8 +221,8 @@ impl Server {
         Ok(())
     }
 
-    /// Makes a release of a folder with one file, described by the pipeline file `file`; the
-    /// release's id.
+    /// Makes a release from a directory with one file, described by the pipeline file `file`.
+    /// Returns the release's id.
     pub async fn push(
         &self,
         pipeline: &str,
@@ -234,7 +234,7 @@ impl Server {
         fs::create_dir(&dir)?;
         fs::write(&toml, file)?;
         fs::write(dir.join("content"), content)?;
-        // Each release is said to be built from a commit of its own.
+        // Each release claims a different commit.
         let commit = format!("{:040x}", self.pushes.fetch_add(1, Ordering::Relaxed) + 1);
         let mut command = self.client()?;
         command
@@ -262,14 +262,14 @@ impl Server {
         Ok(format!("{pipeline}@{newest}"))
     }
 
-    /// Moves an environment to a release; the rollout's id.
+    /// Deploys a release to an environment, and returns the rollout's id.
     pub async fn deploy(&self, pipeline: &str, environment: &str, release: &str) -> Result<String> {
         let body = json!({ "pipeline": pipeline, "environment": environment, "release": release });
         let rollout = self.api()?.post("/v1/rollouts", &body).await?;
         Ok(rollout["id"].as_str().context("a rollout without an id")?.to_owned())
     }
 
-    /// Waits until a rollout has ended; its state.
+    /// Waits until a rollout has ended, and returns its state.
     pub async fn ended(&self, rollout: &str, limit: Duration) -> Result<String> {
         let mut connection = self.api()?.connect().await?;
         let deadline = Instant::now() + limit;
@@ -289,7 +289,7 @@ impl Server {
     }
 }
 
-/// Founds a cluster in `data`, which is empty or holds a history on which no server has run.
+/// Initializes a cluster in `data`, which is empty or holds a history on which no server has run.
 pub async fn found(program: &Path, data: &Path) -> Result<()> {
     let output = swell(program)
         .args(["cluster", "init", "--config=/dev/null", "--data"])
@@ -310,7 +310,7 @@ async fn is_ready(api: &Api) -> bool {
     answer.is_ok_and(|(status, _)| status == hyper::StatusCode::OK)
 }
 
-/// The program, away from this user's settings.
+/// A command for `program` that ignores this user's settings.
 pub fn swell(program: &Path) -> Command {
     let mut command = Command::new(program);
     command

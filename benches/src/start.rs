@@ -1,9 +1,10 @@
-//! A push until the first command of its build, beside what no one can leave out: checking out the
-//! commit with git and starting a container, here runc. What is left beside our own container is
-//! our overhead: queue, scheduling, records.
+//! Measures the time from a push to the first command of its build. The baseline is the unavoidable
+//! work: checking out the commit with git, and starting a container with runc. The time that
+//! remains after the checkout and our own container is our overhead: the queue, scheduling and
+//! records.
 //!
-//! Both ends are stamped by the machine's clock: the server's when it takes the push, and the
-//! command itself, which prints the time.
+//! Both ends use the machine's clock. The server records when it accepts the push, and the command
+//! prints the time at which it runs.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -27,18 +28,18 @@ use crate::{
     server::Server,
 };
 
-/// How often both are measured, after a few times that do not count.
+/// How often both sides are measured, after a few warm-up rounds.
 const ROUNDS: usize = 15;
 const WARM_UP: usize = 2;
 
-/// Files of the repository, and bytes of each.
+/// The number of files in the repository, and the size of each in bytes.
 const FILES: usize = 200;
 const FILE_BYTES: usize = 2000;
 
 /// How long a build may take.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Between two looks at a build.
+/// The interval at which a build is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the command prints before the time.
@@ -114,7 +115,7 @@ async fn create_repository(git: &Path, repository: &Path) -> Result<()> {
     run_git(git, repository, &["init", "--quiet", "--initial-branch=main"]).await
 }
 
-/// git without the user's own settings.
+/// Runs git without the user's own settings.
 pub async fn run_git(git: &Path, folder: &Path, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new(git);
     command
@@ -142,8 +143,8 @@ pub async fn run_git(git: &Path, folder: &Path, arguments: &[&str]) -> Result<()
     Ok(())
 }
 
-/// Milliseconds from when the newest build was asked for until its command ran; waits until it has
-/// ended.
+/// Waits until the newest build has ended. Returns the milliseconds from its request until its
+/// command ran.
 async fn until_first_command(server: &Server, round: usize) -> Result<f64> {
     let mut connection = server.api()?.connect().await?;
     let deadline = Instant::now() + WAIT_MAX;

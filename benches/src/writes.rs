@@ -1,12 +1,14 @@
-//! Durable commands a second: one or three servers beside as many etcd, with the same client at the
-//! leader, the same sizes and file system, and fsync in both. Our servers speak TLS with each
-//! other, and those of etcd do not.
+//! Measures durable commands per second, on one or three servers and on as many etcd members. Both
+//! sides have the same client at the leader, the same sizes and file system, and fsync. Our servers
+//! use TLS between each other, and the etcd members do not.
 //!
-//! Ours is a command over the HTTP API that rewrites a small record whatever it was (an
-//! environment's freeze, with a reason of 256 bytes): it passes authentication, the rules, the log
-//! and the state machine, and leaves an event. etcd's is a `Put` of 256 bytes, by the same client
-//! over its JSON API, and by a client of its own over gRPC, its fastest way. Each client has a
-//! connection and a record of its own.
+//! Our write is a command over the HTTP API that overwrites a small record: an environment's
+//! freeze, with a reason of 256 bytes. It passes authentication, the rules, the log and the state
+//! machine, and leaves an event.
+//!
+//! etcd's write is a `Put` of 256 bytes. It is sent by the same client over etcd's JSON API, and by
+//! a separate client over gRPC, which is etcd's fastest interface. Each client has its own
+//! connection and its own record.
 
 use std::{fmt, future::Future, time::Duration};
 
@@ -31,7 +33,7 @@ use crate::{
 /// Bytes of each value.
 const VALUE_BYTES: usize = 256;
 
-/// Clients at once.
+/// The numbers of concurrent clients that are measured.
 const CLIENTS: [usize; 4] = [1, 16, 64, 256];
 
 /// How often both sides are measured.
@@ -112,7 +114,7 @@ fn environment(client: usize) -> String {
     format!("bench-{client}")
 }
 
-/// Creates the records of so many clients.
+/// Creates one record for each of this many `clients`.
 pub async fn create_environments(api: &Api, clients: usize) -> Result<()> {
     for client in 0..clients {
         api.post("/v1/environments", &json!({ "name": environment(client) })).await?;
@@ -125,7 +127,7 @@ pub fn freeze_path(client: usize) -> String {
     format!("/v1/environments/{}/freeze", environment(client))
 }
 
-/// Clients that write as fast as they can beside something else that is measured.
+/// Clients that write as fast as they can, as background load for another measurement.
 pub struct Load {
     stop: watch::Sender<bool>,
     clients: JoinSet<Result<Duration>>,
@@ -152,7 +154,7 @@ impl Load {
         Ok(Self { stop, clients })
     }
 
-    /// Ends the clients. Returns the time of the slowest write, or why one failed.
+    /// Stops the clients. Returns the duration of the slowest write, or the error of a failed one.
     pub async fn stop(self) -> Result<Duration> {
         self.stop.send_replace(true);
         self.clients
@@ -233,7 +235,7 @@ async fn etcd_grpc(etcd: &Etcd, count: usize) -> Result<Vec<GrpcClient>> {
     Ok(clients)
 }
 
-/// What was measured of one side in one round.
+/// The measurements of one side in one round.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     per_second: f64,

@@ -1,5 +1,4 @@
-//! A user of the HTTP API: one kept-alive connection, one request at a time. Knows paths and JSON,
-//! not what they mean.
+//! A client of the HTTP API, with one kept-alive connection and one request at a time.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -19,14 +18,14 @@ use tokio::{
 
 use crate::{Error, connect::open_tcp};
 
-/// Time for a whole request.
+/// The timeout for a whole request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Where a server is, and as whom it is spoken to.
+/// The address of a server, and the token to authenticate with.
 #[derive(Clone)]
 pub struct Api {
     pub server: SocketAddr,
-    /// Empty for a server that knows no tokens: none is sent.
+    /// If empty, no token is sent. That suits a server without authentication.
     pub token: String,
 }
 
@@ -63,7 +62,7 @@ impl Api {
         self.connect().await?.json(Method::GET, path, None).await
     }
 
-    /// Sends `body` to `path`; what was answered.
+    /// Posts `body` to `path`, and returns the answer.
     ///
     /// # Errors
     /// When the server cannot be reached or refuses.
@@ -146,10 +145,10 @@ impl Connection {
         Err(Error::TimedOut { doing: "creating a token".to_owned(), limit: ANSWER_WITHIN })
     }
 
-    /// Sends and reads JSON; an answer without success is an error.
+    /// Sends and reads JSON. Any status other than success is an error.
     ///
     /// # Errors
-    /// When the connection breaks, the server refuses, or the answer is no JSON.
+    /// When the connection breaks, the server refuses, or the answer is not JSON.
     pub async fn json(
         &mut self,
         method: Method,

@@ -1,4 +1,4 @@
-//! The clients that a server has beside its agents: gateways and watchers. Each connects again when
+//! The clients of a server other than its agents: gateways and event watchers. Each reconnects when
 //! its connection ends.
 
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct ClientTotals {
 }
 
 impl Clients {
-    /// Adds a gateway that serves every service; `api` has the token of that `name`.
+    /// Adds a gateway that serves every service. `api` must hold the token of the gateway `name`.
     pub fn add_gateway(&mut self, name: String, api: Api) {
         let routes = self.routes.clone();
         self.tasks.spawn(async move {

@@ -1,5 +1,5 @@
-//! Connections by the tens of thousands: descriptors, source addresses and small buffers. Knows
-//! nothing of what is said over them.
+//! Opens connections by the tens of thousands, which takes enough file descriptors, several source
+//! addresses and small buffers.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -19,24 +19,25 @@ use tokio::{
 
 use crate::Error;
 
-/// Time for each step of a session. A server that admits tens of thousands at once makes some wait.
+/// The timeout for each step of a session. A server that admits tens of thousands of clients at
+/// once makes some of them wait.
 const CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
-/// Connections from one source address to one server. Linux has 28,232 ephemeral ports by default
-/// and tries the even ones first: once those are used up, each further connection takes
+/// The most connections from one source address to one server. Linux has 28,232 ephemeral ports by
+/// default, and tries the even ones first. Once those are used up, each further connection takes
 /// milliseconds of searching.
 const CONNECTIONS_PER_ADDRESS: u32 = 2_000;
 
 /// Descriptors that a process needs besides its connections.
 const OTHER_FILES: u64 = 256;
 
-/// Buffer of a connection's frames in bytes; larger frames grow it.
+/// The initial size of a connection's frame buffer in bytes. Larger frames grow it.
 const BUFFER_BYTES: usize = 4096;
 
-/// Lets this process have `connections` of them open at once.
+/// Raises this process's limit on open files, so that it can hold this many `connections`.
 ///
 /// # Errors
-/// When the hard limit is lower.
+/// When the hard limit is lower and cannot be raised.
 pub fn allow(connections: u32) -> Result<(), Error> {
     let wanted = u64::from(connections) + OTHER_FILES;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(Error::Limit)?;
@@ -51,8 +52,8 @@ pub fn allow(connections: u32) -> Result<(), Error> {
         .map_err(|_| Error::OpenFiles { wanted, hard })
 }
 
-/// The loopback address from which connection `number` comes; other servers than loopback ones are
-/// reached as the system likes.
+/// The loopback source address for connection `number`. `None` leaves the choice to the system, as
+/// for any server that is not on loopback.
 fn source(number: u32, server: SocketAddr) -> Option<IpAddr> {
     let offset = number / CONNECTIONS_PER_ADDRESS;
     (server.ip().is_loopback() && server.is_ipv4() && offset > 0)
@@ -62,7 +63,8 @@ fn source(number: u32, server: SocketAddr) -> Option<IpAddr> {
 async fn tcp(server: SocketAddr, number: u32) -> std::io::Result<TcpStream> {
     let socket = if server.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if let Some(source) = source(number, server) {
-        // The port is chosen with the connection, so that other source addresses can have it too.
+        // Defers the choice of the port until the connect, so that other source addresses can use
+        // the same port.
         setsockopt(&socket, IpBindAddressNoPort, &true)?;
         socket.bind(SocketAddr::new(source, 0))?;
     }

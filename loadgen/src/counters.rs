@@ -1,5 +1,5 @@
-//! What the generator saw: how many sessions are open, what went over them, and when targets were
-//! assigned a release and settled on it. Must not know how it came about.
+//! The generator's measurements: how many sessions are open, what was sent over them, and when
+//! targets were assigned a release and became healthy or failed on it.
 
 use std::{
     collections::BTreeMap,
@@ -27,11 +27,11 @@ pub struct Counters {
     pub frames_received: AtomicU64,
     pub bytes_sent: AtomicU64,
     pub bytes_received: AtomicU64,
-    /// Frames with reports, those sent again included.
+    /// Frames with reports, including resent ones.
     pub report_frames: AtomicU64,
     /// Frames with a desired state.
     pub desired_frames: AtomicU64,
-    /// Frames with the flags of a deployment that agents got.
+    /// Frames in which agents received the flags of a deployment.
     pub flag_frames: AtomicU64,
     timeline: Mutex<Timeline>,
     changed: Notify,
@@ -76,7 +76,7 @@ pub struct ReleaseSpans {
     pub assigned: Span,
     /// Targets that became healthy on it.
     pub healthy: Span,
-    /// Targets that failed to.
+    /// Targets that failed to become healthy on it.
     pub failed: Span,
 }
 
@@ -84,17 +84,17 @@ pub struct ReleaseSpans {
 #[derive(Debug, Clone, Default)]
 pub struct Timeline {
     releases: BTreeMap<ReleaseId, ReleaseSpans>,
-    /// Targets that were told to run nothing more of a pipeline.
+    /// Targets from whose desired state a pipeline was removed.
     removed: BTreeMap<PipelineName, Span>,
 }
 
 impl Timeline {
-    /// What happened to `release`; nothing where it was never assigned.
+    /// What happened to `release`. Empty if it was never assigned.
     pub fn release(&self, release: &ReleaseId) -> ReleaseSpans {
         self.releases.get(release).copied().unwrap_or_default()
     }
 
-    /// What happened to targets that should run nothing of `pipeline` any more.
+    /// The removals of `pipeline` from the desired states of targets.
     pub fn removed(&self, pipeline: &PipelineName) -> Span {
         self.removed.get(pipeline).copied().unwrap_or_default()
     }
@@ -103,18 +103,18 @@ impl Timeline {
 /// Something that happened to one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// It should run this release from now on.
+    /// The target should run this release from now on.
     Assigned(ReleaseId),
-    /// It should run nothing of this pipeline from now on.
+    /// The target should run nothing of this pipeline from now on.
     Removed(PipelineName),
-    /// It became healthy on this release.
+    /// The target became healthy on this release.
     Healthy(ReleaseId),
-    /// It failed to become healthy on it.
+    /// The target failed to become healthy on this release.
     Failed(ReleaseId),
 }
 
 impl Counters {
-    /// Adds one to one of the public totals.
+    /// Adds `count` to one of the public totals.
     pub fn add(counter: &AtomicU64, count: u64) {
         counter.fetch_add(count, Ordering::Relaxed);
     }
@@ -125,7 +125,7 @@ impl Counters {
         self.changed.notify_waiters();
     }
 
-    /// Adds one, and lets those know who wait.
+    /// Adds one to `counter`, and wakes all waiters.
     pub(crate) fn count(&self, counter: &AtomicU64) {
         Self::add(counter, 1);
         self.changed.notify_waiters();
@@ -163,7 +163,7 @@ impl Counters {
         self.changed.notify_waiters();
     }
 
-    /// Forgets the timeline: what comes from now on is counted from zero.
+    /// Clears the timeline, so that counting restarts at zero.
     pub fn clear_timeline(&self) {
         *self.timeline.lock().unwrap_or_else(PoisonError::into_inner) = Timeline::default();
     }
@@ -211,7 +211,8 @@ impl Counters {
             loop {
                 let changed = self.changed.notified();
                 tokio::pin!(changed);
-                // From here on no change is missed, though it came before the wait.
+                // Registers for notifications before checking the condition, so that no change is
+                // missed.
                 changed.as_mut().enable();
                 {
                     let timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);

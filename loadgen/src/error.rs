@@ -8,9 +8,9 @@ pub enum Error {
     /// The server could not be reached.
     #[error("failed to connect to {server}: {source}; is the server running?")]
     Connect {
-        /// The server.
+        /// Address of the server.
         server: SocketAddr,
-        /// What the system said.
+        /// The error of the operating system.
         source: io::Error,
     },
     /// A session could not be opened or ended.
@@ -22,23 +22,23 @@ pub enum Error {
     /// The server closed the connection.
     #[error("{server} closed the connection")]
     Closed {
-        /// The server.
+        /// Address of the server.
         server: SocketAddr,
     },
-    /// The server said nothing, or took nothing, for too long.
+    /// The server neither sent nor accepted data for too long.
     #[error("{doing} took longer than {limit:?}")]
     TimedOut {
-        /// What was waited for.
+        /// The operation that timed out.
         doing: String,
         /// Time that was allowed.
         limit: Duration,
     },
-    /// A message of another protocol, or an answer that is no JSON.
+    /// A message of another protocol, or an answer that is not JSON.
     #[error(
         "failed to read a message of {server}: {what}; build generator and server from the same commit"
     )]
     Message {
-        /// The server.
+        /// Address of the server.
         server: SocketAddr,
         /// What the parser or the protocol expected and did not find.
         what: String,
@@ -46,9 +46,9 @@ pub enum Error {
     /// An HTTP request failed on the way.
     #[error("request to {server} broke: {source}")]
     Http {
-        /// The server.
+        /// Address of the server.
         server: SocketAddr,
-        /// What the library said.
+        /// The error of the HTTP library.
         source: hyper::Error,
     },
     /// The server refused a request.
@@ -66,7 +66,7 @@ pub enum Error {
     /// A token or path that no HTTP header or request can hold.
     #[error("failed to make a request: {0}; correct the token or the path")]
     Request(String),
-    /// This process may not have as many connections.
+    /// The limit on open files is too low for this many connections.
     #[error(
         "{wanted} open files are needed and {hard} are allowed; raise the hard limit with `ulimit -Hn {wanted}`"
     )]

@@ -1,5 +1,5 @@
-//! Many simulated agents against one cluster: their names and places, how they come, and how they
-//! come back. Must not know what is said.
+//! Runs many simulated agents against one cluster: their names and locations, and how they connect
+//! and reconnect.
 
 use std::{
     collections::BTreeMap,
@@ -34,40 +34,42 @@ use crate::{
     target::SimulatedTarget,
 };
 
-/// Connections over which tokens are created at once, so that many share a sync of the log.
+/// The number of concurrent connections that create tokens, so that many tokens share one sync of
+/// the log.
 const ENROLLING_AT_ONCE: usize = 32;
 const JOINING_AT_ONCE: usize = 8;
 
 /// Which agents are simulated.
 #[derive(Clone)]
 pub struct FleetOptions {
-    /// Each agent tries them in an order of its own.
+    /// The servers' addresses. Each agent tries them in its own random order.
     pub servers: Vec<SocketAddr>,
-    /// The proof of each agent: see [`FleetOptions::enrolled`] and [`FleetOptions::joined`].
+    /// The credential of each agent: see [`FleetOptions::enrolled`] and [`FleetOptions::joined`].
     pub credentials: Arc<BTreeMap<TargetName, Credential>>,
     /// Number of agents.
     pub agents: u32,
-    /// Number of the first one: several generators share a fleet by beginning at different numbers.
+    /// The number of the first agent. Several generators share a fleet by starting at different
+    /// numbers.
     pub first: u32,
-    /// Names begin with this; the number follows.
+    /// Each agent's name is this prefix followed by its number.
     pub name_prefix: String,
-    /// Labels of all of them.
+    /// The labels of every agent.
     pub labels: BTreeMap<String, String>,
-    /// Region of all of them.
+    /// The region of every agent.
     pub region: String,
-    /// Zones of that region over which they are spread.
+    /// The number of zones in that region over which the agents are spread.
     pub zones: u32,
-    /// Address of number 0; each next target has the next address.
+    /// The address of agent number 0. The following agents get consecutive addresses.
     pub first_address: Ipv4Addr,
     /// Time over which the first sessions are opened.
     pub ramp: Duration,
-    /// Decides all that is random.
+    /// The seed for all random choices.
     pub seed: u64,
 }
 
 impl FleetOptions {
-    /// `agents` of them, spread over three zones, at addresses that nothing is reached at, opened
-    /// within a second for each 1,000.
+    /// Default options for this many `agents`. They are spread over three zones, have addresses
+    /// where nothing listens, and connect at a rate of 1,000 per second.
     pub fn new(server: SocketAddr, agents: u32) -> Self {
         Self {
             servers: vec![server],
@@ -95,9 +97,9 @@ impl FleetOptions {
         Ok(Self { credentials: Arc::new(created.into_iter().flatten().collect()), ..self })
     }
 
-    /// Lets each agent join with `token` and a key of its own, for sessions over TLS. Their
-    /// addresses are then on loopback, as their connections must be: a machine that joined has no
-    /// other address than its own.
+    /// Lets each agent join with `token` and its own key, for sessions over TLS. The agents get
+    /// loopback addresses, because a joined machine may only claim its own address, and their
+    /// connections come from loopback.
     ///
     /// # Errors
     /// When no server can be reached, or the token has too few uses.
@@ -154,7 +156,7 @@ impl FleetOptions {
     fn target(&self, number: u32) -> Result<SimulatedTarget, IdError> {
         let name: TargetName = format!("{}{number:05}", self.name_prefix).parse()?;
         let info = TargetInfo {
-            // So that the servers compute and send plans, as they do for real agents.
+            // With peer information, the servers compute and send plans as they do for real agents.
             peer: Some(PeerInfo { key: Digest::of(name.as_str().as_bytes()), port: Some(7402) }),
             name,
             region: self.region.clone(),
@@ -174,7 +176,7 @@ impl FleetOptions {
     }
 }
 
-/// Running agents. Dropped, they vanish as if their machines had.
+/// Running agents. On drop they vanish, as if their machines had lost power.
 pub struct Fleet {
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -186,15 +188,15 @@ pub struct Fleet {
 pub struct StoppedFleet {
     targets: Vec<SimulatedTarget>,
     options: FleetOptions,
-    /// Zero of the clock that the targets go by.
+    /// The moment at which the targets' clock was zero.
     started: Instant,
 }
 
 impl Fleet {
-    /// Lets new agents come.
+    /// Creates new agents and starts connecting them.
     ///
     /// # Errors
-    /// When this process may not have so many connections.
+    /// When this process may not open that many connections.
     pub fn start(options: FleetOptions) -> Result<Self, Error> {
         let numbers = options.first..options.first.saturating_add(options.agents);
         let targets = numbers.map(|number| options.target(number)).collect::<Result<Vec<_>, _>>();
@@ -202,7 +204,7 @@ impl Fleet {
         StoppedFleet { targets, options, started: Instant::now() }.start()
     }
 
-    /// What the agents saw.
+    /// The measurements of all agents.
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
@@ -233,10 +235,10 @@ impl Fleet {
 }
 
 impl StoppedFleet {
-    /// Lets the agents come (again), with counters that begin at zero.
+    /// Connects or reconnects the agents, with counters that begin at zero.
     ///
     /// # Errors
-    /// When this process may not have so many connections.
+    /// When this process may not open that many connections.
     pub fn start(self) -> Result<Fleet, Error> {
         let Self { targets, options, started } = self;
         connect::allow(options.agents)?;
@@ -257,7 +259,7 @@ impl StoppedFleet {
     }
 }
 
-/// Keeps an agent's session until `stop`, with the waits of a real agent.
+/// Keeps an agent connected until `stop`, with the same backoff as a real agent.
 async fn keep(
     shared: Arc<Shared>,
     number: u32,
@@ -276,7 +278,8 @@ async fn keep(
         let mut welcomed = false;
         let ended = tokio::select! {
             () = stop.cancelled() => return target,
-            // On the heap only while it lasts: an agent that waits is small.
+            // The session's future is boxed, so that an agent that waits to reconnect uses little
+            // memory.
             ended = Box::pin(session::run(&shared, &servers, number, &mut target, &mut welcomed)) => ended,
         };
         if welcomed {

@@ -1,5 +1,5 @@
-//! A simulated gateway: it takes every update of its routes and says by which it would serve. It
-//! keeps no routes and forwards nothing.
+//! A simulated gateway. It receives every update of its routes, and confirms the state version that
+//! it would serve. It stores no routes and forwards nothing.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -31,10 +31,10 @@ pub struct Received {
     pub state_version: StateVersion,
 }
 
-/// Runs a gateway's session until the server ends it; `received` follows what comes.
+/// Runs a gateway's session until the server ends it, and keeps `received` up to date.
 ///
 /// # Errors
-/// Always: why the session ended.
+/// Always fails in the end, with the reason why the session ended.
 pub async fn run(
     server: SocketAddr,
     token: &str,
@@ -84,8 +84,8 @@ pub async fn run(
                 }));
                 if !update.more {
                     state_version = update.to;
-                    // At once, as a real one does: agents wait for it before they end old
-                    // instances.
+                    // Confirms at once, as a real gateway does. Agents wait for this confirmation
+                    // before they stop old instances.
                     session.send(&GatewayToServer::Routed { state_version }).await?;
                 }
             }

@@ -1,8 +1,9 @@
-//! Simulated clients of a Groundswell server, by the tens of thousands in one process: agents whose
-//! instances are simulated, gateways, runners, and watchers of events. The connections and the
-//! messages are real. Used by benchmarks and by hand (`swell-loadgen`).
+//! Simulated clients of a Groundswell server, by the tens of thousands in one process: agents with
+//! simulated instances, gateways, runners, and watchers of events. The connections and the messages
+//! are real. Benchmarks use this library, and `swell-loadgen` runs it by hand.
 //!
-//! It must not know how a server works: it sees what an agent, a gateway or a user sees.
+//! The crate must not depend on a server's internals. It sees only what an agent, a gateway or a
+//! user sees.
 
 pub mod api;
 pub mod clients;

@@ -1,5 +1,5 @@
-//! `swell-loadgen`: simulated agents against a cluster, by hand. Prints its totals every few
-//! seconds until Ctrl-C.
+//! `swell-loadgen`: runs simulated agents against a cluster from the command line. Prints its
+//! totals every few seconds until Ctrl-C.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -17,13 +17,13 @@ use tokio::time::interval;
 /// Simulates a fleet of agents over real sessions
 #[derive(Debug, Parser)]
 struct Args {
-    /// Server on this machine to connect to; once for each
+    /// Address of a server on this machine; repeat for each server
     #[arg(long = "server", default_value = "127.0.0.1:7400", value_name = "ADDR")]
     servers: Vec<SocketAddr>,
-    /// Join token with a use for each agent, whose sessions are then over TLS
+    /// Join token with one use for each agent; the sessions then use TLS
     #[arg(long, env = "SWELL_JOIN", value_name = "TOKEN", hide_env_values = true)]
     join: Option<String>,
-    /// Token of an administrator, with which one is created for each agent
+    /// Administrator's token, used to create a token for each agent
     #[arg(
         long,
         env = "SWELL_TOKEN",
@@ -35,23 +35,22 @@ struct Args {
     /// Number of agents
     #[arg(long, default_value_t = 1000, value_name = "N")]
     agents: u32,
-    /// Number of the first agent; several generators share a fleet by beginning at different
-    /// numbers
+    /// Number of the first agent; use different numbers to run several generators on one fleet
     #[arg(long, default_value_t = 0, value_name = "N")]
     first: u32,
-    /// Region of every agent; they are spread over three zones of it
+    /// Region of every agent; the agents are spread over three zones in it
     #[arg(long, default_value = "simulated", value_name = "NAME")]
     region: String,
-    /// Label of every agent, as NAME=VALUE; once for each
+    /// Label of every agent, as NAME=VALUE; repeat for each label
     #[arg(long = "label", value_name = "LABEL", value_parser = label)]
     labels: Vec<(String, String)>,
-    /// Address of the first target; each next one has the next address
+    /// Address of the first target; the others get consecutive addresses
     #[arg(long, default_value = "10.0.0.1", value_name = "IP")]
     address: Ipv4Addr,
-    /// Seconds over which the first sessions are opened; one for each 1,000 agents unless given
+    /// Seconds over which the first sessions are opened; by default one second per 1,000 agents
     #[arg(long, value_name = "SECONDS")]
     ramp: Option<u64>,
-    /// Decides all that is random
+    /// Seed for all random choices
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
     /// Seconds between two lines of totals

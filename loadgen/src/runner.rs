@@ -1,5 +1,5 @@
-//! The session of a simulated runner with room for a thousand builds. Knows nothing of what becomes
-//! of its attempts.
+//! The session of a simulated runner with room for a thousand builds. The caller handles the
+//! assigned attempts.
 
 use swell_model::{
     build::{
@@ -15,11 +15,11 @@ use tokio::{sync::mpsc, time::timeout};
 
 use crate::{Error, api::Api, connect::open_session};
 
-/// Passes each attempt that is assigned to `assigned` once, and claims to work on it until the
-/// server takes it back.
+/// Sends each new assignment to `assigned` once, and claims the attempt in heartbeats until the
+/// server withdraws it.
 ///
 /// # Errors
-/// Why the session ended, unless `assigned` was closed.
+/// When the session ends. Closing `assigned` is not an error.
 pub async fn run(api: &Api, assigned: mpsc::Sender<Assignment>) -> Result<(), Error> {
     let mut session: Session<ServerToRunner, RunnerToServer> =
         open_session(&Client::RUNNER, api.server, 0, &Credential::Token(api.token.clone())).await?;

@@ -1,5 +1,5 @@
-//! The session of one simulated agent, from its hello to its end. Must not know what instances do:
-//! it carries a [`SimulatedTarget`]'s messages and tells it what the server says.
+//! The session of one simulated agent, from its hello to its end. It only carries messages between
+//! the server and a [`SimulatedTarget`], which simulates the instances.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -18,12 +18,12 @@ use crate::{
     target::{Message, SimulatedTarget},
 };
 
-/// Why a session ended that did not break.
+/// The reason why a server ended a session in an orderly way.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
     /// The server will never accept this agent.
     Refused(Refusal),
-    /// The server asks to try again after so long.
+    /// The server asks the agent to retry after this delay.
     Busy(Millis),
 }
 
@@ -47,11 +47,11 @@ impl Shared {
     }
 }
 
-/// Runs the generator's `number`-th session until the server ends it. It is with the first of
-/// `servers` that opens one. `welcomed` is set when the server has let the agent in.
+/// Runs the generator's `number`-th session until the server ends it. Uses the first of `servers`
+/// that accepts a session. `welcomed` is set once the server has admitted the agent.
 ///
 /// # Errors
-/// When it cannot be opened, breaks, or the server is silent for too long.
+/// When the session cannot be opened or breaks, or the server is silent for too long.
 pub async fn run(
     shared: &Shared,
     servers: &[SocketAddr],
@@ -77,7 +77,8 @@ pub async fn run(
     shared.counters.opened();
     let _open = Open(&shared.counters);
     loop {
-        // What is due is not put off by a server that sends without pause.
+        // Advances on every iteration, so that a server that sends continuously cannot delay due
+        // work.
         target.advance(shared.now());
         shared.counters.record(target.take_notices());
         while let Some(message) = target.take_message() {

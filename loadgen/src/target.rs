@@ -1,11 +1,13 @@
 //! One simulated target: what it should run, what its instances do, and which reports a server has
-//! not acknowledged. A pure state machine of desired states, acknowledgements and time; must not
-//! know of sockets or of other targets.
+//! not acknowledged. It is a pure state machine, driven by desired states, acknowledgments and
+//! time, without sockets or knowledge of other targets.
 //!
-//! Instances behave as their service's environment says ([`START_MS`], [`FAIL_PERCENT`],
-//! [`STALL_PERCENT`]), so that a release's pipeline file decides, on every target the same for the
-//! same seed. As a real agent's would, a new instance starts beside the old one, which serves until
-//! the new one is healthy and drains until gateways no longer route to it.
+//! A service's environment variables ([`START_MS`], [`FAIL_PERCENT`], [`STALL_PERCENT`]) control
+//! how its instances behave. So a release's pipeline file determines the outcome, which is
+//! reproducible on every target for a given seed.
+//!
+//! As with a real agent, a new instance starts beside the old one. The old one serves until the new
+//! one is healthy, and then drains until gateways no longer route to it.
 
 use std::{
     cell::RefCell,
@@ -37,21 +39,21 @@ pub const START_MS: &str = "SIMULATED_START_MS";
 /// healthy, 0 to 100.
 pub const FAIL_PERCENT: &str = "SIMULATED_FAIL_PERCENT";
 
-/// Environment variable of a service: the share of targets, besides, on which its instances neither
-/// become healthy nor fail, 0 to 100.
+/// Environment variable of a service: the additional share of targets on which its instances
+/// neither become healthy nor fail, 0 to 100.
 pub const STALL_PERCENT: &str = "SIMULATED_STALL_PERCENT";
 
-/// How long an instance that left waits for gateways, in milliseconds, should no server say that
-/// they know.
+/// The longest that a replaced instance drains, in milliseconds, if no server confirms that
+/// gateways have stopped routing to it.
 const DRAIN_MAX_MS: u64 = 10_000;
 
-/// Output that a failure carries, in bytes: what a crashing program prints.
+/// The bytes of output in a failure report, standing in for what a crashing program prints.
 const FAILURE_OUTPUT_BYTES: usize = 1024;
 
 /// A message with reports that was not acknowledged yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Place in the incarnation's order, from 1.
+    /// The message's sequence number within the agent's incarnation, starting at 1.
     pub sequence: u64,
     pub reports: Vec<Report>,
 }
@@ -66,8 +68,8 @@ pub struct SimulatedTarget {
     desired_hash: Option<Digest>,
     assigned_by: BTreeMap<PipelineName, AssignedBy>,
     pipelines: BTreeMap<PipelineName, Pipeline>,
-    /// Pipelines with instances that start or drain. A frame costs the same however many others
-    /// there are.
+    /// The pipelines with starting or draining instances. This list keeps the cost of a frame
+    /// independent of the number of other pipelines.
     changing: Vec<PipelineName>,
     outbox: Vec<PipelineName>,
     unacknowledged: VecDeque<Message>,
@@ -96,7 +98,7 @@ struct Running {
 #[derive(Debug)]
 struct Starting {
     instances: Running,
-    /// When it is healthy or has failed; `None`: never.
+    /// The time at which the instance becomes healthy or fails. `None` if it stalls forever.
     until: Option<u64>,
     fails: bool,
 }
@@ -104,14 +106,14 @@ struct Starting {
 #[derive(Debug)]
 struct Draining {
     instances: Running,
-    /// Message that said that it no longer serves.
+    /// The sequence number of the message that reported that the instance no longer serves.
     sequence: u64,
     until: u64,
 }
 
 impl SimulatedTarget {
-    /// A target that runs nothing. `seed` decides together with a release whether its instances
-    /// fail here.
+    /// A target that runs nothing. `seed` and a release together determine whether that release
+    /// fails on this target.
     pub fn new(info: TargetInfo, agent: AgentId, seed: u64) -> Self {
         Self {
             info,
@@ -152,8 +154,8 @@ impl SimulatedTarget {
         }
     }
 
-    /// A session is open. Returns what must be sent again, in order; unless the server knows all
-    /// reports, the others are due too.
+    /// Handles the start of a session, and returns the unacknowledged messages to resend, in order.
+    /// Unless `reports_known` is set, the latest reports of all other pipelines are queued too.
     pub fn welcomed(&mut self, reports_known: bool) -> Vec<Message> {
         if !reports_known {
             let is_on_its_way = |name: &PipelineName| {
@@ -176,13 +178,13 @@ impl SimulatedTarget {
         self.unacknowledged.iter().cloned().collect()
     }
 
-    /// Follows a desired state from `now` on, unless it is older than the one before.
+    /// Applies a desired state at the time `now`, unless it is older than the previous one.
     pub fn follow(&mut self, desired: &DesiredTarget, now: u64) {
         self.follow_part(desired, &BTreeSet::new(), desired.hash(), now);
     }
 
-    /// The same for a change of the desired state before. Nothing is kept of what did not change:
-    /// it runs.
+    /// Like `follow`, for a change to the previous desired state. Unchanged pipelines just keep
+    /// running, so the previous state need not be stored.
     pub fn follow_change(
         &mut self,
         DesiredChange { desired, unchanged, hash }: &DesiredChange,
@@ -262,13 +264,13 @@ impl SimulatedTarget {
         Some(message)
     }
 
-    /// Reports up to `sequence` are applied.
+    /// Records that the server has applied the reports up to `sequence`.
     pub fn acknowledged(&mut self, sequence: u64) {
         self.unacknowledged.retain(|message| message.sequence > sequence);
     }
 
-    /// Gateways obey routes that take reports up to `sequence` into account: what drains since then
-    /// may end.
+    /// Records that gateways have applied routes that reflect the reports up to `sequence`.
+    /// Instances that those reports showed as draining may now stop.
     pub fn routed(&mut self, sequence: u64) {
         for name in self.changing.clone() {
             let Some(pipeline) = self.pipelines.get_mut(&name) else { continue };
@@ -325,7 +327,7 @@ impl Pipeline {
         self.wanted = Some(release.release.clone());
         self.failed = false;
         self.starting = None;
-        // Going back to what still runs only turns the switch.
+        // Rolling back to a release that is still running only switches traffic.
         if self.current.as_ref().is_some_and(|current| current.release == release.release) {
             return;
         }
@@ -411,7 +413,8 @@ impl Pipeline {
 
 impl Running {
     fn new(release: &DesiredRelease) -> Self {
-        // Of a pair the first is as good as the other: nothing listens there.
+        // Always takes the first port of a pair. The choice does not matter, since nothing listens
+        // there.
         let first =
             |(port, numbers): (&PortName, &Vec<u16>)| Some((port.clone(), *numbers.first()?));
         let services = release.services.iter();
@@ -429,7 +432,7 @@ struct Behavior {
 }
 
 impl Behavior {
-    /// The slowest service's start, and the highest share of failures.
+    /// Takes the longest start time and the highest percentages among the release's services.
     fn of(release: &DesiredRelease) -> Self {
         let most = |name: &str| {
             let values = release
@@ -474,7 +477,7 @@ fn mix(seed: u64, release: &ReleaseId) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The hash of one report. Cached for each pipeline, so that the work of thousands of machines
+/// The hash of one report. It is cached for each pipeline, so that simulating thousands of machines
 /// takes no processor time from the server.
 fn hash_of(report: &Report) -> ReportsHash {
     thread_local! {

@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{Error, api::Api, connect::open_tcp};
 
-/// How long the server may be silent: it sends a comment more often than that.
+/// The longest that the server may be silent. It sends a keep-alive comment more often than that.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What a watcher has received.
@@ -63,7 +63,7 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
             });
         }
     };
-    // The connection moves its bytes while it is waited for; it ends after the stream does.
+    // The connection makes progress only while it is polled. It ends after the stream does.
     let connection = async {
         connection.await.map_err(broken)?;
         Err(Error::Closed { server })
@@ -74,8 +74,8 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
     }
 }
 
-/// Counts the lines that begin with `data:`'s first letter; no other field of an event stream
-/// begins with it.
+/// Counts events by the lines that begin with `d`. In an event stream, only the field `data:`
+/// begins with that letter.
 fn count_events(data: &[u8], at_line_start: &mut bool) -> u64 {
     let mut events = 0;
     for byte in data {

@@ -36,11 +36,11 @@ use tokio_tungstenite::{WebSocketStream, accept_async, tungstenite::Message as F
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const AGENTS: u32 = 40;
 
-/// A server that tells every agent to run the newest release, and acknowledges what it says.
+/// A server that assigns the newest release to every agent, and acknowledges every report.
 struct FakeServer {
     address: SocketAddr,
     release: watch::Sender<Option<(u64, DesiredRelease)>>,
-    /// Every hello.
+    /// Receives the hello of every session.
     hellos: mpsc::Receiver<AgentHello>,
     /// Drops all sessions when it changes.
     break_off: watch::Sender<u32>,
@@ -134,8 +134,8 @@ async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditi
             message = receive(&mut socket) => match message {
                 Some(AgentToServer::Report { sequence, reports }) => {
                     assert!(reports.iter().all(|report| report.progress != Progress::Stopped));
-                    // An agent that is slow to say that it starts says so together with that it is
-                    // healthy.
+                    // A slow agent may skip the report that it is starting, and report only that it
+                    // is healthy.
                     let healthy = reports.iter().filter(|report| report.progress == Progress::Healthy).count();
                     conditions.healthy.fetch_add(healthy as u64, Ordering::Relaxed);
                     send(&mut socket, &ServerToAgent::Acknowledged { sequence }).await;
@@ -166,7 +166,7 @@ async fn receive(socket: &mut WebSocketStream<TcpStream>) -> Option<AgentToServe
     }
 }
 
-/// An agent may be gone already.
+/// Sends `message` and ignores errors, because the agent may be gone already.
 async fn send(socket: &mut WebSocketStream<TcpStream>, message: &ServerToAgent) {
     socket.send(Frame::binary(rmp_serde::to_vec_named(message).unwrap())).await.ok();
 }

@@ -1,5 +1,5 @@
-//! Builds `ui/` with npm and writes the table of its files. Works on a copy below `OUT_DIR`, so the
-//! checkout stays as it is.
+//! Builds `ui/` with npm and generates the table of the resulting files. It works on a copy below
+//! `OUT_DIR`, so the checkout is not modified.
 
 use std::{
     env, fs, io,
@@ -23,7 +23,7 @@ const INPUTS: [&str; 7] = [
 
 const LOCK_FILE: &str = "ui/package-lock.json";
 
-/// Only the type checker reads this file, and each of its runs writes it again.
+/// Only the type checker reads this file, and regenerates it on every run.
 const GENERATED_TYPES: &str = "ui/src/api/schema.d.ts";
 
 fn main() -> ExitCode {
@@ -58,7 +58,8 @@ fn build() -> io::Result<()> {
         fs::write(installed, lock)?;
     }
     run(Command::new("node").arg("scripts/build.mjs").arg(&site).current_dir(&ui))?;
-    // Folders need no watching: a new file is bundled only once a changed file imports it.
+    // Watching files is enough, without their directories. A new file enters the bundle only when a
+    // changed file imports it.
     copied.iter().for_each(|file| println!("cargo::rerun-if-changed={}", file.display()));
 
     let mut names =
@@ -70,8 +71,8 @@ fn build() -> io::Result<()> {
     fs::write(out.join("files.rs"), format!("&[\n{}]\n", names.iter().map(row).collect::<String>()))
 }
 
-/// Copies a file or folder of the repository to the same place below `out`, and adds the files to
-/// `copied`.
+/// Copies a file or directory of the repository to the same relative path below `out`, and adds the
+/// files to `copied`.
 fn copy(input: &Path, out: &Path, copied: &mut Vec<PathBuf>) -> io::Result<()> {
     let (from, to) = (Path::new(ROOT).join(input), out.join(input));
     if from.is_dir() {
@@ -89,7 +90,8 @@ fn copy(input: &Path, out: &Path, copied: &mut Vec<PathBuf>) -> io::Result<()> {
 
 fn run(command: &mut Command) -> io::Result<()> {
     let program = command.get_program().display().to_string();
-    // Cargo reads our standard output as instructions.
+    // Redirect the output to standard error, because Cargo reads this script's standard output as
+    // instructions.
     let status = command.stdout(io::stderr()).status().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => io::Error::other(format!(
             "`{program}` is not installed; install Node.js 18 or newer and npm (on Debian: apt-get install nodejs npm)"

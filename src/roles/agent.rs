@@ -6,8 +6,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{machine::Machine, misconfigured};
 
-/// Runs an agent until `stop`. Instances that it started keep running, unless it `drains` its
-/// target.
+/// Runs an agent until `stop`. The instances that it started keep running afterward, unless
+/// `drains` is set.
 pub async fn run(
     options: AgentOptions,
     machine: Machine,

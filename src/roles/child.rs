@@ -1,5 +1,4 @@
-//! A role as a child process that is started again when it ends, and ends with its parent. Knows
-//! nothing of single roles.
+//! Runs any role as a child process, which is restarted when it exits and ends with its parent.
 
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
@@ -8,10 +7,10 @@ use swell_cli::Exit;
 use tokio::process::{Child, Command};
 use tokio_util::sync::CancellationToken;
 
-/// The delay before a child that ended is started again.
+/// Delay before a child that exited is restarted.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// The same for one whose configuration is wrong, which a person has to correct.
+/// Restart delay for a child whose configuration is wrong, which a person has to correct.
 const RESTART_MISCONFIGURED_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a child may take to stop.
@@ -23,14 +22,14 @@ pub struct ChildProcess {
     pub program: PathBuf,
     pub arguments: Vec<String>,
     pub environment: Vec<(&'static str, String)>,
-    /// Added to its nice value: with more than 0 it yields the processors to its parent.
+    /// Added to the child's nice value. Above 0, the child gets less CPU time than its parent.
     pub niceness: i32,
 }
 
 impl ChildProcess {
     fn start(&self) -> Result<Child> {
         let mut command = Command::new(&self.program);
-        // Lists of processes show it under the name of its parent.
+        // Set `argv[0]`, so that process lists show the child under its parent's name.
         command
             .arg0(std::env::args_os().next().unwrap_or_default())
             .args(&self.arguments)
@@ -40,11 +39,12 @@ impl ChildProcess {
             .env_remove("SWELL_TOKEN_FILE")
             .envs(self.environment.clone())
             .stdin(Stdio::null());
-        // Ctrl-C reaches a terminal's whole process group; children are stopped in order instead.
+        // Use a separate process group. Ctrl-C reaches the terminal's whole group, but children
+        // must be stopped in order.
         command.process_group(0);
         let niceness = self.niceness;
-        // SAFETY: both are plain system calls on numbers. The second sets the signal that the
-        // kernel sends when the parent ends.
+        // SAFETY: both are plain system calls that take only integers. The second sets the signal
+        // that the kernel sends when the parent exits.
         unsafe {
             command.pre_exec(move || {
                 nix::libc::nice(niceness);

@@ -1,4 +1,4 @@
-//! Opens the content store that `[content]` in the server's file asks for.
+//! Opens the content store that `[content]` in the server's configuration file selects.
 
 use std::{io::ErrorKind, path::Path, sync::Arc};
 
@@ -15,15 +15,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::misconfigured;
 
-/// Names the bucket that the server last used.
+/// The file that records which bucket the server last used.
 const BUCKET_FILE: &str = "bucket";
 
-/// Whether the store over `folder` keeps its objects in a bucket.
+/// Whether the store at `folder` keeps its objects in a bucket.
 pub fn is_in_bucket(folder: &Path) -> bool {
     folder.join(BUCKET_FILE).exists()
 }
 
-/// Opens the store over `folder`, and maintains it until `stop`.
+/// Opens the store at `folder`, and runs its maintenance until `stop`.
 pub async fn open(
     folder: &Path,
     settings: &ContentSettings,
@@ -54,7 +54,8 @@ pub async fn open(
         tokio::spawn(stop.run_until_cancelled_owned(store.clone().maintain()));
         return Ok(Arc::new(store));
     };
-    // A restored cluster has the seal key of the original, and another generation.
+    // A restored cluster has the same seal key as the original. Include the generation, so that the
+    // two get different ids.
     let cluster = identity
         .seal_key
         .blind(Digest::of(format!("bucket of generation {}", identity.generation).as_bytes()));
@@ -66,7 +67,8 @@ pub async fn open(
     Ok(Arc::new(store))
 }
 
-/// Refuses to leave the bucket that the file `noted` names: all content would seem lost.
+/// Fails if the settings no longer name the bucket that the file `noted` records. After such a
+/// change, all content would appear to be lost.
 fn check_same_bucket(noted: &Path, wanted: Option<String>) -> Result<()> {
     match std::fs::read_to_string(noted) {
         Ok(before) if Some(&before) != wanted.as_ref() => Err(misconfigured(anyhow!(

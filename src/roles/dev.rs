@@ -1,5 +1,6 @@
-//! `swell dev`: everything on one machine, for trying it out. Servers with their runners, a gateway
-//! and a few agents, each a process of its own, so that one can be killed and is seen to recover.
+//! `swell dev`: runs everything on one machine, for trying Groundswell out. It starts servers with
+//! their runners, a gateway and a few agents. Each is a separate process, so that a user can kill
+//! one and watch it recover.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -22,10 +23,10 @@ use super::{
     misconfigured, private_folder,
 };
 
-/// How long the server may take until it answers.
+/// How long the server may take to start answering.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// How many ports the services of each target have.
+/// Number of ports that each target has for its services.
 const PORTS_EACH: u16 = 200;
 
 /// The region of all targets.
@@ -34,9 +35,9 @@ const REGION: &str = "local";
 /// Options of `swell dev`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Folder for all data; one `swell dev` at a time may use it.
+    /// Directory for all data. Only one `swell dev` at a time may use it.
     pub data: PathBuf,
-    /// Least number of servers.
+    /// Minimum number of servers.
     pub servers: u16,
     /// Address of the first server's API.
     pub listen: SocketAddr,
@@ -56,16 +57,16 @@ pub struct Options {
     pub prometheus: Option<PrometheusSettings>,
 }
 
-/// Runs everything until `stop`, then stops it and what it started.
+/// Runs all roles until `stop`, and then stops them and the services that they started.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     if !options.listen.ip().is_loopback() || !options.gateway.ip().is_loopback() {
         let message = "`swell dev` listens on loopback addresses only; use `swell server`, `swell gateway` and `swell agent` for others";
         return Err(misconfigured(anyhow!(message)));
     }
     private_folder(&options.data)?;
-    // A second `swell dev` would stop the services of the first one.
+    // Lock the directory, because a second `swell dev` would stop the first one's services.
     let _lock = lock_folder(&options.data, "dev")?;
-    // Checked before anything is started, so that the error names the flag.
+    // Check these files before starting anything, so that the error can name the flag.
     for (file, flag) in
         [(&options.agent_config, "--agent-config"), (&options.runner_config, "--runner-config")]
     {
@@ -120,7 +121,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
                 ChildProcess::agent(&program, &options, &addresses, number, &token(request).await?);
             children.push(tokio::spawn(keep(agent, stop.clone())));
         }
-        // Without a link the page asks for a token.
+        // If no link can be created, the dashboard asks for a token instead.
         let link = dev_tokens::sign_in_link(&options.data, options.listen).await;
         welcome(
             &options,
@@ -141,8 +142,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     Ok(())
 }
 
-/// The settings for a server, as variables: every user of this machine could read a password in its
-/// arguments.
+/// The Prometheus settings of a server, as environment variables. In command-line arguments, every
+/// user of this machine could read a password.
 fn prometheus_variables(settings: &PrometheusSettings) -> Vec<(&'static str, String)> {
     let token_file = settings
         .token_file
@@ -242,7 +243,7 @@ impl ChildProcess {
         config: Option<&Path>,
         environment: Vec<(&'static str, String)>,
     ) -> Self {
-        // The files in /etc/swell are for installed roles.
+        // Do not fall back to the files in /etc/swell, which are meant for installed roles.
         let config = config.unwrap_or(Path::new("/dev/null")).to_string_lossy();
         let arguments = arguments
             .iter()
@@ -324,9 +325,9 @@ async fn stop_instances(options: &Options) {
     }
 }
 
-/// Every folder below `data` that a shim was started in.
+/// Every directory below `data` in which a shim was started.
 fn shim_folders(data: &Path) -> Vec<PathBuf> {
-    // Data and releases of services may hold files of any name.
+    // Skip the data and releases of services, which may contain files with any name.
     let is_ours = |entry: &walkdir::DirEntry| {
         !matches!(
             (entry.depth(), entry.file_name().to_str()),

@@ -1,4 +1,4 @@
-//! The servers of `swell dev`: their folders and addresses, and how they become one cluster.
+//! The servers of `swell dev`: their directories and addresses, and how they form one cluster.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -8,8 +8,9 @@ use tokio::process::Command;
 
 use super::member::MemberOptions;
 
-/// The `wanted` servers below `data`, and all that an earlier run had: the others may need their
-/// votes. Each takes two ports from `listen` on, but one alone takes any peer port.
+/// The options of the `wanted` servers below `data`. Additional servers from an earlier run are
+/// included, because the others may need their votes. Each server uses two ports, counting up from
+/// `listen`. A single server uses any free port as its peer port.
 pub fn members(data: &Path, listen: SocketAddr, wanted: u16) -> Result<Vec<MemberOptions>> {
     let name =
         |place: u16| if place == 0 { "server".to_owned() } else { format!("server-{}", place + 1) };
@@ -52,7 +53,7 @@ pub async fn found(program: &Path, first: &MemberOptions) -> Result<()> {
     cluster(program, &["init", "--name", first.name.as_str(), &data, &listen]).await.map(drop)
 }
 
-/// Asks the running server `first` for a token with which another joins.
+/// Asks the running server `first` for a token with which another server can join.
 pub async fn join_token(program: &Path, first: &MemberOptions) -> Result<String> {
     let (address, file) = (
         format!("--addr=http://{}", first.listen),
@@ -61,7 +62,7 @@ pub async fn join_token(program: &Path, first: &MemberOptions) -> Result<String>
     cluster(program, &["token", "--role=server", &address, &file]).await
 }
 
-/// The output of `swell cluster`, away from this user's settings.
+/// Runs `swell cluster` without this user's settings, and returns its output.
 async fn cluster(program: &Path, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.arg("cluster").args(arguments).arg("--config=/dev/null").env_clear().kill_on_drop(true);

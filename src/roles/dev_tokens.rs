@@ -1,5 +1,5 @@
-//! The tokens of the gateway and the agents of `swell dev`: created through the API as an
-//! administrator would, and kept for the next start.
+//! The tokens of the gateway and the agents of `swell dev`. They are created through the API, as an
+//! administrator would create them, and are kept for the next start.
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
@@ -11,12 +11,13 @@ use tokio::time::{Instant, sleep};
 
 use super::private_folder;
 
-/// How long the server is asked, which may be restarting, and the pause between two tries.
+/// How long requests are retried, because the server may be restarting. `RETRY_AFTER` is the delay
+/// between tries.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// The secret of a valid token that `request`, a body of `POST /v1/tokens`, describes. `data` is
-/// the folder of `swell dev`.
+/// Returns the secret of a valid token that matches `request`, which is a body for
+/// `POST /v1/tokens`. `data` is the data directory of `swell dev`.
 pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<String> {
     let (folder, name) = (data.join("tokens"), request["name"].as_str().unwrap_or_default());
     private_folder(&folder)?;

@@ -1,5 +1,5 @@
-//! `swell cluster init`: founds a cluster in a data folder. The identity is written last, so a
-//! founding that was interrupted is repeated.
+//! `swell cluster init`: founds a cluster in a data directory. The server's identity is written
+//! last, so an interrupted run can be repeated.
 
 use anyhow::{Result, anyhow};
 use serde_json::json;
@@ -20,7 +20,7 @@ use super::{
     unfinished::Unfinished,
 };
 
-/// Founds a cluster, and says what comes next.
+/// Founds a cluster, and prints the next steps.
 pub async fn run(options: MemberOptions, as_json: bool) -> Result<()> {
     found(&options).await?;
     let (name, data) = (&options.name, options.data.display());
@@ -38,11 +38,11 @@ pub async fn run(options: MemberOptions, as_json: bool) -> Result<()> {
     Ok(())
 }
 
-/// Makes the folder that of the only server of a new cluster.
+/// Initializes the data directory for the only server of a new cluster.
 pub async fn found(options: &MemberOptions) -> Result<()> {
     let data = &options.data;
     let taken = || {
-        let hint = "start it with `swell server`, or name an empty folder with --data";
+        let hint = "start it with `swell server`, or name an empty directory with --data";
         misconfigured(anyhow!("{} belongs to a cluster already; {hint}", data.display()))
     };
     private_folder(data)?;
@@ -57,7 +57,7 @@ pub async fn found(options: &MemberOptions) -> Result<()> {
     }
     let node = Node::start(raft).await?;
     let recorded = async {
-        // A server has run here, and has lost its identity.
+        // A CA in the state means that a server has already run here and has lost its identity.
         if Authority::read(&node.view())?.is_some() {
             return Err(taken());
         }

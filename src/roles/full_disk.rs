@@ -1,6 +1,8 @@
-//! A server whose disk is nearly full steps aside, if the others can do without it, and returns
-//! when there is space. It waits as a new program in the same process: that ends every session and
-//! closes every database, also one that a failed write has stopped.
+//! Handles a server's disk becoming nearly full. The server steps aside if the other servers can do
+//! without it, and returns when there is space again.
+//!
+//! To wait, the server re-executes its program in the same process. That ends every session and
+//! closes every database, including one that a failed write has stopped.
 
 use std::{
     env,
@@ -21,26 +23,26 @@ use tokio::time::sleep;
 
 use super::member::Member;
 
-/// Set for the program that waits.
+/// Environment variable that tells the re-executed program to wait for disk space.
 const WAITING_VARIABLE: &str = "SWELL_WAITS_FOR_SPACE";
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Asks for leave, saying whether consensus has stopped already. Another server proposes it, since
-/// this one may no longer be able to.
+/// Asks another server to let this one step aside. The argument says whether consensus has already
+/// stopped here. The other server makes the proposal, because this one may no longer be able to.
 const STEP_ASIDE: Method<bool, bool> = Method::new("servers/step-aside", Channel::Calls);
 
-/// The end of a server that is to [`restart`].
+/// The error with which a server stops when it must [`restart`].
 #[derive(Debug, thiserror::Error)]
 #[error("this server has stopped: its disk is full")]
 pub struct DiskFull;
 
-/// Whether half of the reserve is used up. Content stops at the reserve, so only databases and
-/// other programs get here.
+/// Whether half of the disk's reserve is used up. The content store stops writing at the reserve,
+/// so only databases and other programs can fill the disk this far.
 pub fn is_nearly_full(data: &Path) -> bool {
     disk_space::of(data).is_ok_and(|space| space.free < disk_space::reserve(space.capacity) / 2)
 }
 
-/// Proposes for other servers that they step aside.
+/// Handles other servers' requests to step aside, by proposing the change on their behalf.
 pub fn answer_others(member: &Member) {
     let node = member.node.clone();
     member.peers.answer(&STEP_ASIDE, move |server, has_stopped| {
@@ -53,7 +55,7 @@ pub fn answer_others(member: &Member) {
     });
 }
 
-/// Fails when this server is to step aside.
+/// Fails if this server must step aside.
 pub async fn check(member: &Member, data: &Path, has_stopped: bool) -> Result<(), DiskFull> {
     if member.is_sole_voter() || !is_nearly_full(data) {
         return Ok(());
@@ -66,9 +68,9 @@ pub async fn check(member: &Member, data: &Path, has_stopped: bool) -> Result<()
     if has_stopped { Err(DiskFull) } else { Ok(()) }
 }
 
-/// Begins this program anew. Returns only if that fails.
+/// Re-executes this program. Returns only if that fails.
 pub fn restart() -> anyhow::Error {
-    // After an upgrade the path of this program leads nowhere.
+    // After an upgrade, the running program's path no longer exists.
     let exec = |program: PathBuf| {
         let program = if program.exists() { program } else { "/proc/self/exe".into() };
         Command::new(program).args(env::args_os().skip(1)).env(WAITING_VARIABLE, "1").exec()

@@ -10,7 +10,7 @@ use super::{machine::Machine, open_files_max};
 /// Runs a gateway until `stop`.
 pub async fn run(config: GatewayConfig, machine: Machine, stop: CancellationToken) -> Result<()> {
     open_files_max();
-    // Before a use of the join token is spent.
+    // Check the configuration first, so that a mistake does not use up the join token.
     config.check().map_err(GatewayError::Configured)?;
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
         return Ok(());

@@ -1,5 +1,6 @@
-//! The tokens in a server's data folder: the first administrator's, and that of the runner beside
-//! it. The server keeps them valid, so whoever may read its disk is never locked out.
+//! The tokens in a server's data directory: one for the first administrator, and one for the
+//! server's own runner. The server keeps them valid, so anyone who can read its disk is never
+//! locked out.
 
 use std::{
     path::{Path, PathBuf},
@@ -24,19 +25,20 @@ use tokio_util::sync::CancellationToken;
 
 use super::{member::Member, private_folder};
 
-/// How long the start of a server that has joined waits for a file.
+/// How long a server that is not the sole voter waits at startup for its first token file.
 const FIRST_WITHIN: Duration = Duration::from_secs(5);
 
-/// How often a file is compared with state, and how long that rests after a failure.
+/// Interval at which a token file is checked against the state. `RETRY_AFTER` is the extra delay
+/// after a failure.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// How often the log warns of tokens that expire soon.
 const WARN_EVERY: Duration = Duration::from_secs(3600);
 
-/// Keeps a valid token of `role` and `name` in `DATA/tokens/ROLE` until `stop`, and returns that
-/// path. A sole voter has one there at once; the others start without a leader too, and have one
-/// soon after there is a leader.
+/// Keeps a valid token for `role` and `name` in `DATA/tokens/ROLE` until `stop`, and returns that
+/// path. On a sole voter, the token exists when this returns. Other servers can start without a
+/// leader, and write the token soon after there is one.
 pub async fn keep(
     member: &Member,
     data: &Path,
@@ -72,21 +74,21 @@ pub async fn keep(
     Ok(path)
 }
 
-/// Acts when half of the token's lifetime is over. A person's is replaced, so that copies of it
-/// expire; a machine's is renewed, since its process reads the file only once. A secret that state
-/// does not know is never adopted: it may have been revoked long ago.
+/// Refreshes the token once half of its lifetime has passed. A person's token is replaced, so that
+/// copies of it expire. A machine's token is renewed, because its process reads the file only once.
+/// A secret that is not in the state is never adopted, because it may have been revoked long ago.
 async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
-    // By the creator, an operator finds the tokens of a server that was removed.
+    // Name this server as the creator, so that an operator can find its tokens after it is removed.
     let propose = |action: TokenAction| {
         node.propose(Proposal::new(action, Principal::system(&format!("server-{}", node.id()))))
     };
     let (lifetime, why) = (
         default_lifetime(grant.role),
-        Some(format!("for tokens/{} in the server's data folder", grant.role)),
+        Some(format!("for tokens/{} in the server's data directory", grant.role)),
     );
     let file = path.to_owned();
     let secret = spawn_blocking(move || tokens::read(&file)).await??;
-    // State that lags behind lacks the newest tokens and revocations.
+    // Use a linearizable read, because lagging state would miss the newest tokens and revocations.
     let view = node.linearizable_view().await?;
     let token =
         secret.map(|secret| Token::find(&view, &tokens::hash(&secret))).transpose()?.flatten();

@@ -1,5 +1,5 @@
-//! The way of an agent, runner or gateway to the servers: with the identity that it has or gets by
-//! joining, or with a token on loopback.
+//! How an agent, runner or gateway authenticates to the servers. It uses an identity that it
+//! already has or gets by joining, or a token over loopback.
 
 use std::path::PathBuf;
 
@@ -10,10 +10,10 @@ use swell_session::Servers;
 
 use super::misconfigured;
 
-/// The server that a token is shown to, unless another is named.
+/// The server that a token is sent to, unless another is configured.
 const LOCAL_SERVER: &str = "127.0.0.1:7400";
 
-/// All that a machine was told about its cluster.
+/// A machine's configuration for connecting to its cluster.
 pub struct Machine {
     pub data: PathBuf,
     pub applicant: Applicant,
@@ -25,12 +25,13 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Uses the first that there is of: token file, identity, join token, SWELL_TOKEN. That
-    /// variable may be meant for client commands.
+    /// Resolves the servers and credentials. Uses the first available of: token file, identity,
+    /// join token, SWELL_TOKEN. The variable comes last because it may be meant for client
+    /// commands.
     pub async fn servers(mut self) -> Result<Servers> {
         if self.is_once() && !self.will_join()? {
             return Err(misconfigured(anyhow!(
-                "a runner with --once must join anew: give it --join and an empty data folder, and no --token-file"
+                "a runner with --once must join anew: give it --join and an empty data directory, and no --token-file"
             )));
         }
         fastrand::shuffle(&mut self.servers);
@@ -52,7 +53,8 @@ impl Machine {
         servers.map_err(|error| misconfigured(error.into()))
     }
 
-    /// Whether it is a runner for one build. Only a join tells the servers that.
+    /// Whether this is a runner for a single build. The servers learn that only when the runner
+    /// joins.
     pub fn is_once(&self) -> bool {
         matches!(self.applicant, Applicant::Runner { once: true, .. })
     }
@@ -73,7 +75,7 @@ impl Machine {
                 (identity.claims().role, self.applicant.role(), self.data.display());
             let wrong = || {
                 anyhow!(
-                    "{data} has an identity of the role {has}; give the {needs} a folder of its own with --data"
+                    "{data} has an identity of the role {has}; give the {needs} a directory of its own with --data"
                 )
             };
             return if has == needs { Ok(Some(identity)) } else { Err(misconfigured(wrong())) };

@@ -29,23 +29,23 @@ use tokio_util::sync::CancellationToken;
 
 use super::{bind, lock_folder, misconfigured, private_folder, server_identity::PeerAuthenticator};
 
-/// Exists from before a join until the log does. It tells a new server from one that has lost its
-/// log.
+/// Marker file that exists from just before a join until the Raft log is created. It distinguishes
+/// a new server from one that has lost its log.
 const JOINING_FILE: &str = "joining";
 
-/// How long a sole voter may take to lead and to apply its log.
+/// How long a sole voter may take to become leader and apply its log.
 const LEADS_WITHIN: Duration = Duration::from_secs(600);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 
-/// The peer port, unless another is named.
+/// The default peer port.
 pub const PEER_PORT: u16 = 7401;
 
-/// The folder, name and addresses of a server.
+/// The data directory, name and addresses of a server.
 #[derive(Debug, Clone)]
 pub struct MemberOptions {
     pub data: PathBuf,
     pub name: ServerName,
-    /// This machine's name, by which others reach a port that listens on all addresses.
+    /// This machine's host name. It is advertised for a port that listens on all addresses.
     pub host: String,
     pub listen: SocketAddr,
     pub advertise: Option<String>,
@@ -54,7 +54,7 @@ pub struct MemberOptions {
 }
 
 impl MemberOptions {
-    /// The facts that this server states about itself.
+    /// The information that this server publishes about itself.
     pub fn info(&self) -> ServerInfo {
         let host = self
             .advertise
@@ -82,15 +82,17 @@ pub struct Member {
     pub info: ServerInfo,
     pub identity: ServerIdentity,
     authenticator: Arc<PeerAuthenticator>,
-    /// Ends the peer port, which outlives the API: the last requests are forwarded over it.
+    /// Closes the peer port. The port stays open longer than the API, because the API's last
+    /// requests are forwarded over it.
     closing: CancellationToken,
     peer_port: JoinHandle<()>,
     _lock: Flock<File>,
 }
 
 impl Member {
-    /// Starts the server of the folder, whose API listens on `api`. An empty folder first joins
-    /// with the token `join`. Waits for a leader only where that can be nobody else.
+    /// Starts the server in the data directory. Its API listens on `api`. If the directory is
+    /// empty, the server first joins a cluster with the token `join`. Waits for a leader only if
+    /// this server is the sole voter.
     pub async fn start(
         options: &MemberOptions,
         join: Option<&str>,
@@ -110,13 +112,13 @@ impl Member {
         };
         let token = join.and_then(|token| token.parse::<JoinToken>().ok());
         if token.is_some_and(|token| token.authority != identity.identity.authority()) {
-            let hint = "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data folder";
+            let hint = "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data directory";
             tracing::warn!(data = %data.display(), hint, "join token ignored, it names another CA");
         }
         let (id, is_new) = (identity.id, data.join(JOINING_FILE).exists());
         if !is_new && !has_log(data) {
             let hint = format!(
-                "run `swell cluster remove {id}` on another server, empty this folder, and join again"
+                "run `swell cluster remove {id}` on another server, empty this directory, and join again"
             );
             return Err(misconfigured(anyhow!(
                 "{} has lost its log, and with it the votes that it gave; {hint}",
@@ -167,7 +169,7 @@ impl Member {
         Ok(())
     }
 
-    /// Whether it is a majority by itself.
+    /// Whether this server is the only voter, and so a majority by itself.
     pub fn is_sole_voter(&self) -> bool {
         self.node
             .local_members()
@@ -188,7 +190,7 @@ impl Member {
             .map_err(|refusal| misconfigured(anyhow!("{refusal}; {}", refusal.hint())))
     }
 
-    /// Brings this server's record up to date, if it is not.
+    /// Updates this server's record in the state, if it is out of date.
     pub async fn announce(&self) -> Result<()> {
         let recorded = Servers::load(&self.node.view())?.members.remove(&self.id);
         if recorded.is_some_and(|recorded| recorded.info != self.info || recorded.is_out_of_space) {
@@ -208,7 +210,7 @@ impl Member {
     }
 }
 
-/// Whether a node has ever started on the folder.
+/// Whether a node has ever started in this data directory.
 pub fn has_log(data: &Path) -> bool {
     data.join("raft").exists()
 }
@@ -225,7 +227,7 @@ pub async fn until_leading(node: &Node) -> Result<()> {
         .context("this server did not begin to lead; its log above says why")
 }
 
-/// A join that was interrupted is repeated with the same key, and gets the same id.
+/// Joins a cluster. An interrupted join is repeated with the same key, and gets the same id.
 async fn join_cluster(
     data: &Path,
     token: Option<&str>,
@@ -233,7 +235,7 @@ async fn join_cluster(
 ) -> Result<ServerIdentity> {
     let folder = data.display();
     if has_log(data) {
-        let hint = "if `swell cluster init` was interrupted, repeat it; else put identity/ back, or join with an empty folder";
+        let hint = "if `swell cluster init` was interrupted, repeat it; else put identity/ back, or join with an empty directory";
         return Err(misconfigured(anyhow!("{folder} has state but no identity; {hint}")));
     }
     let Some(token) = token.map(str::trim).filter(|token| !token.is_empty()) else {
@@ -259,7 +261,8 @@ async fn join_cluster(
     ServerIdentity::load(data)?.with_context(|| format!("the identity in {folder} is gone"))
 }
 
-/// Tests let this program pass for a later one.
+/// The feature levels that this program supports. Tests can raise the maximum to simulate a later
+/// version.
 fn feature_levels() -> FeatureLevels {
     let further = u32::try_from(crash::setting("member::further_levels")).unwrap_or_default();
     FeatureLevels { max: FeatureLevels::SUPPORTED.max + further, ..FeatureLevels::SUPPORTED }

@@ -1,4 +1,5 @@
-//! The roles of `swell`: each file wires one together from the crates. Contains no rules.
+//! The roles of `swell`. Each file assembles one role from the crates, and contains no business
+//! rules.
 
 pub mod agent;
 mod child;
@@ -42,7 +43,7 @@ use tracing_subscriber::EnvFilter;
 #[error("{0}")]
 pub struct Misconfigured(String);
 
-/// Marks `error` as one of configuration.
+/// Marks `error` as a configuration error.
 pub fn misconfigured(error: anyhow::Error) -> anyhow::Error {
     Misconfigured(format!("{error:#}")).into()
 }
@@ -59,13 +60,13 @@ pub fn exit_of(error: &anyhow::Error) -> Exit {
 /// How long a role may take to stop before its process exits anyway.
 const STOP_WITHIN: Duration = Duration::from_secs(40);
 
-/// The limit of open files that most systems begin with.
+/// The default limit of open files on most systems.
 const OPEN_FILES_USUAL: u64 = 1024;
 
-/// How often mirrors that nobody uses are removed.
+/// How often unused git mirrors are removed.
 const REMOVE_MIRRORS_EVERY: Duration = Duration::from_secs(3600);
 
-/// The memory of a machine that does not tell, in bytes.
+/// Memory in bytes that is assumed if the machine does not report its own.
 const MEMORY_UNKNOWN: u64 = 4 << 30;
 
 /// Sets up logging and the async runtime, and runs `role` until it ends or receives SIGTERM or
@@ -74,7 +75,7 @@ pub fn run<F>(json: bool, role: impl FnOnce(CancellationToken) -> F) -> Result<(
 where
     F: Future<Output = Result<()>>,
 {
-    // h2 warns of each frame that a client should not have sent: a stranger could fill the log.
+    // Silence h2's warnings. It logs one for each invalid frame, so any client could flood the log.
     let filter = EnvFilter::try_from_env("SWELL_LOG")
         .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,h2=error,ractor_cluster=error"));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -118,8 +119,9 @@ where
     result
 }
 
-/// Raises the limit of open files to the hard limit, and returns it: each connection takes one.
-/// Only for roles that hold many connections, since children inherit the limit.
+/// Raises the limit of open files to the hard limit, and returns the new limit. Each connection
+/// needs one file. Call this only in roles that hold many connections, because child processes
+/// inherit the limit.
 pub fn open_files_max() -> u64 {
     let limits = getrlimit(Resource::RLIMIT_NOFILE);
     match limits.and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map(|()| hard))
@@ -132,8 +134,8 @@ pub fn open_files_max() -> u64 {
     }
 }
 
-/// Creates a folder that only its owner may enter. Those above it stay open: other roles, as other
-/// users, keep theirs there.
+/// Creates a directory that only its owner may enter. Its parents stay accessible, because other
+/// roles keep their directories there and run as other users.
 pub fn private_folder(path: &Path) -> Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     created(path, path.parent().map_or(Ok(()), std::fs::create_dir_all))?;
@@ -142,13 +144,13 @@ pub fn private_folder(path: &Path) -> Result<()> {
 
 fn created(path: &Path, created: std::io::Result<()>) -> Result<()> {
     let created = created.with_context(|| {
-        let hint = "name a folder that this user may write with --data, or run as another user";
-        format!("failed to create the folder {}; {hint}", path.display())
+        let hint = "name a directory that this user may write with --data, or run as another user";
+        format!("failed to create the directory {}; {hint}", path.display())
     });
     created.map_err(misconfigured)
 }
 
-/// Locks a data folder against a second process of `role`.
+/// Locks a data directory against a second process of `role`.
 fn lock_folder(data: &Path, role: &str) -> Result<Flock<File>> {
     let path = data.join(format!("{role}.lock"));
     let file = File::options().create(true).truncate(false).write(true).open(&path);
@@ -156,13 +158,13 @@ fn lock_folder(data: &Path, role: &str) -> Result<Flock<File>> {
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
         Errno::EWOULDBLOCK => {
             let data = data.display();
-            misconfigured(anyhow!("another `swell {role}` is running on {data}; stop it, or name another folder with --data"))
+            misconfigured(anyhow!("another `swell {role}` is running on {data}; stop it, or name another directory with --data"))
         }
         error => anyhow!("failed to lock {}: {error}", path.display()),
     })
 }
 
-/// Removes mirrors that nobody uses until `stop`.
+/// Removes unused git mirrors periodically until `stop`.
 async fn remove_unused_mirrors(mirrors: Mirrors, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(REMOVE_MIRRORS_EVERY)).await.is_some() {
         match mirrors.remove_unused().await {
@@ -178,7 +180,7 @@ fn memory() -> u64 {
     memory_bytes().unwrap_or(MEMORY_UNKNOWN)
 }
 
-/// Binds `address`, or fails with how to find the program that uses it.
+/// Binds `address`. The error says how to find the program that is using it.
 pub fn bind(address: std::net::SocketAddr, flag: &str) -> Result<tokio::net::TcpListener> {
     let bound = swell_system::sockets::listen(address).map_err(|error| match error.kind() {
         std::io::ErrorKind::AddrInUse => format!(

@@ -31,7 +31,7 @@ use super::{
     runner, server,
 };
 
-/// The folder, name and addresses of a server.
+/// The data directory, name and addresses of a server.
 pub fn member(args: MemberArgs) -> Result<MemberOptions> {
     let host = host_name()?;
     let name = args
@@ -179,7 +179,7 @@ pub fn dev(args: DevArgs) -> Result<dev::Options> {
     })
 }
 
-/// At a lower rate, in bytes a second, pieces would not arrive within their time.
+/// Minimum upload rate, in bytes per second. At a lower rate, pieces would time out.
 const UPLOAD_RATE_MIN: u64 = 256 << 10;
 
 /// The options of `swell agent`.

@@ -1,5 +1,6 @@
-//! Restore, rehearsal and recovery. Each ends alike: a data folder becomes the only server of a new
-//! generation. Blocking, on a thread of the runtime. Says nothing to people: `cli` does.
+//! Restore, rehearsal and recovery. All three end the same way: a data directory becomes the only
+//! server of a new generation. The functions block, and must run on a thread of the async runtime.
+//! They print nothing; `cli` does that.
 
 use std::{
     fs::{self, File},
@@ -31,8 +32,8 @@ use tokio::runtime::Handle;
 
 use super::{member::until_leading, options, private_folder, unfinished::Unfinished};
 
-/// The folders that a restore writes beside those of consensus, and the cache that would contradict
-/// them.
+/// The directories that a restore writes in addition to Raft's, and the cache that could contradict
+/// the restored data.
 const FOLDERS: [&str; 3] = ["identity", "content", "repositories"];
 const ARTIFACTS_AT_ONCE: usize = 500;
 
@@ -51,7 +52,7 @@ impl Recovery for LocalRecovery {
     fn rehearse(&self, backup: &BackupFile, below: &Path) -> Result<BackupManifest> {
         let folder = tempfile::Builder::new().prefix("swell-rehearsal-").tempdir_in(below);
         let folder = folder.with_context(|| {
-            format!("failed to create a folder in {}; name another with --in", below.display())
+            format!("failed to create a directory in {}; name another with --in", below.display())
         })?;
         let data = folder.path().join("data");
         private_folder(&data)?;
@@ -131,7 +132,7 @@ fn check_unused(data: &Path) -> Result<()> {
         && !Unfinished::Restore.is_marked(data);
     ensure!(
         !is_used,
-        "{} holds a server's data; move it away, or name an empty folder with --data",
+        "{} holds a server's data; move it away, or name an empty directory with --data",
         data.display()
     );
     Ok(())
@@ -188,17 +189,17 @@ fn open_survivor(data: &Path) -> Result<OfflineFolder> {
     Unfinished::Restore.check(data)?;
     ensure!(
         data.join("state").exists(),
-        "{} holds no server's data; name the folder of a survivor with --data",
+        "{} holds no server's data; name the directory of a survivor with --data",
         data.display()
     );
     OfflineFolder::open(data)
-        .context("failed to open the data folder, on which no server may be running")
+        .context("failed to open the data directory, on which no server may be running")
 }
 
 fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     let (folder, content, seal_key) =
         (open_survivor(data)?, open_content(data)?, SealKey::load(data)?);
-    // Before the step from which there is no way back.
+    // Check this before the first irreversible step.
     check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
     authority_in(&folder)?;
     Unfinished::Recovery.begin(data)?;
@@ -215,8 +216,8 @@ fn authority_in(folder: &OfflineFolder) -> Result<Authority> {
         .context("this server never received the cluster's state; use another, or a backup")
 }
 
-/// Continues the log after the index `after` with a new server as the only one, and applies
-/// `further` actions. May be repeated after a crash.
+/// Continues the log after the index `after`, with a new server as the only member, and applies the
+/// `further` actions. Safe to repeat after a crash.
 fn begin_generation(
     Destination { folder, content }: Destination,
     data: &Path,
@@ -247,7 +248,7 @@ fn begin_generation(
     Ok(NewGeneration { generation, server, missing_objects })
 }
 
-/// Runs the node of the folder without a network until `actions` are applied.
+/// Runs the data directory's node without a network until `actions` are applied.
 async fn apply_alone(
     data: &Path,
     server: u64,

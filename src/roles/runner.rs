@@ -25,14 +25,14 @@ use super::{
     remove_unused_mirrors,
 };
 
-/// How long the runner of a server that was killed may take to leave the data folder, and how often
-/// that is looked at.
+/// How long to wait for the runner of a killed server to release the data directory. `LOCK_EVERY`
+/// is the polling interval.
 const LOCK_WITHIN: Duration = Duration::from_secs(3);
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
 /// Options of a runner.
 pub struct Options {
-    /// Folder for attempts and mirrors; one runner at a time may use it.
+    /// Directory for attempts and git mirrors. Only one runner at a time may use it.
     pub data: PathBuf,
     /// Sources that this runner fetches from.
     pub git: GitSettings,
@@ -40,9 +40,9 @@ pub struct Options {
     /// Capacity offered to the scheduler.
     pub resources: Resources,
     pub scale_hook: Option<ScaleHook>,
-    /// The most that builds get, whatever they ask.
+    /// Upper limits on a build's resources, regardless of what it requests.
     pub caps: BuildCaps,
-    /// The most that builds may reach, and the site's CA and proxy.
+    /// Upper limit on the hosts that builds may reach, and the site's CA and proxy.
     pub network: NetworkSettings,
     /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
     pub allow_unisolated: bool,
@@ -88,8 +88,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         })
 }
 
-/// Locks the data folder for the life of the process: work on the disk goes on for a moment after
-/// the role has returned.
+/// Locks the data directory until the process exits, because disk work continues briefly after the
+/// role has returned.
 async fn lock_until_exit(data: &Path) -> Result<()> {
     let deadline = Instant::now() + LOCK_WITHIN;
     loop {

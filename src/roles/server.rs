@@ -38,20 +38,21 @@ use super::{
     upkeep,
 };
 
-/// The runner beside a server gets a third of the share of a request, so that a queue of builds
-/// keeps nobody waiting.
+/// Nice value of a server's own runner. It gives a build about a third of the CPU share of the
+/// server, so that queued builds do not delay requests.
 const RUNNER_NICENESS: i32 = 5;
 
-/// Open files besides the API's connections: databases, git, connections to others.
+/// Open files reserved for uses other than the API's connections: databases, git and outgoing
+/// connections.
 const OTHER_FILES: u64 = 1536;
 
 /// Options of a server.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub member: MemberOptions,
-    /// Token with which an empty folder joins a cluster.
+    /// Token with which a server with an empty data directory joins a cluster.
     pub join: Option<String>,
-    /// Silence of the leader after which another is elected.
+    /// Time without word from the leader before a new one is elected.
     pub election_timeout: Duration,
     /// The operator's own certificate for the API.
     pub certificate: Option<CertificateFiles>,
@@ -64,7 +65,7 @@ pub struct Options {
     pub prometheus: Option<PrometheusSettings>,
     pub content: ContentSettings,
     pub registries: Vec<swell_artifacts::image::RegistrySettings>,
-    /// Sources that pipelines may have.
+    /// The git sources that pipelines may use.
     pub git: GitSettings,
     /// Options of the runner beside this server, if it runs builds.
     pub runner: Option<RunnerOptions>,
@@ -73,9 +74,9 @@ pub struct Options {
 /// Options of the runner that a server starts beside itself.
 #[derive(Debug, Clone)]
 pub struct RunnerOptions {
-    /// Its configuration file, unless it is the usual one.
+    /// The runner's configuration file, if it is not the default one.
     pub config: Option<PathBuf>,
-    /// Whether it logs JSON, as the server does.
+    /// Whether the runner logs JSON. This matches the server's setting.
     pub json: bool,
     /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
     pub allow_unisolated: bool,
@@ -251,13 +252,14 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     }
     tree.stop().await;
     let closed = member.shutdown().await;
-    // The reason of the stop comes before errors that follow from it.
+    // Report the reason for stopping first, since shutdown errors may only be its consequence.
     ended?;
     closed
 }
 
-/// A listener on loopback, unless `api` is reached there: the tokens in the data folder are sent
-/// nowhere else. It has the same port if that is free.
+/// Opens an extra listener on loopback, unless `api` is already reachable there. Clients send the
+/// tokens from the data directory only to loopback. The listener uses the API's port if that is
+/// free.
 fn loopback_beside(api: SocketAddr) -> Result<Option<tokio::net::TcpListener>> {
     if api.ip().is_loopback() || api.ip().is_unspecified() {
         return Ok(None);
@@ -266,8 +268,8 @@ fn loopback_beside(api: SocketAddr) -> Result<Option<tokio::net::TcpListener>> {
     at(api.port()).or_else(|_| at(0)).map(Some)
 }
 
-/// The command of the runner beside a server that listens on `server`. Its server, folder and token
-/// override those of its file.
+/// The command for the runner of the server that listens on `server`. The server address, data
+/// directory and token given here override those in the runner's configuration file.
 fn runner_process(
     options: &RunnerOptions,
     data: &Path,
@@ -290,7 +292,7 @@ fn runner_process(
     arguments.extend(options.config.as_ref().map(|file| format!("--config={}", file.display())));
     arguments.extend(options.json.then(|| "--json".to_owned()));
     arguments.extend(options.allow_unisolated.then(|| "--allow-unisolated".to_owned()));
-    // After an upgrade the path of this program leads nowhere, or to another version.
+    // After an upgrade, the program's original path is gone or names another version.
     let program = PathBuf::from("/proc/self/exe");
     ChildProcess {
         name: "runner".to_owned(),
@@ -325,7 +327,7 @@ mod tests {
         assert_eq!(runner.program, Path::new("/proc/self/exe"));
     }
 
-    /// A small disk, until dropped.
+    /// A small file system that exists until this value is dropped.
     struct Disk(tempfile::TempDir);
 
     impl Drop for Disk {
@@ -334,7 +336,7 @@ mod tests {
         }
     }
 
-    /// Fills the disk but for a few MiB.
+    /// Fills the disk until only a few MiB are free.
     fn fill(disk: &Path) {
         let mut file = fs::File::create(disk.join("filler")).unwrap();
         let mut mebibytes = 0;
@@ -390,7 +392,8 @@ mod tests {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };
-                // Refused for its name, but kept in the log as all that is proposed.
+                // The request is refused because of the name. Like every proposal, it is still
+                // written to the log.
                 let body = serde_json::json!({ "name": "shop", "default_branch": incompressible });
                 let sent = client
                     .post(format!("{url}/v1/repositories"))

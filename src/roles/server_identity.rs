@@ -1,5 +1,5 @@
-//! The certificate of a running server: shows it to other servers, judges theirs, and renews it
-//! from the CA in state.
+//! The certificate of a running server. This module presents it to other servers, verifies theirs,
+//! and renews it from the CA in the state.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -34,22 +34,26 @@ use swell_security::{
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How often the members and the CA are read, and how long renewal rests after a failure.
+/// Interval at which the members and the CA are read. `RETRY_AFTER` is the extra delay after a
+/// failed renewal.
 const READ_EVERY: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The authenticator of a real server. It does not hold the node, which holds it.
+/// The authenticator that production servers use. The node owns it, so it must not hold a reference
+/// to the node.
 pub struct PeerAuthenticator {
     server: ServerIdentity,
     configs: (ServerConfig, ClientConfig),
     servers: watch::Sender<Servers>,
     denials: OnceLock<Weak<Denials>>,
-    /// Whether the certificate was made since the start, and so names the present hosts.
+    /// Whether the certificate was issued after this server started, and so lists the current host
+    /// names.
     is_renewed: AtomicBool,
 }
 
 impl PeerAuthenticator {
-    /// Knows servers only by the CA's signature until [`attach`](Self::attach).
+    /// Creates the authenticator. Until [`attach`](Self::attach) is called, it recognizes servers
+    /// only by the CA's signature.
     pub fn new(server: &ServerIdentity) -> Arc<Self> {
         let (servers, denials, is_renewed) = Default::default();
         Arc::new(Self {
@@ -61,7 +65,7 @@ impl PeerAuthenticator {
         })
     }
 
-    /// Follows the members and the CA in the state of `node` until `stop`. Needs no leader.
+    /// Tracks the members and the CA in the state of `node` until `stop`. Works without a leader.
     pub async fn attach(
         self: &Arc<Self>,
         node: &Node,
@@ -92,8 +96,8 @@ impl PeerAuthenticator {
         Ok(())
     }
 
-    /// Records the CA and this server's key where state lacks them: after it was founded, restored
-    /// or recovered. Needs a leader then.
+    /// Records the CA and this server's key if the state lacks them, as it does after founding, a
+    /// restore or a recovery. Only in that case does this need a leader.
     pub async fn record(&self, node: &Node) -> Result<()> {
         let propose = |action: IdentityAction| {
             node.propose(Proposal::new(action, Principal::system("server")))
@@ -121,7 +125,8 @@ impl PeerAuthenticator {
         self.servers.send_replace(Servers::load(&view)?);
         let authority = Authority::read(&view)?
             .map_or_else(|| self.server.first_authority(), |recorded| Ok(Some(recorded)))?;
-        // A server that catches up passes CAs that are older than its own.
+        // While a server catches up, its state may hold a CA that is older than the server's
+        // certificate. Ignore such a CA.
         let Some(authority) = authority
             .filter(|authority| authority.number >= identity.credentials().authority_number)
         else {
@@ -156,7 +161,7 @@ impl Authenticator for PeerAuthenticator {
     }
 
     fn client_config(&self) -> (ClientConfig, ServerName<'static>) {
-        // The name is neither sent nor compared.
+        // The server name is a placeholder. It is neither sent nor verified.
         (self.configs.1.clone(), IpAddr::from(Ipv4Addr::UNSPECIFIED).into())
     }
 

@@ -1,5 +1,5 @@
-//! The mark on a data folder while a restore or recovery changes it: a crash leaves it, and no
-//! server starts there until the command was repeated.
+//! The marker that a data directory has while a restore or recovery changes it. A crash leaves the
+//! marker in place, and no server starts in that directory until the command has been repeated.
 
 use std::{
     fs::{self, File},
@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use swell_system::files::{Survives, replace};
 
-/// Work that takes many steps.
+/// A multi-step operation that must not be left half done.
 #[derive(Debug, Clone, Copy)]
 pub enum Unfinished {
     Restore,
@@ -28,25 +28,25 @@ impl Unfinished {
         data.join(format!("unfinished-{}", self.command().replace(' ', "-")))
     }
 
-    /// Whether this work began in `data` and did not end.
+    /// Whether this operation started in `data` and did not finish.
     pub fn is_marked(self, data: &Path) -> bool {
         self.path(data).exists()
     }
 
-    /// Notes durably that the work begins.
+    /// Durably records that the operation has started.
     pub fn begin(self, data: &Path) -> Result<()> {
         replace(&self.path(data), b"", Survives::PowerCuts)
             .with_context(|| format!("failed to write in {}", data.display()))
     }
 
-    /// Notes durably that the work has ended, once all that it wrote is on disk.
+    /// Durably records that the operation has finished, after everything that it wrote is on disk.
     pub fn finish(self, data: &Path) -> Result<()> {
         let sync = || File::open(data)?.sync_all();
         let removed = sync().and_then(|()| fs::remove_file(self.path(data))).and_then(|()| sync());
         removed.with_context(|| format!("failed to write in {}", data.display()))
     }
 
-    /// Refuses a folder with this mark.
+    /// Fails if `data` has this operation's marker.
     pub fn check(self, data: &Path) -> Result<()> {
         ensure!(
             !self.is_marked(data),
@@ -57,7 +57,7 @@ impl Unfinished {
         Ok(())
     }
 
-    /// Refuses a folder with any mark.
+    /// Fails if `data` has the marker of any operation.
     pub fn check_none(data: &Path) -> Result<()> {
         Self::Restore.check(data).and_then(|()| Self::Recovery.check(data))
     }

@@ -1,5 +1,5 @@
-//! A running server's care for its own membership: it says where it is, notices that it must go,
-//! and hands leadership over first.
+//! Maintains a running server's own membership. The server announces its addresses, notices when it
+//! must stop, and hands over leadership before it stops.
 
 use std::{convert::Infallible, future::ready, path::Path, time::Duration};
 
@@ -16,14 +16,15 @@ use super::{full_disk, member::Member, misconfigured};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// After this, the others elect a leader as they do after a crash.
+/// Timeout for handing over leadership. After it, the other servers elect a leader as they do after
+/// a crash.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
 
-/// The sender's peer address.
+/// A greeting to another server. The argument is the sender's peer address.
 const HELLO: Method<String, ()> =
     Method::new("servers/hello", Channel::Calls).timeout(CHECK_EVERY).bytes_max(512);
 
-/// Runs until this server cannot go on, and says why.
+/// Runs until this server cannot continue, and returns the reason.
 pub async fn run(member: &Member, data: &Path) -> anyhow::Error {
     let peers = member.peers.clone();
     member.peers.answer(&HELLO, move |server, address| {
@@ -43,7 +44,8 @@ pub async fn run(member: &Member, data: &Path) -> anyhow::Error {
     why
 }
 
-/// The log does not reach a server that has moved or was removed, so each asks the others itself.
+/// Greets the other servers periodically. Replication does not reach a server that has moved or was
+/// removed, so the server must send its address and learn of its removal this way.
 async fn greet(member: &Member) -> Result<Infallible> {
     let (id, removed) = (member.id, PeerRefusal::Removed(member.id).to_string());
     loop {
@@ -58,7 +60,7 @@ async fn greet(member: &Member) -> Result<Infallible> {
             |answer| matches!(answer, Err(PeerError::Refused { reason, .. }) if *reason == removed),
         );
         if is_refused || Servers::load(&member.node.view())?.is_removed(id) {
-            let hint = "delete its data folder; with an empty one and `swell server --join TOKEN` it joins anew";
+            let hint = "delete its data directory; with an empty one and `swell server --join TOKEN` it joins anew";
             return Err(misconfigured(anyhow!("server {id} was removed from its cluster; {hint}")));
         }
         sleep(CHECK_EVERY).await;
@@ -77,7 +79,8 @@ async fn keep_record(member: &Member, data: &Path) -> Result<Infallible> {
     }
 }
 
-/// Tells the others not to count on this server, and has one of them lead in its place.
+/// Tells the other servers that this one is leaving. If it is the leader, transfers leadership to
+/// one of them.
 pub async fn hand_over(member: &Member) {
     let node = &member.node;
     node.answer_surveys(true);

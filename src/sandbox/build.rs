@@ -1,5 +1,5 @@
-//! Compiles the filter of system calls that all containers share, which would otherwise take
-//! libseccomp 3 ms at each start.
+//! Compiles the seccomp filter that all containers share at build time. Compiling it at run time
+//! would take libseccomp 3 ms for each container start.
 
 #[path = "src/syscalls.rs"]
 mod syscalls;

@@ -1,5 +1,5 @@
-//! The wall between whoever writes swell.toml and the target, tried from the wrong side by services
-//! that run whatever they are told.
+//! Tests the isolation between the author of a swell.toml and the target. The attacks come from
+//! services that run any command that the test sends.
 
 use std::{
     fs,
@@ -16,19 +16,19 @@ use swell_model::{
 
 use super::support::*;
 
-/// Runs the line that it is sent, and answers with the output.
+/// A service that runs each line it receives as a command, and answers with the output.
 const SHELL: &str = r#"#!/usr/bin/perl
 use IO::Socket::INET;
 $SIG{PIPE} = "IGNORE";
 my $s = IO::Socket::INET->new(LocalAddr => '127.0.0.1', LocalPort => $ENV{PORT}, Listen => 8, ReuseAddr => 1) or die "listen: $!";
 while (my $c = $s->accept) { my $line = <$c> // next; print $c `exec 2>&1; $line` }
 "#;
-/// `bind PORT PROTOCOL`
+/// A script that tries to bind a port. Usage: `bind PORT PROTOCOL`.
 const BIND: &str = r#"#!/usr/bin/perl
 use Socket;
 print socket(S, AF_INET, SOCK_STREAM, $ARGV[1]) && bind(S, pack_sockaddr_in($ARGV[0], inet_aton('127.0.0.2'))) ? 'ok' : $!;
 "#;
-/// `call NUMBER ARGUMENT…`
+/// A script that makes a system call. Usage: `call NUMBER ARGUMENT…`.
 const CALL: &str =
     "#!/usr/bin/perl\nmy ($n, @a) = map { $_ + 0 } @ARGV; print syscall($n, @a) < 0 ? $! : 'ok';\n";
 const RIGHTS: &str = "grep -E '^(Cap...|NoNewPrivs|Seccomp):' /proc/self/status | cut -f2 | xargs";
@@ -75,7 +75,7 @@ fn assert_says(port: u16, line: &str, expected: &str) {
     assert!(said.contains(expected), "`{line}` must say `{expected}`, and said `{said}`");
 }
 
-/// Reason and hint with which release `number` of `shop` fails.
+/// Waits until release `number` of `shop` has failed, and returns the reason and the hint.
 async fn refusal(server: &FakeServer, number: u64) -> String {
     let is_it = |release: &swell_model::ids::ReleaseId| release.number == number;
     let report = server.until("shop", "refused", |report| {
@@ -121,7 +121,7 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     server.until_healthy("shop", 1).await;
     server.until_healthy("evil", 1).await;
     let (shop, pid) = (ports[0], target.running("shop").pop_first().unwrap().1);
-    // The victim is as careless as it can be.
+    // The victim leaves its files and its shared memory open to everyone.
     let careless = "chmod 777 $DATA/state; for d in $DATA/state /tmp /var/tmp /dev/shm; do echo x > $d/secret; done; ipcmk -M 77 -p 666";
     assert!(run(shop, careless).starts_with("Shared memory id"));
 
@@ -159,7 +159,8 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     );
     assert_says(evil, "unshare --user true", "not permitted");
     if has_port_rules() {
-        // The port that it has, at another address, and the one that its next release will have.
+        // The attacker can bind neither the victim's current port at another address, nor the port
+        // of the victim's next release.
         for port in ports {
             assert_eq!(run(evil, &format!("./bind {port} 0")), "Permission denied");
             assert_eq!(
@@ -194,10 +195,10 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
         (json!({ "user": "root" }), "`users = [\"root\"]` under `[policy.grant.\"shop\"]`"),
         (json!({ "user": "daemon" }), "the user `daemon`"),
         (json!({ "user": "swell-blog" }), "the user `swell-blog`"),
-        (json!({ "data": [drop_in] }), "the data folder"),
-        (json!({ "data": [next_release] }), "the data folder"),
-        (json!({ "data": [target.data_of("blog")] }), "the data folder"),
-        (json!({ "data": ["../blog"] }), "the data folder"),
+        (json!({ "data": [drop_in] }), "the data directory"),
+        (json!({ "data": [next_release] }), "the data directory"),
+        (json!({ "data": [target.data_of("blog")] }), "the data directory"),
+        (json!({ "data": ["../blog"] }), "the data directory"),
         (json!({ "ports": { "http": 8080 } }), "the fixed port 8080"),
         (json!({ "limits": { "memory": "16TiB" } }), "of memory: the most is"),
         (json!({ "limits": { "pids": 100_000 } }), "100000 processes: the most is 8192"),
@@ -232,7 +233,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
     }
     let (server, root) = (FakeServer::start().await, tempfile::tempdir().unwrap());
     let [shop, undeclared, plain, admin] = [(); 4].map(|()| free_port());
-    // The folder that is granted holds all of the agent's.
+    // The granted directory contains all of the agent's directories.
     let folder = root.path().display().to_string();
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(root.path().join("note"), "shared").unwrap();
@@ -318,7 +319,7 @@ async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
     server.until_healthy("shop", 1).await;
     assert_eq!(run(port, "cat /tmp/seen"), run(port, &bounds));
     assert_eq!(run(port, "cat /tmp/bound"), "Permission denied");
-    // Also those of an agent that adopted the instance.
+    // Probes are also confined after a restarted agent has adopted the instance.
     target.kill();
     run(port, "rm /tmp/seen");
     target.start();

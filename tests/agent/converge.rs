@@ -1,4 +1,4 @@
-//! Releases come, go, fail and come back.
+//! Tests how an agent starts, replaces and removes releases, and how it recovers from failures.
 
 use std::{fs, net::TcpListener, process::Command};
 
@@ -25,7 +25,7 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     packs.iter().for_each(|pack| server.keep(pack));
     let releases = [1, 2].map(|version| {
         let mut api = web(version, "", &ports);
-        // Time for a request that is under way, also on a busy machine.
+        // Leaves time for a request in flight to finish, even on a busy machine.
         api.settings.stop.drain = Millis::from_secs(2);
         release("shop", version, &packs[version as usize - 1], &[("api", api)])
     });
@@ -39,7 +39,7 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     let link = target.data_dir.join("current/shop");
     assert_eq!(fs::read_to_string(link.join("version")).unwrap(), "1");
 
-    // Whoever asks where the reports say to ask always gets an answer.
+    // A client that follows the ports in the agent's reports must always get an answer.
     let asking = server.clone();
     let stop = tokio_util::sync::CancellationToken::new();
     let stopped = stop.clone();
@@ -109,7 +109,7 @@ async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
     assert_eq!(failure.exit.as_deref(), Some("exit 3"));
     assert!(failure.reason.contains("service api of shop@2 ended by itself"), "{failure:#?}");
     assert!(failure.output.contains("cannot find the database"), "{failure:#?}");
-    // It is tried again while it is wanted, and the old one goes on.
+    // The agent retries the failed release while it is desired, and the old release keeps serving.
     eventually("it is tried again", || {
         server
             .history("shop")
@@ -123,7 +123,7 @@ async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
 
     server.want(&target.name, &[release("shop", 3, &pack, &[("api", web(3, "sick", &ports))])]);
     let mut sick = web(4, "sick", &ports);
-    // It includes the start of the process, which must listen by then.
+    // The timeout includes the start of the process, which must be listening by then.
     sick.settings.health.start_timeout = Millis::from_secs(3);
     server.want(&target.name, &[release("shop", 4, &pack, &[("api", sick)])]);
     let report = server
@@ -167,11 +167,11 @@ async fn much_output_of_a_failure_is_kept_beside() {
     assert!(failure.output.contains("line 2999 of a long story\n") && failure.output.len() <= 4096);
     let kept = server.blob(failure.output_blob.as_ref().unwrap()).unwrap();
     assert!(kept.len() <= 65_536 && kept.len() > 60_000, "{}", kept.len());
-    // The failure may be that of a later run already, which ends with another process id.
+    // The failure may already come from a later run, whose output ends with another process id.
     let story = |output: &str| output.trim_end().rsplit_once('\n').unwrap().0.to_owned();
     assert!(story(str::from_utf8(&kept).unwrap()).ends_with(&story(&failure.output)));
-    // It fails on and on, in ever other words; what the store was given is enough for now, and
-    // still named.
+    // The service keeps failing, each time with different output. For now the agent uploads no
+    // further output, and its reports still refer to the first blob.
     let runs = |server: &FakeServer| {
         let failures = server.history("shop").into_iter().filter_map(|report| report.failure);
         let kept = failures.skip_while(|failure| failure.output_blob.is_none());
@@ -220,7 +220,7 @@ async fn an_instance_that_dies_is_started_again_also_with_no_server() {
     let killed = kill(&target);
     let is_new = |target: &Target| target.running("shop").values().any(|pid| *pid != killed);
     eventually("it runs again with no server", || is_new(&target) && get(ports[0]).is_some()).await;
-    // Nor does it need a server to begin with.
+    // The agent also restarts the service after a cold start without any server.
     target.kill();
     let killed = kill(&target);
     target.start();
@@ -338,7 +338,7 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     assert_eq!(up, format!("swell-shop\n{}\n", folder.display()));
     assert_eq!(get(more[0]).as_deref(), Some("7"));
 
-    // A release of one pipeline is no matter of the other.
+    // A new release of one pipeline does not affect the other pipeline.
     let before = target.running("blog");
     server.want(&target.name, &[shop(2), blog]);
     server.until_healthy("shop", 2).await;
@@ -377,7 +377,7 @@ async fn a_port_that_a_stranger_has_is_told_with_its_name() {
     target.stop();
 }
 
-/// A small disk of its own, unmounted at the end.
+/// A small separate file system, unmounted on drop.
 struct Mount(std::path::PathBuf);
 
 impl Drop for Mount {
@@ -488,7 +488,7 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
     server.want(&target.name, &[shop(1)]);
     target.start();
     server.until_healthy("shop", 1).await;
-    // In place of the file that is written first stands a folder.
+    // A directory in place of the journal's temporary file makes every write of the journal fail.
     let obstacle = target.data_dir.join("pipelines/shop/journal.tmp");
     fs::create_dir(&obstacle).unwrap();
     server.want(&target.name, &[shop(2)]);
@@ -535,8 +535,8 @@ async fn the_last_three_releases_stay_on_the_disk() {
     eventually("three are left", || target.releases("shop") == expected).await;
     let archives = target.data_dir.join("archives");
     eventually("archives are gone", || names(&archives).is_empty()).await;
-    // What is left of a release that never came goes with the next one, and with the pipeline
-    // everything goes.
+    // The archive of a release that never arrived is removed with the next release. Removing the
+    // pipeline removes everything.
     let left = archives.join(Digest::of(b"never came").hex());
     fs::write(&left, "x").unwrap();
     server.want(&target.name, &[release("shop", 6, &packs[0], &[("api", web(6, "", &ports))])]);

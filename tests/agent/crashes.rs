@@ -1,5 +1,5 @@
-//! The agent dies at each of its crash points, as in a power cut, and the next one goes on to the
-//! same end.
+//! Kills the agent at each of its crash points, as a power cut would. The restarted agent must
+//! reach the same final state.
 
 use serde_json::json;
 use swell_model::{
@@ -10,7 +10,7 @@ use swell_model::{
 
 use super::support::*;
 
-/// Each point, and how often it is passed before the crash.
+/// Crashes the agent at `point` during a change of release, and checks that it recovers.
 async fn dies_at(point: &str) {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
@@ -31,7 +31,8 @@ async fn dies_at(point: &str) {
     server.until_healthy("shop", 1).await;
     target.stop();
 
-    // From release 1 to 2 every point of the way is passed; a failure only where the release fails.
+    // The switch from release 1 to 2 passes the crash points. The point that records a failure
+    // needs a release that fails.
     let mode = if point == "agent::failure_recorded" { "crash" } else { "" };
     server.want(&target.name, &[release(2, mode)]);
     let armed = tempfile::tempdir().unwrap();
@@ -39,7 +40,7 @@ async fn dies_at(point: &str) {
     std::fs::write(&point_file, "").unwrap();
     let wanted = if point == "agent::removed" { vec![] } else { vec![release(2, mode)] };
     if point == "agent::removed" {
-        // A release that never became active is not kept.
+        // The agent removes a release at once only if that release never became active.
         server.want(&target.name, &[release(2, "deaf")]);
         target.start_with(&[("SWELL_CRASH_DIR", armed.path().to_str().unwrap())]);
         server.until("shop", "starting", |report| report.instances.len() == 2).await;
@@ -118,7 +119,7 @@ async fn after_the_folder_was_removed() {
     dies_while_stopping("agent::left").await;
 }
 
-/// The points that are passed only when nothing is wanted any more.
+/// Tests a crash point that the agent passes only when no release is desired any more.
 async fn dies_while_stopping(point: &str) {
     if !can_run() {
         return;
@@ -200,7 +201,7 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let (kept, armed) = (target.data_of("shop").join("kept"), tempfile::tempdir().unwrap());
-    // It dies once, and from then on it is starting.
+    // The service exits once. After that it runs, but never passes its probe.
     let work =
         "#!/bin/sh\ntest -e \"$KEPT/tried\" && exec sleep 1000\necho > \"$KEPT/tried\"; exit 3\n";
     let pack = packed(&[("bin/work", work), ("bin/probe", "#!/bin/sh\nexit 1\n")]);

@@ -1,5 +1,5 @@
-//! The agent from outside: real instances under real shims, with a server that is made up. Needs
-//! root, and says so where it is not.
+//! Black-box tests of the agent: real instances under real shims, with a fake server. The tests
+//! need root, and print a notice when they are skipped.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 

@@ -108,7 +108,7 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     target.stop();
 }
 
-/// A file that cannot be read as what it is, until this is dropped.
+/// Makes a file unparsable, and restores its content on drop.
 struct Broken(std::path::PathBuf, Vec<u8>);
 
 impl Broken {
@@ -137,13 +137,13 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     server.keep(&pack);
     let shop = |number: u64| {
         let services = [("api", web(number, "", &ports)), ("web", web(1, "", &more))];
-        // The second service is in the first and the last release.
+        // Only the first and the last release have the second service.
         release("shop", number, &pack, &services[..if number == 2 { 1 } else { 2 }])
     };
     server.want(&target.name, &[shop(1)]);
     target.start();
     server.until_healthy("shop", 1).await;
-    // As where a process hangs in the kernel: what is left of `web` cannot be removed.
+    // The remains of `web` cannot be removed, as when a process hangs in the kernel.
     let instances = target.data_dir.join("pipelines/shop/instances");
     let stuck = instances
         .join(names(&instances).into_iter().find(|name| name.starts_with("web-")).unwrap());
@@ -151,7 +151,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     server.want(&target.name, &[shop(2)]);
     server.until_healthy("shop", 2).await;
     eventually("it cannot be cleared", || target.log().contains("step failed")).await;
-    // Others still die and are started again, and a release that is wanted comes.
+    // The agent still restarts other instances that die, and still starts a newly desired release.
     let (_, pid) =
         target.running("shop").into_iter().find(|(name, _)| name.starts_with("api-")).unwrap();
     kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
@@ -205,7 +205,7 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
     server.until_healthy("shop", 1).await;
     server.stop();
     target.kill();
-    // As after a power cut: no process is left, and what the shims recorded is of another boot.
+    // Simulates a power cut: no process is left, and the shims' records are from an earlier boot.
     let instances = target.data_dir.join("pipelines/shop/instances");
     for name in names(&instances) {
         for file in ["shim.pid", "child.pid"] {

@@ -1,4 +1,4 @@
-//! What an agent says and obeys at the beginning of a session, and how it comes back after one.
+//! Tests the handshake at the start of an agent's session, and how the agent reconnects.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
         (&hellos[1].agent, hellos[1].incarnation)
     );
     assert_eq!((hellos[0].desired_hash.is_some(), hellos[1].desired_hash.is_some()), (false, true));
-    // Whatever it had to say would come before this.
+    // Any repeated report would arrive before the report of this change.
     server.want(&target.name, &[]);
     server.until_progress("shop", Progress::Stopped).await;
     let repeated = server
@@ -91,7 +91,7 @@ async fn busy_server_is_left_alone_as_long_as_it_asks() {
     server.answer_once(ServerToAgent::Busy { retry_after: Millis(1_500) });
     target.start();
     eventually("another try", || server.hellos().len() == 2).await;
-    // Far above the agent's own longest wait, 200 ms.
+    // The requested delay is far above the agent's own longest backoff of 200 ms.
     let times = server.hello_times();
     assert!(times[1] - times[0] >= Duration::from_millis(1_500), "{times:?}");
     target.stop();

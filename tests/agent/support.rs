@@ -1,5 +1,5 @@
-//! What the tests share: a server that says what to run, releases that are small scripts, an agent
-//! as a child process.
+//! Fixtures of the agent's tests: a fake server, releases made of small scripts, and an agent that
+//! runs as a child process.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,11 +47,11 @@ use tokio_tungstenite::{
 use crate::ports::ReservedPorts;
 
 pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
-/// Names the file of [`AgentOptions`] for [`agent_process`].
+/// The environment variable that names the file of [`AgentOptions`] for [`agent_process`].
 const AGENT_CONFIG: &str = "SWELL_TEST_AGENT_CONFIG";
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Whether the tests can run here; says so where they cannot.
+/// Whether the tests can run here. If not, prints a notice, or fails in CI.
 pub fn can_run() -> bool {
     if nix::unistd::geteuid().is_root() {
         return true;
@@ -64,8 +64,8 @@ pub fn can_run() -> bool {
     false
 }
 
-/// A web server: `GET /` says its version; what else it does is in its environment. Perl is on
-/// every Debian.
+/// A web server that answers `GET /` with its version. Environment variables select any other
+/// behavior. It is written in Perl, which every Debian system has.
 pub const WEB: &str = r#"#!/usr/bin/perl
 use strict; use IO::Socket::INET; use Socket qw(SO_REUSEPORT);
 $| = 1;
@@ -90,8 +90,8 @@ while (1) {
 }
 "#;
 
-/// No test: started again with a configuration, this program is the agent, in a process that can be
-/// killed.
+/// Not a real test. When the test binary is started again with a configuration, this function runs
+/// the agent, in a process that tests can kill.
 #[test]
 fn agent_process() {
     let Some(file) = std::env::var_os(AGENT_CONFIG) else { return };
@@ -120,14 +120,14 @@ fn agent_process() {
     ended.unwrap();
 }
 
-/// A release, packed.
+/// The manifest and the archive of a packed release.
 #[derive(Clone)]
 pub struct Packed {
     pub manifest: Manifest,
     pub archive: Vec<u8>,
 }
 
-/// Packs files (path, content; all executable) as an artifact of `shop`.
+/// Packs files, given as path and content, into an artifact of `shop`. All files are executable.
 pub fn packed(files: &[(&str, &str)]) -> Packed {
     let folder = tempfile::tempdir().unwrap();
     for (path, content) in files {
@@ -149,7 +149,7 @@ pub fn packed(files: &[(&str, &str)]) -> Packed {
     Packed { manifest: Manifest::new(packed, origin), archive }
 }
 
-/// A server that says what one target should run.
+/// A fake server that sends the desired state of one target.
 #[derive(Clone)]
 pub struct FakeServer {
     pub address: SocketAddr,
@@ -162,14 +162,14 @@ struct ServerState {
     reports: watch::Sender<BTreeMap<String, Report>>,
     history: Mutex<Vec<Report>>,
     hellos: Mutex<Vec<(Instant, AgentHello)>>,
-    /// What it says in place of a welcome, once each.
+    /// Messages to send instead of a welcome. Each is sent once.
     answers: Mutex<Vec<ServerToAgent>>,
     /// The newest report of an agent, as (agent, incarnation, sequence).
     newest: Mutex<(String, u64, u64)>,
     /// Ends all sessions when it changes.
     sessions: watch::Sender<u64>,
     sent_desired: AtomicU64,
-    /// Whether gateways obey at once; until they do nothing is routed.
+    /// Whether gateways apply routes at once. While this is false, nothing is routed.
     routes: watch::Sender<bool>,
     blobs: Mutex<BTreeMap<Digest, Vec<u8>>>,
     sent_bytes: AtomicU64,
@@ -182,7 +182,7 @@ impl FakeServer {
         Self::start_at("127.0.0.1:0".parse().unwrap(), None).await
     }
 
-    /// The same server again, after `stop`, with no report in its state.
+    /// Restarts the server after `stop`, with no report in its state.
     pub async fn again(&self) -> Self {
         Self::start_at(self.address, Some(&self.state)).await
     }
@@ -234,7 +234,7 @@ impl FakeServer {
         server
     }
 
-    /// As if it were switched off.
+    /// Stops the server as if its machine were switched off.
     pub fn stop(&self) {
         self.state.stop.cancel();
     }
@@ -345,8 +345,8 @@ impl FakeServer {
                 }
                 changed = routes.changed() => {
                     changed.unwrap();
-                    let applied_routes = *routes.borrow_and_update() && acknowledged > 0;
-                    if applied_routes && !say(&mut socket, &ServerToAgent::Routed { sequence: acknowledged }).await { return }
+                    let is_routed = *routes.borrow_and_update() && acknowledged > 0;
+                    if is_routed && !say(&mut socket, &ServerToAgent::Routed { sequence: acknowledged }).await { return }
                 }
                 message = receive(&mut socket) => match message {
                     None => return,
@@ -356,15 +356,16 @@ impl FakeServer {
                         self.apply(&hello, sequence, reports);
                         acknowledged = sequence;
                         if !say(&mut socket, &ServerToAgent::Acknowledged { sequence }).await { return }
-                        let applied_routes = *routes.borrow_and_update();
-                        if applied_routes && !say(&mut socket, &ServerToAgent::Routed { sequence }).await { return }
+                        let is_routed = *routes.borrow_and_update();
+                        if is_routed && !say(&mut socket, &ServerToAgent::Routed { sequence }).await { return }
                     }
                 }
             }
         }
     }
 
-    /// Only what is newer counts, as in the state that real servers share.
+    /// Stores the reports unless newer ones have arrived, as the replicated state of real servers
+    /// does.
     fn apply(&self, hello: &AgentHello, sequence: u64, reports: Vec<Report>) {
         let mut newest = self.state.newest.lock().unwrap();
         let (agent, incarnation) = (hello.agent.0.clone(), hello.incarnation);
@@ -378,22 +379,22 @@ impl FakeServer {
         });
     }
 
-    /// Whether connected gateways obey from now on.
-    pub fn route(&self, applied_routes: bool) {
-        self.state.routes.send_replace(applied_routes);
+    /// Sets whether connected gateways apply routes from now on.
+    pub fn route(&self, is_routed: bool) {
+        self.state.routes.send_replace(is_routed);
     }
 
-    /// What it says in place of a welcome, the next time that an agent says hello.
+    /// Answers the next hello of an agent with `answer` instead of a welcome.
     pub fn answer_once(&self, answer: ServerToAgent) {
         self.state.answers.lock().unwrap().push(answer);
     }
 
-    /// As if the network broke for a moment.
+    /// Ends all sessions, as a brief network failure would.
     pub fn drop_sessions(&self) {
         self.state.sessions.send_modify(|count| *count += 1);
     }
 
-    /// How often it sent a desired state.
+    /// The number of desired states that the server has sent.
     pub fn sent_desired(&self) -> u64 {
         self.state.sent_desired.load(Ordering::Relaxed)
     }
@@ -402,12 +403,12 @@ impl FakeServer {
         self.state.hellos.lock().unwrap().iter().map(|(_, hello)| hello.clone()).collect()
     }
 
-    /// When each hello arrived, which is before it was answered.
+    /// The arrival time of each hello, taken before the server answered.
     pub fn hello_times(&self) -> Vec<Instant> {
         self.state.hellos.lock().unwrap().iter().map(|(at, _)| *at).collect()
     }
 
-    /// Says that `target` should run these, from now on.
+    /// Makes `releases` the desired state of `target`.
     pub fn want(&self, target: &str, releases: &[DesiredRelease]) {
         self.state.at.send_modify(|at| *at += 1);
         self.want_at(target, releases, *self.state.at.borrow());
@@ -428,7 +429,7 @@ impl FakeServer {
         }));
     }
 
-    /// Says that `target` should run `release` alone, assigned by the step `by`.
+    /// Makes `release` the only desired release of `target`, assigned by the step `by`.
     pub fn assign_by(&self, target: &str, release: &DesiredRelease, by: AssignedBy) {
         self.state.at.send_modify(|at| *at += 1);
         let pipeline = &release.release.pipeline;
@@ -452,17 +453,17 @@ impl FakeServer {
         self.state.blobs.lock().unwrap().get(digest).cloned()
     }
 
-    /// How many different blobs it was sent.
+    /// The number of distinct blobs that the server has received.
     pub fn blobs(&self) -> usize {
         self.state.blobs.lock().unwrap().len()
     }
 
-    /// The generations that agents followed as they said hello.
+    /// The state version that the agent was following at each hello.
     pub fn followed(&self) -> Vec<StateVersion> {
         self.hellos().iter().map(|hello| hello.following).collect()
     }
 
-    /// Every report so far of `pipeline`.
+    /// Every report about `pipeline` that has arrived so far.
     pub fn history(&self, pipeline: &str) -> Vec<Report> {
         self.state
             .history
@@ -474,7 +475,7 @@ impl FakeServer {
             .collect()
     }
 
-    /// Waits until the last report of `pipeline` is as it should be.
+    /// Waits until the latest report of `pipeline` satisfies `is_so`.
     pub async fn until(
         &self,
         pipeline: &str,
@@ -524,7 +525,7 @@ async fn receive<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     }
 }
 
-/// Whether the agent is still there.
+/// Sends `message`, and returns whether the agent is still connected.
 async fn say<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     socket: &mut WebSocketStream<S>,
     message: &ServerToAgent,
@@ -532,7 +533,8 @@ async fn say<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     socket.send(Message::binary(rmp_serde::to_vec_named(message).unwrap())).await.is_ok()
 }
 
-/// A service out of JSON that is quick to start and to stop.
+/// Builds a service from the JSON settings in `more`, with defaults that make it start and stop
+/// quickly.
 pub fn service(more: serde_json::Value) -> Service {
     let mut value = serde_json::json!({
         "health": { "interval": "50ms", "timeout": "10s", "start_timeout": "20s", "min_healthy": "100ms" },
@@ -581,16 +583,16 @@ pub fn release(
     }
 }
 
-/// The ports of all tests in this process: [`free_port`] gives out the lower half, and
-/// [`target_ports`] is the upper one.
+/// The ports of all tests in this process. [`free_port`] hands out the lower half, and
+/// [`target_ports`] is the upper half.
 static PORTS: LazyLock<ReservedPorts> = LazyLock::new(ReservedPorts::reserve);
 
-/// The range of every [`Target`], from which its agent takes a spare port.
+/// The port range of every [`Target`], from which its agent takes a spare port.
 pub fn target_ports() -> RangeInclusive<u16> {
     PORTS.first + ReservedPorts::COUNT / 2..=PORTS.first + ReservedPorts::COUNT - 1
 }
 
-/// A port that was free a moment ago and that no other test uses; each once.
+/// A port that was free a moment ago and that no other test uses. No port is returned twice.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -606,7 +608,7 @@ pub fn free_ports() -> [u16; 2] {
     [free_port(), free_port()]
 }
 
-/// A GET on this machine: the body, where the answer is 200.
+/// Sends `GET /` to a local port, and returns the body if the status is 200.
 pub fn get(port: u16) -> Option<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
@@ -616,14 +618,15 @@ pub fn get(port: u16) -> Option<String> {
     text.starts_with("HTTP/1.1 200").then(|| text.rsplit("\r\n\r\n").next().unwrap().to_owned())
 }
 
-/// A target with its agent; whatever is left of it is removed at the end, also of a failed test.
+/// A target with its agent. Everything that it leaves is removed on drop, even if the test failed.
 pub struct Target {
     pub name: String,
     pub data_dir: PathBuf,
     _root: tempfile::TempDir,
     config: PathBuf,
     agent: Option<Child>,
-    /// Who the agent is, where it is not root, and the programs where that user can run them.
+    /// For an agent that is not root: its user id, and copies of the programs that this user can
+    /// run.
     user: Option<(u32, Programs)>,
 }
 
@@ -634,12 +637,13 @@ struct Programs {
 }
 
 impl Programs {
-    /// Where they were built.
+    /// The programs in the build directory.
     fn built() -> Self {
         Self { agent: std::env::current_exe().unwrap(), shim: SWELL.into() }
     }
 
-    /// The same in `folder`: a target folder may lie where an ordinary user cannot go.
+    /// Links or copies the programs into `folder`, because an ordinary user may have no access to
+    /// the build directory.
     fn in_folder(folder: &Path) -> Self {
         let to = |name: &str, from: &Path| {
             let to = folder.join(name);
@@ -658,7 +662,7 @@ impl Target {
         Self::in_folder(root, "data", servers, "")
     }
 
-    /// Whose agent and instances are an ordinary user, who owns its folder.
+    /// A target whose agent and instances run as the ordinary `user`, who owns the data directory.
     pub fn of_user(user: u32, servers: &[&FakeServer], more: &str) -> Self {
         let root = tempfile::tempdir().unwrap();
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();
@@ -672,7 +676,8 @@ impl Target {
         target
     }
 
-    /// With its data in a folder of `root`, and more lines of configuration.
+    /// A target with its data in the subdirectory `data` of `root`, and `more` lines of
+    /// configuration.
     pub fn in_folder(
         root: tempfile::TempDir,
         data: &str,
@@ -742,7 +747,7 @@ impl Target {
             Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap());
     }
 
-    /// This very program, as an agent: see [`agent_process`].
+    /// The command that runs this test binary as an agent. See [`agent_process`].
     fn command(&self) -> Command {
         let mut command = match &self.user {
             Some((user, programs)) => {
@@ -758,14 +763,15 @@ impl Target {
         command
     }
 
-    /// A second agent for the same folder: what it says.
+    /// Starts a second agent on the same data directory, which must fail. Returns its standard
+    /// error.
     pub fn start_second(&self) -> String {
         let output = self.command().output().unwrap();
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
-    /// As a power cut would, for the agent alone.
+    /// Kills only the agent, with SIGKILL. Its instances keep running.
     pub fn kill(&mut self) {
         let mut agent = self.agent.take().unwrap();
         agent.kill().unwrap();
@@ -782,7 +788,7 @@ impl Target {
         assert!(agent.wait().unwrap().success());
     }
 
-    /// Waits for the agent's own end, such as at a crash point.
+    /// Waits until the agent exits by itself, for example at a crash point.
     pub fn wait(&mut self) {
         let started = Instant::now();
         while self.agent.as_mut().unwrap().try_wait().unwrap().is_none() {
@@ -803,7 +809,8 @@ impl Target {
         eprintln!("{}", self.log());
     }
 
-    /// The commands' processes of a pipeline that run now, by the names of their shims' folders.
+    /// The process ids of a pipeline's running instances, keyed by the names of their shims'
+    /// directories.
     pub fn running(&self, pipeline: &str) -> BTreeMap<String, i32> {
         let folder = self.data_dir.join("pipelines").join(pipeline).join("instances");
         let mut found = BTreeMap::new();
@@ -817,7 +824,7 @@ impl Target {
         found
     }
 
-    /// Everything that an instance of ours leaves while it exists: processes and control groups.
+    /// Lists the processes and control groups of this target's instances.
     pub fn traces(&self) -> Vec<String> {
         let mut found = Vec::new();
         for entry in fs::read_dir("/proc").unwrap().flatten() {
@@ -839,7 +846,7 @@ impl Target {
         found
     }
 
-    /// The folder that `${data}` stands for.
+    /// The directory that `${data}` expands to.
     pub fn data_of(&self, pipeline: &str) -> PathBuf {
         self.config.with_file_name("services").join(pipeline)
     }
@@ -872,7 +879,7 @@ impl Drop for Target {
     }
 }
 
-/// Waits for something on this machine.
+/// Polls until `is_so` holds, and panics after a timeout.
 pub async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_so() {

@@ -1,5 +1,5 @@
-//! An instance that was replaced keeps running until servers and gateways know that it was, or for
-//! as long as it is to stay warm.
+//! Tests that a replaced instance keeps running until servers and gateways know of the replacement,
+//! or for as long as it must stay warm.
 
 use std::{
     fs,
@@ -15,7 +15,7 @@ use swell_model::{
 
 use super::support::*;
 
-/// Where web servers note that they were asked to end.
+/// The place where web servers record that they were asked to stop.
 struct Ends(PathBuf);
 
 impl Ends {
@@ -27,7 +27,7 @@ impl Ends {
         self.0.join("ended")
     }
 
-    /// The versions of those that were asked to end, in order.
+    /// The versions of the web servers that were asked to stop, in order.
     fn versions(&self) -> Vec<String> {
         fs::read_to_string(self.file()).unwrap_or_default().lines().map(str::to_owned).collect()
     }
@@ -77,7 +77,7 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
     used.route(false);
     used.want(&target.name, &releases[1..]);
     until_states(&used, &[(1, InstanceState::Draining), (2, InstanceState::Serving)]).await;
-    // No gateway heard of it, and now there is no server.
+    // No gateway has learned of the switch, and now the server goes down.
     used.stop();
     let before = target.running("shop");
     assert_eq!(before.len(), 2);
@@ -86,7 +86,7 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
             target.kill();
             target.start();
         }
-        // Ten tries take far longer than the drain of 100 ms.
+        // Ten connection attempts take far longer than the drain of 100 ms.
         let tried = tries(&target);
         eventually("it looks for servers for a while", || tries(&target) >= tried + 10).await;
         assert_eq!([get(ports[0]).as_deref(), get(ports[1]).as_deref()], [Some("1"), Some("2")]);

@@ -1,8 +1,8 @@
-//! The files of a crate import one another in one direction: a circle is one file in several
-//! pieces.
+//! Checks that the files of a crate have no import cycles. Files in a cycle are really one file in
+//! several pieces.
 //!
-//! A declaration `mod x;` is no arrow, nor are the re-exports of a table of contents. Tests are
-//! left out. It must not know what the files are about.
+//! An arrow is an import from one file to another. A declaration `mod x;` is not an arrow, nor is a
+//! re-export in `lib.rs`, `main.rs` or `mod.rs`. Tests are left out.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,14 +14,15 @@ use crate::{
     workspace::{Source, Workspace},
 };
 
-/// From a file to the files whose definitions it names, each with the line of the first mention.
+/// Maps each file to the files whose definitions it uses, each with the line of the first use.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, usize>>;
 
 pub fn circles(workspace: &Workspace) -> Vec<Violation> {
     circles_but(workspace, KNOWN)
 }
 
-/// The circles that are left without the known arrows, and the known arrows that close none.
+/// Reports the cycles that remain without the `known` arrows, and the known arrows that no longer
+/// close a cycle.
 fn circles_but(workspace: &Workspace, known: &[(&str, &str)]) -> Vec<Violation> {
     let mut graph = graph_of(workspace);
     let mut violations = Vec::new();
@@ -55,7 +56,7 @@ fn circles_but(workspace: &Workspace, known: &[(&str, &str)]) -> Vec<Violation> 
     sorted(violations)
 }
 
-/// A file's name without what the files of all crates share.
+/// A file's path relative to its crate's source directory.
 fn short(file: &str) -> &str {
     file.split_once("/src/").map_or(file, |(_, within)| within)
 }
@@ -92,7 +93,7 @@ fn is_arrow(source: &Source, mention: &Mention) -> bool {
     !(re_exported && source.is_table_of_contents())
 }
 
-/// The files on a shortest way from one to another, both among them.
+/// The files on a shortest path between two files, including both ends.
 fn route<'a>(graph: &Graph<'a>, from: &str, to: &str) -> Option<Vec<&'a str>> {
     let start = *graph.get_key_value(from)?.0;
     let mut before: BTreeMap<&str, &str> = BTreeMap::new();
@@ -123,8 +124,8 @@ fn shortest_circle<'a>(graph: &Graph<'a>) -> Option<Vec<&'a str>> {
     arrows.filter_map(|(from, to)| route(graph, to, from)).min_by_key(Vec::len)
 }
 
-/// The arrow of a circle that most probably points the wrong way: out of the file that most others
-/// need.
+/// The arrow of a cycle that most likely points the wrong way: the one that leaves the most
+/// imported file.
 fn backward_arrow<'a>(graph: &Graph<'a>, circle: &[&'a str]) -> (&'a str, &'a str) {
     let needed_by =
         |file: &str| graph.values().filter(|targets| targets.contains_key(file)).count();

@@ -1,8 +1,8 @@
-//! The arrows between files that close a circle today. The wish is that there is none: the list may
+//! The imports between files that close a cycle today. The goal is to have none, so the list may
 //! only shrink.
 
-/// Files of one crate: the first names what the second defines. Without these arrows there is no
-/// circle.
+/// Pairs of files in one crate, where the first imports from the second. Without these imports
+/// there is no cycle.
 pub const KNOWN: &[(&str, &str)] = &[
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/disk.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/inspect.rs"),
@@ -17,8 +17,8 @@ pub const KNOWN: &[(&str, &str)] = &[
     ("src/model/src/pipeline_file/service.rs", "src/model/src/pipeline_file/health.rs"),
     ("src/model/src/rollout/plan.rs", "src/model/src/rollout/plan/order.rs"),
     ("src/model/src/rollout/plan.rs", "src/model/src/rollout/plan/timing.rs"),
-    // A record says which change it is, and a change holds the record: one knot for all entities,
-    // on purpose.
+    // This cycle is deliberate and shared by all entities: a record names its kind of change, and a
+    // change holds the record.
     ("src/model/src/rollout/deployment.rs", "src/model/src/change.rs"),
     ("src/model/src/rollout/record.rs", "src/model/src/change.rs"),
     ("src/model/src/rollout/state.rs", "src/model/src/fleet/observation.rs"),

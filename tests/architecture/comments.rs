@@ -1,6 +1,7 @@
-//! Doc comments and help texts add what the name does not say: meaning, unit, bound, who sets it.
+//! Checks that doc comments and help texts add what the name does not say: the meaning, the unit, a
+//! bound, or who sets the value.
 //!
-//! It must not know which names there are; docs.rs sees to it that what needs a comment has one.
+//! docs.rs checks that every item that needs a comment has one.
 
 use syn::visit::Visit;
 
@@ -12,8 +13,8 @@ use crate::{
 /// A comment of fewer words says no more than a name does.
 const WORDS_MIN: usize = 3;
 
-/// A first sentence that begins so and ends within this many further words is a riddle: "Whose.",
-/// "What was tried."
+/// A first sentence is a riddle if it begins with one of these and has at most `RIDDLE_WORDS_MAX`
+/// further words: "Whose.", "What was tried."
 const RIDDLE_STARTS: &[&str] = &[
     "Which", "Whose", "What", "Who", "How", "When", "Where", "Why", "It", "Its", "Of which",
     "In which", "By whom", "To whom",
@@ -23,7 +24,7 @@ const RIDDLE_WORDS_MAX: usize = 3;
 /// The derives of clap that turn doc comments into help texts.
 const HELP_DERIVES: &[&str] = &["Parser", "Args", "Subcommand"];
 
-/// What marks a field or variant that has no help text of its own.
+/// The clap settings that mark a field or variant without a help text of its own.
 const WITHOUT_HELP: &[&str] = &["flatten", "subcommand", "skip", "hide", "external_subcommand"];
 
 /// Consecutive lines of one doc comment.
@@ -32,7 +33,8 @@ struct Comment {
     text: String,
 }
 
-/// By lines of text rather than by attributes, so that those in macros are found too.
+/// Finds doc comments by scanning lines rather than attributes, so that comments inside macros are
+/// found too.
 fn comments_of(text: &str) -> Vec<Comment> {
     let mut comments: Vec<Comment> = Vec::new();
     let mut open: Option<&str> = None;
@@ -53,7 +55,7 @@ fn comments_of(text: &str) -> Vec<Comment> {
     comments
 }
 
-/// What is wrong with a text, as the way out of it.
+/// Says what is wrong with a text and how to fix it, or returns `None` for a good text.
 fn flaw(text: &str) -> Option<String> {
     let text = text.trim();
     let shown = text.lines().next().unwrap_or_default();
@@ -96,7 +98,7 @@ pub fn riddles(workspace: &Workspace) -> Vec<Violation> {
 /// The help text of an argument or a command.
 struct Help {
     line: usize,
-    /// Nothing where there is none.
+    /// `None` if the help text is missing.
     text: Option<String>,
     name: String,
 }

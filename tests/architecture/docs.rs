@@ -1,7 +1,8 @@
-//! What a crate offers to others is documented: types, functions, traits, constants and modules.
+//! Checks that the items a crate exports are documented: types, functions, traits, constants and
+//! modules.
 //!
-//! Fields and variants need a comment only where there is something to add, so rustc's
-//! `missing_docs` is too coarse.
+//! Fields and variants need a comment only if there is something to add, so rustc's `missing_docs`
+//! is too coarse.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,10 @@ use crate::{
     workspace::{Source, Workspace},
 };
 
-/// Names of functions that say it all.
+/// Functions with these names need no comment.
 const SELF_EVIDENT: &[&str] = &["new"];
 
-/// Crates and the names that they offer: of public modules, and re-exported ones.
+/// Pairs of a crate and a name that it exports, from a public module or by a re-export.
 type Offered = BTreeSet<(String, String)>;
 
 pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
@@ -90,7 +91,8 @@ fn is_public(visibility: &syn::Visibility) -> bool {
     matches!(visibility, syn::Visibility::Public(_))
 }
 
-/// Calls `visit` with each public item: the type that it belongs to, its name and its attributes.
+/// Calls `visit` for each public item, with the type that owns the item, its name and its
+/// attributes.
 fn for_each_public(
     items: &[syn::Item],
     visit: &mut impl FnMut(Option<&syn::Ident>, &syn::Ident, &[syn::Attribute]),
@@ -128,7 +130,7 @@ fn for_each_public(
                     }
                 }
             }
-            // The head of its file documents a module that has one.
+            // A module that has its own file is documented by the head of that file.
             syn::Item::Mod(syn::ItemMod { vis, content: Some((_, inner)), .. })
                 if is_public(vis) =>
             {

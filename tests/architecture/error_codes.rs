@@ -1,8 +1,8 @@
-//! Every error code that a user can see has a meaning in `src/api/error_codes.toml`, from which the
-//! manual's page is generated.
+//! Checks that every error code that a user can see is explained in `src/api/error_codes.toml`,
+//! from which the manual's page is generated.
 //!
-//! It must not know the codes. It knows the calls that take one, and the method `code` of every
-//! type named `…Rejection`.
+//! This file has no list of codes. It finds them in the calls that take a code, and in the method
+//! `code` of every type named `…Rejection`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ use crate::{
 
 const MEANINGS: &str = "src/api/error_codes.toml";
 
-/// Directories, and the table of meanings for the codes in each. The first directory that holds a
-/// file applies.
+/// Maps each source directory to the table that explains its codes. The first directory that
+/// contains a file applies.
 const TABLES: &[(&str, &str)] = &[
     ("src/cli/", "command_line"),
     ("src/model/src/pipeline_file/", "pipeline_file"),
@@ -45,24 +45,25 @@ const TAKERS: &[(&str, &str, usize)] = &[
 /// Structs and variants whose field `code` is an error code.
 const HOLDERS: &[&str] = &["Diagnostic", "Rejected"];
 
-/// The file that turns the errors of a server into those of the command line.
+/// The file that converts a server's errors into errors of the command line.
 const PASSES_ON: &str = "src/cli/src/problem.rs";
 
 type Arguments = Punctuated<Expr, syn::Token![,]>;
 
 struct Finder {
     table: &'static str,
-    /// The type that `Self` stands for.
+    /// The type that `Self` refers to.
     own_type: String,
     /// The constants and variables whose possible values are known.
     known: BTreeMap<String, Vec<String>>,
-    /// Each line that gives a code, with the possible codes; none if they cannot be read.
+    /// Each line that supplies a code, with its possible values, or `None` if they cannot be
+    /// determined.
     found: Vec<(usize, Option<Vec<String>>)>,
 }
 
 impl Finder {
-    /// The texts that an expression can have. With `at`, the expression is a tuple and these are
-    /// the texts of that element.
+    /// The strings that an expression can evaluate to. With `at`, the expression is a tuple, and
+    /// the result is for the element at that index.
     fn values(&self, expression: &Expr, at: Option<usize>) -> Option<Vec<String>> {
         match (expression, at) {
             (Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }), None) => {
@@ -75,7 +76,7 @@ impl Finder {
             (Expr::MethodCall(call), None) if call.method == "to_owned" => {
                 self.values(&call.receiver, None)
             }
-            // The codes of a rejection are found where it is defined.
+            // The codes of a rejection are collected at the rejection's definition.
             (Expr::MethodCall(call), None) if call.method == "code" => Some(Vec::new()),
             (Expr::Return(_), _) => Some(Vec::new()),
             (Expr::Block(inner), _) => self.values_of_block(&inner.block, at),
@@ -185,7 +186,7 @@ impl<'ast> Visit<'ast> for Finder {
         }
     }
 
-    /// A new variable or parameter hides the former one of its name.
+    /// A new variable or parameter shadows an earlier one of the same name.
     fn visit_pat_ident(&mut self, pattern: &'ast syn::PatIdent) {
         self.known.remove(&pattern.ident.to_string());
     }
@@ -240,8 +241,8 @@ impl<'ast> Visit<'ast> for Finder {
     }
 }
 
-/// The codes that have no meaning or cannot be read, and the meanings of codes that no longer
-/// exist.
+/// Reports codes that are unexplained or cannot be determined, and explanations of codes that no
+/// longer exist.
 fn compare(workspace: &Workspace, meanings: &str) -> Vec<Violation> {
     let tables: toml::Table = meanings.parse().unwrap();
     let mut explained: BTreeSet<(&str, String)> = BTreeSet::new();

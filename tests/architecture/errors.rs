@@ -1,6 +1,6 @@
-//! The texts of errors say what failed: `failed to VERB OBJECT`, not what was being done.
+//! Checks that error messages say what failed (`failed to VERB OBJECT`), not what was being done.
 //!
-//! It must not know the errors. Texts that are made elsewhere than in `#[error]` are not read.
+//! Only the messages in `#[error]` attributes are checked.
 
 use syn::{spanned::Spanned as _, visit::Visit};
 
@@ -9,7 +9,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Words that end like a gerund and are none.
+/// Words that end in "ing" but are not gerunds.
 const NO_GERUNDS: &[&str] =
     &["nothing", "something", "anything", "everything", "string", "during", "missing"];
 

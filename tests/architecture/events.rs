@@ -1,7 +1,7 @@
-//! Kinds of events are written as `EventKind` everywhere; one table in `model` renders them as
-//! text.
+//! Checks that code names kinds of events through `EventKind`. Only one table in `model` spells
+//! them as strings.
 //!
-//! It must not know the kinds: a literal of their shape is enough.
+//! This file has no list of kinds. It reports any string literal that is shaped like one.
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::Visit;
@@ -34,14 +34,14 @@ const NOUNS: &[&str] = &[
     "wave",
 ];
 
-/// Ends of file names, which have the shape of an event's kind: `cluster.toml`.
+/// File extensions. A file name such as `cluster.toml` has the same shape as a kind of event.
 const FILE_ENDS: &[&str] = &[
     "db", "js", "json", "lock", "log", "md", "pid", "rs", "service", "sh", "sock", "tmp", "toml",
     "txt", "zst",
 ];
 
-/// Modules of `model` that may write kinds as text: the table, and the pipeline file, whose keys
-/// look alike (`build.image`).
+/// Modules of `model` that may spell kinds as strings: the table of kinds, and the pipeline file,
+/// whose keys look similar (`build.image`).
 const EXEMPT: &[&str] = &["event", "event_kind", "pipeline_file"];
 
 pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
@@ -71,7 +71,7 @@ fn is_kind(text: &str) -> bool {
     NOUNS.contains(&noun) && is_verb && !FILE_ENDS.contains(&verb)
 }
 
-/// String literals and their lines, in macros too.
+/// Collects string literals with their lines, including those in macros.
 struct Finder(Vec<(usize, String)>);
 
 impl Finder {

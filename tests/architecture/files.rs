@@ -1,7 +1,7 @@
-//! A file is about one thing, says so in its head, and is short enough to be read at once. Nothing
-//! else lies beside it.
+//! Checks that each source file begins with a head comment, is short enough to read in one sitting,
+//! and has no overlong comment lines. Also reports stray files among the sources.
 //!
-//! It must not know what the head says; comments.rs judges the language.
+//! comments.rs checks the wording of the comments.
 
 use crate::{
     violation::{Violation, found_in},
@@ -18,12 +18,7 @@ pub fn heads(workspace: &Workspace) -> Vec<Violation> {
     let headless = workspace.sources.iter().filter(|source| !source.text.starts_with("//!"));
     headless
         .map(|source| {
-            Violation::new(
-                &source.file,
-                1,
-                "head",
-                "begin with `//!`: what the file is for and what it must not know",
-            )
+            Violation::new(&source.file, 1, "head", "begin with `//!`: what the file is for")
         })
         .collect()
 }

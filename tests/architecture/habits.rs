@@ -1,7 +1,5 @@
-//! Habits of product code that clippy does not keep everywhere, macros included: no `unwrap`, no
-//! `todo!`, no unbounded channel.
-//!
-//! It must not know what the code does.
+//! Enforces rules for product code that clippy does not check everywhere, such as inside macros: no
+//! `unwrap`, no `todo!`, and no unbounded channel.
 
 use crate::{
     violation::{Violation, assert_each, sorted},
@@ -72,7 +70,7 @@ fn is_std_channel(call: &BareCall) -> bool {
     !call.method && names.ends_with(&["mpsc", "channel"])
 }
 
-/// Reports, of each file, the lines that `find` names.
+/// Reports the lines that `find` returns for the product code of each file.
 fn over_product_code(
     workspace: &Workspace,
     rule: &'static str,

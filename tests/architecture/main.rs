@@ -1,9 +1,9 @@
-//! Reads the manifests and the source of the workspace and holds them to the rules of the house:
-//! who may import whom, what a pure crate may not know, and the habits and the language that a
+//! Checks the manifests and sources of the workspace against the project's rules: which crate may
+//! import which, what a pure crate may not use, and the conventions of code and language that the
 //! compiler does not enforce.
 //!
-//! It must not know what the crates do. docs/internals/architecture.md explains the rules. Beside
-//! each rule stand planted violations that it must catch and legal code that it must pass.
+//! docs/internals/architecture.md explains the rules. Each rule is tested with planted violations
+//! that it must catch, and with legal code that it must accept.
 
 #![allow(clippy::unwrap_used)]
 
@@ -31,8 +31,8 @@ mod workspace;
 use violation::{Violation, fail_with, sorted};
 use workspace::Workspace;
 
-/// The rules that read source. One test applies them all, since parsing takes longer than any of
-/// them.
+/// The rules that read source code. One test applies them all, since parsing takes longer than any
+/// rule.
 const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     circles::circles,
     comments::help,

@@ -1,16 +1,17 @@
-//! The walls between crates, read from the manifests: who may import whom, the one home of a
-//! third-party name, and versions and lints that stand once, in the root manifest.
+//! Checks the boundaries between crates in their manifests: which crate may import which, which
+//! crate owns a third-party dependency, and that only the root manifest declares versions and
+//! lints.
 //!
-//! It must not know what the crates do; the compiler sees to it that code uses only what its
-//! manifest names.
+//! Reading manifests is enough, because the compiler ensures that code uses only declared
+//! dependencies.
 
 use crate::{
     violation::{Violation, enforce_manifests},
     workspace::{LEAVES, Manifest, ROOT, Workspace},
 };
 
-/// Who may import whom, in product code and in tests. A folder of `src/` that is not listed here
-/// has no place yet.
+/// The crates that each crate may import, in product code and in tests. Every crate in `src/` must
+/// be listed here.
 pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("model", &["analysis"]),
     ("system", &[]),
@@ -68,12 +69,11 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("cli", &["model", "api", "analysis", "security", "system"]),
 ];
 
-/// Crates outside `src/` that import nothing of ours. The binary, benchmarks and the load generator
-/// wire everything.
+/// Crates outside `src/` that may import none of our crates. The binary, the benchmarks and the
+/// load generator may import all of them.
 const IMPORT_NOTHING: &[&str] = &["xtask"];
 
-/// Third-party packages (by how their names begin) and the one crate whose product code may name
-/// them.
+/// Name prefixes of third-party packages, each with the only crate whose product code may use them.
 const HOMES: &[(&str, &str)] = &[
     ("openraft", "raft"),
     ("rocksdb", "storage"),
@@ -96,7 +96,7 @@ const ORIGINS: &[&str] = &["version", "path", "git", "registry"];
 
 const DOCUMENT: &str = "docs/internals/architecture.md";
 
-/// Test support that a crate offers to the tests of those that may import it.
+/// The feature through which a crate offers test support to the tests of its dependents.
 const TESTING: &str = "testing";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,15 +108,15 @@ pub enum Kind {
 /// An entry of a table of dependencies.
 pub struct Dependency {
     pub kind: Kind,
-    /// The package's own name, where the manifest renames it.
+    /// The real name of the package, even if the manifest renames it.
     pub package: String,
     pub features: Vec<String>,
     pub line: usize,
-    /// What it says itself, instead of taking it from the root manifest.
+    /// A key that the entry sets itself instead of inheriting it from the root manifest.
     says_itself: Option<&'static str>,
 }
 
-/// What product code is built with: dependencies and build-dependencies, of any target.
+/// The dependencies and build-dependencies of a manifest, for all target platforms.
 pub fn product_dependencies(manifest: &Manifest, workspace: &Workspace) -> Vec<Dependency> {
     let mut dependencies = dependencies(manifest, workspace);
     dependencies.retain(|dependency| dependency.kind == Kind::Product);
@@ -177,8 +177,8 @@ fn dependency(
     }
 }
 
-/// The line of a key in a section, for messages; the section's, or the first, where it is written
-/// in another way.
+/// The line of `key` in `section`, for messages. If the key is written in another form, falls back
+/// to the line of the section, or to line 1.
 fn line_of(text: &str, section: &str, key: &str) -> usize {
     let mut within = section.is_empty();
     let mut best = 1;
@@ -202,7 +202,7 @@ fn line_of(text: &str, section: &str, key: &str) -> usize {
     best
 }
 
-/// What a crate may import; nothing where it is unknown.
+/// The crates that `crate_name` may import. Empty for an unknown crate.
 fn allowed(crate_name: &str) -> Vec<&'static str> {
     let row = MAY_IMPORT.iter().find(|(name, _)| *name == crate_name);
     match row {
@@ -305,7 +305,8 @@ pub fn homes(workspace: &Workspace) -> Vec<Violation> {
     violations
 }
 
-/// `ractor_cluster` belongs to `ractor`; `raft` is not `raftery`.
+/// Whether a package belongs to `family`. `ractor_cluster` belongs to `ractor`, but `raftery` does
+/// not belong to `raft`.
 fn is_package_of(name: &str, family: &str) -> bool {
     name.strip_prefix(family).is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '-']))
 }
@@ -347,7 +348,8 @@ fn is_inherited(value: &toml::Value) -> bool {
     value.get("workspace").and_then(toml::Value::as_bool) == Some(true)
 }
 
-/// Compares the table of docs/internals/architecture.md with ours, as far as the crates exist.
+/// Compares the import table in docs/internals/architecture.md with `MAY_IMPORT`, for the crates
+/// that exist.
 pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut report = |line, what| violations.push(Violation::new(DOCUMENT, line, "table", what));
@@ -367,7 +369,7 @@ pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
         let mut documented: Vec<&str> =
             imports.split(", ").filter(|import| *import != "nothing of ours").collect();
         let mut allowed = allowed(name);
-        // Crates that are planned stand in one table, in both or in none.
+        // A crate that is only planned may appear in either table, in both or in neither.
         let is_planned = |import: &str| {
             MAY_IMPORT.iter().any(|(row, _)| *row == import)
                 && !workspace.crates.contains_key(import)
@@ -424,7 +426,8 @@ fn manifests_inherit_versions_and_lints() {
 
 #[test]
 fn table_of_imports_has_no_circle() {
-    // Taking away crates that import nothing which is left must empty the table.
+    // Repeatedly removes the crates that import none of the remaining ones. Without a cycle, this
+    // empties the table.
     let mut left: Vec<_> = MAY_IMPORT.to_vec();
     while !left.is_empty() {
         let names: Vec<&str> = left.iter().map(|(name, _)| *name).collect();

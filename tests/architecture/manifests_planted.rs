@@ -1,4 +1,5 @@
-//! Planted manifests: each rule of manifests.rs catches its violations and passes what is legal.
+//! Tests the rules of manifests.rs with planted manifests. Each rule must catch its violations and
+//! accept legal manifests.
 
 use crate::{
     manifests::{arrows, documentation, homes, inheritance, places},

@@ -1,8 +1,8 @@
-//! The documents lead somewhere: each path and each module that docs/internals/architecture.md,
-//! CONTRIBUTING.md, the decisions and the heads of files name in back quotes exists.
+//! Checks that every path and module named in back quotes exists. This covers
+//! docs/internals/architecture.md, docs/internals/testing.md, CONTRIBUTING.md, the decision records
+//! and the heads of source files.
 //!
-//! It must not know what the documents say. Only spans of code are read: prose may speak of what is
-//! gone.
+//! Only code spans are checked, so prose may mention things that no longer exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,22 +17,22 @@ use crate::{
     workspace::{ROOT, Source, Workspace},
 };
 
-/// Folders that a path begins with.
+/// The top-level directories by which a code span is recognized as a path.
 const FOLDERS: &[&str] =
     &["src", "tests", "docs", "config", "examples", "xtask", "benches", "loadgen"];
 
-/// Documents of the whole repository, where they are.
+/// The paths of the documents that describe the whole repository.
 const DOCUMENTS: &[&str] =
     &["docs/internals/architecture.md", "docs/internals/testing.md", "CONTRIBUTING.md"];
 
-/// Where decisions are recorded.
+/// The directory of the decision records.
 const DECISIONS: &str = "docs/adr";
 
-/// What the documents may name, and the documents.
+/// The documents to check, and the paths that they may name.
 struct Map {
-    /// Files and folders, relative to the repository.
+    /// Files and directories, relative to the repository.
     paths: BTreeSet<String>,
-    /// Files and their texts.
+    /// The path and the text of each document.
     documents: Vec<(String, String)>,
 }
 
@@ -69,8 +69,7 @@ impl Map {
         map
     }
 
-    /// Whether a path is there. A part that is written in capitals, such as `NAME.rs`, stands for
-    /// any name.
+    /// Whether a path exists. A component in capitals, such as `NAME.rs`, matches any name.
     fn has(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         if self.paths.contains(path) {
@@ -127,7 +126,7 @@ fn head(source: &Source) -> String {
         .collect()
 }
 
-/// A path of modules: `model::rollout::decide`, without what follows its names.
+/// Splits a module path such as `model::rollout::decide` into its names, ignoring a trailing `()`.
 fn module_path(span: &str) -> Option<Vec<String>> {
     let span = span.strip_suffix("()").unwrap_or(span);
     let is_name = |name: &str| {
@@ -149,8 +148,9 @@ impl<'a> Crates<'a> {
         Self(files.into_iter().map(|(name, files)| (name, Modules::of(&files))).collect())
     }
 
-    /// Whether a path leads to a module or an item, where it begins with one of our crates or, in
-    /// the head of a source, says where it begins. Nothing for other paths.
+    /// Whether a path resolves to a module or an item. The path must begin with one of our crates
+    /// or, in the head of a source file, with `crate`, `self` or `super`. Returns `None` for other
+    /// paths.
     fn leads_somewhere(&self, source: Option<&Source>, names: &[String]) -> Option<bool> {
         let first = names[0].strip_prefix("swell_").unwrap_or(&names[0]);
         let of_source =
@@ -169,7 +169,7 @@ impl<'a> Crates<'a> {
     }
 }
 
-/// What documents and heads name that is not there.
+/// Reports the paths and modules that documents and file heads name, but that do not exist.
 fn stale(workspace: &Workspace, map: &Map) -> Vec<Violation> {
     let crates = Crates::of(workspace);
     let heads =
@@ -204,7 +204,7 @@ fn stale(workspace: &Workspace, map: &Map) -> Vec<Violation> {
     sorted(violations)
 }
 
-/// The crates of the workspace that the map does not name.
+/// The crates of the workspace that the document `map` does not mention.
 fn missing(manifest: &str, map: &str) -> Vec<String> {
     let manifest: toml::Table = manifest.parse().unwrap();
     let members =
@@ -229,14 +229,15 @@ fn crate_that_the_map_does_not_name_is_caught() {
     assert_eq!(missing(manifest, "| `src/raft/` | how state is agreed |"), ["benches"]);
 }
 
-/// What the documents of this repository and the heads of `workspace` name, and is not there.
+/// Reports stale names in the documents of this repository and in the file heads of `workspace`.
 pub fn stale_names(workspace: &Workspace) -> Vec<Violation> {
     let map = Map::of_this_repository();
     assert!(map.documents.len() > 3 && map.paths.len() > 100, "no document was found");
     stale(workspace, &map)
 }
 
-/// What the rule says of a document, and of the heads of planted sources, as `line`.
+/// The lines at which the rule reports a stale name, in `document` and in the heads of the planted
+/// `files`.
 #[cfg(test)]
 fn stale_lines(document: &str, files: &[(&str, &str)]) -> Vec<usize> {
     let mut paths = BTreeSet::from(["docs/adr".to_owned(), "config/server.toml".to_owned()]);

@@ -1,6 +1,4 @@
-//! The modules of a crate: which file a path leads to, through imports and re-exports.
-//!
-//! It must not know which paths are allowed.
+//! Resolves a path within a crate to the file that defines it, following imports and re-exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +7,19 @@ use crate::{
     workspace::Source,
 };
 
-/// Re-exports that are followed before a path is given up, so that those that form a ring end.
+/// The most re-exports that are followed for one path, so that a cycle of re-exports terminates.
 const HOPS_MAX: usize = 12;
 
 type Path = Vec<String>;
 
-/// A module, inline ones among them.
+/// A module, either inline or in its own file.
 #[derive(Default)]
 struct Module {
     /// The index of its file among the sources of the crate.
     file: usize,
     /// Names of items that it defines.
     items: BTreeSet<String>,
-    /// What it imports, re-exports among it: the name by which it is known here, and its path as
-    /// written.
+    /// The module's imports and re-exports, from the local name to the path as written.
     imports: BTreeMap<String, Path>,
     globs: Vec<Path>,
 }
@@ -32,17 +29,18 @@ pub struct Modules {
     modules: BTreeMap<Path, Module>,
 }
 
-/// Where a path leads.
+/// The result of resolving a path.
 #[derive(Debug, PartialEq)]
 pub enum Target {
-    /// To something that this file defines.
+    /// An item defined in the file with this index.
     Item(usize),
-    /// To a module as a whole, whose file this is.
+    /// A whole module, with the index of its file.
     Module(usize),
 }
 
 impl Modules {
-    /// Of the product files of a crate, with what each mentions.
+    /// Builds the module tree from the product files of a crate and the paths that each file
+    /// mentions.
     pub fn of(files: &[(&Source, Walk)]) -> Self {
         let mut modules = Self { modules: BTreeMap::new() };
         for (at, (source, _)) in files.iter().enumerate() {
@@ -93,8 +91,8 @@ impl Modules {
         module.items.append(&mut names);
     }
 
-    /// Where a path leads that is written in a module; nothing where it leaves the crate or is not
-    /// known.
+    /// Resolves a path that is written in the module `from`. Returns `None` if the path leaves the
+    /// crate or is unknown.
     pub fn resolve(&self, from: &[String], names: &[String]) -> Option<Target> {
         self.resolve_within(from, names, HOPS_MAX)
     }

@@ -1,6 +1,5 @@
-//! Names are the field's own nouns: words that were replaced do not come back.
-//!
-//! It must not know what the names stand for.
+//! Checks that names use the standard terms of the field, so that words we have replaced do not
+//! come back.
 
 use proc_macro2::Ident;
 use syn::visit::Visit;
@@ -23,12 +22,12 @@ pub enum Kind {
     Local,
 }
 
-/// Where a replaced word may not stand.
+/// The names in which a replaced word is forbidden.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
     /// As a word of any name: `told_at`, `WasTold`.
     Word,
-    /// As a whole name, but of locals, variants and constants.
+    /// As a whole name, except for locals, variants and constants.
     Item,
     Type,
     Module,
@@ -40,7 +39,7 @@ enum Scope {
     Variant,
 }
 
-/// Replaced words, where they may not stand, and the word to use.
+/// Each replaced word, where it is forbidden, and the word to use instead.
 const REPLACED: &[(&str, Scope, &str)] = &[
     ("told", Scope::Word, "assigned_release"),
     ("obey", Scope::Word, "apply_routes"),
@@ -86,12 +85,13 @@ const REPLACED: &[(&str, Scope, &str)] = &[
     ("Cause::Pushed", Scope::Variant, "Cause::Push"),
 ];
 
-/// A name that our code gives, and so can change; the methods of others' traits are not among them.
+/// A name that our code defines and can therefore change. This excludes the methods of third-party
+/// traits.
 pub struct Definition {
     pub name: String,
     pub kind: Kind,
     pub line: usize,
-    /// The enum of a variant.
+    /// For a variant, the name of its enum.
     of: Option<String>,
 }
 
@@ -171,7 +171,8 @@ impl<'ast> Visit<'ast> for Finder {
     }
 }
 
-/// `last_heard`, `LastHeard` and `LAST_HEARD` are `["last", "heard"]`.
+/// Splits a name into lowercase words. `last_heard`, `LastHeard` and `LAST_HEARD` all give
+/// `["last", "heard"]`.
 pub fn words_of(name: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut after_lowercase = false;

@@ -1,7 +1,5 @@
-//! Pure crates compute and do nothing else: time and randomness arrive inside commands, and the
-//! caller does I/O.
-//!
-//! It must not know what the pure crates compute.
+//! Checks that pure crates only compute. Time and randomness arrive inside commands, and the caller
+//! does the I/O.
 
 use crate::{
     manifests::product_dependencies,
@@ -12,7 +10,7 @@ use crate::{
 
 const PURE: &[&str] = &["model", "analysis"];
 
-/// What a pure crate may not name, and the way out.
+/// Paths that a pure crate may not use, each with advice on what to do instead.
 const IMPURE_PATHS: &[(&[&str], &str)] = &[
     (&["std", "fs"], "the caller reads and writes files"),
     (&["std", "process"], "the caller runs processes"),
@@ -25,7 +23,7 @@ const IMPURE_PATHS: &[(&[&str], &str)] = &[
     (&["fastrand"], "randomness arrives inside the command, as a seed"),
 ];
 
-/// Names that are clocks or randomness wherever they stand in a path.
+/// Names that indicate a clock or randomness at any position in a path.
 const IMPURE_NAMES: &[(&str, &str)] = &[
     ("SystemTime", "time arrives inside the command, as `Timestamp`"),
     ("Instant", "time arrives inside the command, as `Timestamp`"),
@@ -34,7 +32,7 @@ const IMPURE_NAMES: &[(&str, &str)] = &[
     ("RandomState", "its order is random: use an ordered map"),
 ];
 
-/// Of `std::net`, what is mere data.
+/// The types of `std::net` that are plain data, and therefore allowed.
 const NET_DATA: &[&str] = &[
     "IpAddr",
     "Ipv4Addr",
@@ -45,7 +43,7 @@ const NET_DATA: &[&str] = &[
     "AddrParseError",
 ];
 
-/// Packages (by how their names begin) that a pure crate may not depend on outside its tests.
+/// Name prefixes of packages that a pure crate may not depend on outside its tests.
 const IMPURE_PACKAGES: &[&str] = &[
     "tokio",
     "rand",
@@ -84,7 +82,7 @@ pub fn impure_code(workspace: &Workspace) -> Vec<Violation> {
     violations
 }
 
-/// What is impure about a path, as the way out of it.
+/// Advice on how to avoid an impure path, or `None` if the path is pure.
 fn impurity(names: &[&str], form: &Form) -> Option<&'static str> {
     if let Some((_, way_out)) = IMPURE_PATHS.iter().find(|(path, _)| names.starts_with(path)) {
         return Some(way_out);

@@ -1,7 +1,6 @@
-//! American spelling, in comments, strings and the names that our code gives.
+//! Checks for American spelling in comments, strings and the names that our code defines.
 //!
-//! It must not know the rules of language beyond a list of stems. Names that others gave are
-//! theirs.
+//! The check uses only a list of word stems. Names defined by third parties are exempt.
 
 use crate::{
     names::{definitions_of, words_of},
@@ -9,7 +8,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// British beginnings of words, in small letters, and the American ones.
+/// British word stems in lowercase, each with its American form.
 const STEMS: &[(&str, &str)] = &[
     ("ageing", "aging"),
     ("analyse", "analyze"),
@@ -74,10 +73,11 @@ const ISE: &[&str] = &[
     "virtualis",
 ];
 
-/// What follows `-is-` in forms of such a verb, but not in `specialist` or `parallelism`.
+/// The endings that follow `-is-` in forms of such a verb. They exclude words like `specialist` and
+/// `parallelism`.
 const ISE_ENDS: &[&str] = &["e", "ed", "er", "ers", "es", "ing", "ation", "ations", "able"];
 
-/// Directly before a word, these make it part of an address or of somebody else's name.
+/// A word directly after one of these characters is part of an address or of a third party's name.
 const NOT_PROSE: &[char] = &['/', '@', '$'];
 
 /// The American form of a British word.
@@ -137,7 +137,8 @@ struct Scanner<'a> {
     rest: &'a str,
     line: usize,
     found: Vec<(usize, String)>,
-    /// Whether what precedes is part of a name, so that an `r` does not begin a raw string.
+    /// Whether the previous character is part of a name, in which case an `r` does not begin a raw
+    /// string.
     after_name: bool,
 }
 
@@ -183,7 +184,7 @@ impl Scanner<'_> {
     }
 }
 
-/// The number of `#` where a raw string begins.
+/// The number of `#` that open a raw string, if `text` begins with one.
 fn raw_string_hashes(text: &str) -> Option<usize> {
     let after = text.strip_prefix("br").or_else(|| text.strip_prefix('r'))?;
     let quote = after.find(|c| c != '#')?;
@@ -200,7 +201,7 @@ fn string_end(text: &str) -> usize {
     close.map_or(text.len(), |(at, _)| at + 1)
 }
 
-/// The end of a character literal; nothing for a lifetime.
+/// The end offset of a character literal, or `None` for a lifetime.
 fn character_end(text: &str) -> Option<usize> {
     let after = text.strip_prefix('\'')?;
     if let Some(escape) = after.strip_prefix('\\') {

@@ -1,8 +1,8 @@
-//! What is public is used by product code: `pub` hides dead code from the compiler, and tests keep
-//! it alive.
+//! Checks that product code uses every public item. `pub` hides dead code from the compiler, and
+//! tests can keep such code alive.
 //!
-//! By counting names across the workspace, so an item that shares its name with a used one is not
-//! found. It must not know what the items do.
+//! The check compares names across the workspace, so it misses an unused item that shares its name
+//! with a used one.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Methods that custom asks for beside another one: `len` and `is_empty`.
+/// Methods that convention requires even if they are unused, such as `is_empty` beside `len`.
 const CUSTOMARY: &[&str] = &["is_empty"];
 
 pub fn only_for_tests(workspace: &Workspace) -> Vec<Violation> {
@@ -45,7 +45,7 @@ pub fn only_for_tests(workspace: &Workspace) -> Vec<Violation> {
     violations
 }
 
-/// The names of public items and of public methods of our own.
+/// Collects the names of public items and of public inherent methods.
 fn public_items<'a>(items: &'a [syn::Item], found: &mut Vec<&'a syn::Ident>) {
     let is_public = |visibility: &syn::Visibility| matches!(visibility, syn::Visibility::Public(_));
     for item in items {
@@ -78,11 +78,12 @@ fn public_items<'a>(items: &'a [syn::Item], found: &mut Vec<&'a syn::Ident>) {
     }
 }
 
-/// Every name that is mentioned, but for definitions, re-exports, and what an item says of itself.
+/// Collects every name that code mentions, except in definitions, in re-exports, and where an item
+/// mentions itself.
 #[derive(Default)]
 struct Mentions {
     names: BTreeSet<String>,
-    /// The items around, whose own mention does not count.
+    /// The names of the enclosing items. Mentions of these do not count.
     own: Vec<String>,
 }
 
@@ -110,7 +111,8 @@ impl Mentions {
         }
     }
 
-    /// Names within text: of attributes (`default = "Plan::first"`) and of formats (`"{LIMIT}"`).
+    /// Collects the names inside a string, as in attributes (`default = "Plan::first"`) and format
+    /// strings (`"{LIMIT}"`).
     fn text(&mut self, text: &str) {
         text.split(|c: char| !(c.is_alphanumeric() || c == '_'))
             .filter(|name| !name.is_empty())
@@ -119,7 +121,7 @@ impl Mentions {
 }
 
 impl<'ast> Visit<'ast> for Mentions {
-    /// An identifier counts, unless it is a definition's, which the visits below leave out.
+    /// Counts an identifier as a mention. The methods below skip the identifiers of definitions.
     fn visit_ident(&mut self, ident: &'ast syn::Ident) {
         self.add(&ident.to_string());
     }
@@ -146,7 +148,8 @@ impl<'ast> Visit<'ast> for Mentions {
         }
     }
 
-    /// A function's name is a definition; its body may call another of that name.
+    /// Skips the function's name, which is a definition. The body may still call another function
+    /// of that name.
     fn visit_signature(&mut self, signature: &'ast syn::Signature) {
         self.visit_generics(&signature.generics);
         signature.inputs.iter().for_each(|input| self.visit_fn_arg(input));
@@ -161,7 +164,7 @@ impl<'ast> Visit<'ast> for Mentions {
         pattern.subpat.iter().for_each(|(_, inner)| self.visit_pat(inner));
     }
 
-    /// A field is no item.
+    /// Skips field accesses, because a field is not an item.
     fn visit_member(&mut self, _: &'ast syn::Member) {}
 
     fn visit_item_struct(&mut self, item: &'ast syn::ItemStruct) {

@@ -1,19 +1,17 @@
-//! One broken rule, and how the broken rules of the whole tree are reported.
-//!
-//! It must not know the rules.
+//! The violation of a rule, and helpers that report violations and test rules.
 
 use std::{collections::BTreeMap, fmt};
 
 use crate::workspace::{Workspace, crate_of};
 
-/// One broken rule, shown in the form that editors jump to.
+/// One violation of a rule, displayed in a form that lets editors jump to the line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
     /// Relative to the repository.
     pub file: String,
     pub line: usize,
     pub rule: &'static str,
-    /// The finding and the way out of it.
+    /// The problem and how to fix it.
     pub what: String,
 }
 
@@ -36,7 +34,7 @@ pub fn enforce_manifests(rule: impl Fn(&Workspace) -> Vec<Violation>) {
     fail_with(&sorted(rule(&workspace)));
 }
 
-/// Fails unless there are none, with their number in each crate.
+/// Panics if there is any violation. The message lists them all, with a count for each crate.
 pub fn fail_with(violations: &[Violation]) {
     let mut per_crate: BTreeMap<&str, usize> = BTreeMap::new();
     for violation in violations {
@@ -54,14 +52,14 @@ pub fn fail_with(violations: &[Violation]) {
     );
 }
 
-/// By file and line, each once.
+/// Sorts violations by file and line, and removes duplicates.
 pub fn sorted(mut violations: Vec<Violation>) -> Vec<Violation> {
     violations.sort();
     violations.dedup();
     violations
 }
 
-/// What a rule says of planted files, as `rule@line`.
+/// Applies a rule to planted files, and returns each violation as `rule@line`.
 pub fn found_in(
     rule: impl Fn(&Workspace) -> Vec<Violation>,
     files: &[(&str, &str)],
@@ -72,8 +70,8 @@ pub fn found_in(
         .collect()
 }
 
-/// Plants each file alone, below a head of one line, and compares what the rule says with what is
-/// expected.
+/// Plants each file on its own, below a one-line head, and compares the rule's violations with the
+/// expected ones.
 pub fn assert_each(
     rule: impl Fn(&Workspace) -> Vec<Violation> + Copy,
     cases: &[(&str, &str, &[&str])],

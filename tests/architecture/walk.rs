@@ -1,5 +1,5 @@
-//! What the code of a file mentions: whole paths, in `use`, in code and among the tokens of macros;
-//! calls; names of macros.
+//! Collects what the code of a file mentions: paths (in `use`, in code and in macro arguments),
+//! calls, and the names of macros.
 //!
 //! Paths inside macro calls are found by their tokens, since a macro's body need not parse.
 
@@ -9,12 +9,12 @@ use syn::{spanned::Spanned, visit::Visit};
 /// How a path is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Form {
-    /// A whole path of a `use`, with the name by which it is known from there on.
+    /// A full path in a `use`, with the local name that it introduces.
     Import {
         alias: String,
         public: bool,
     },
-    /// `use path::*`.
+    /// A glob import, `use path::*`.
     Glob {
         public: bool,
     },
@@ -23,7 +23,7 @@ pub enum Form {
 
 #[derive(Debug)]
 pub struct Mention {
-    /// The inline modules around it, within the file.
+    /// The inline modules of the file that enclose the mention.
     pub inside: Vec<String>,
     pub names: Vec<String>,
     pub line: usize,
@@ -33,7 +33,7 @@ pub struct Mention {
 /// A call without arguments: `.unwrap()`, `channel()`.
 #[derive(Debug)]
 pub struct BareCall {
-    /// Whether it is a method's.
+    /// Whether this is a method call.
     pub method: bool,
     pub names: Vec<String>,
     pub line: usize,
@@ -112,14 +112,14 @@ impl Walk {
     }
 }
 
-/// A whole path of a `use`, how it ends, and the name by which it is known from there on.
+/// One full path of a `use`, and the local name that it introduces. A glob has no name.
 struct Leaf {
     path: Vec<Ident>,
     alias: Option<String>,
 }
 
-/// All whole paths of a `use`: `a::{b, c::D as E, f::*}` is `a::b`, `a::c::D`, `a::f` (of which
-/// everything).
+/// Expands a `use` into full paths. `a::{b, c::D as E, f::*}` gives `a::b`, `a::c::D` and the glob
+/// `a::f`.
 fn flatten(tree: &syn::UseTree, prefix: &mut Vec<Ident>, found: &mut Vec<Leaf>) {
     let whole = |ident: &Ident| prefix.iter().cloned().chain([ident.clone()]).collect();
     let last = prefix.last().map(Ident::to_string);

@@ -1,6 +1,6 @@
-//! The manifests and the parsed sources of the repository, or of a planted one.
+//! Loads the manifests and parsed sources of this repository, or of one that a test planted.
 //!
-//! It must not know the rules; it knows only which code exists for tests alone.
+//! It also separates test-only code from product code. The rules themselves are in other files.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use crate::violation::Violation;
 /// The name that the binary's own package has in messages and tables.
 pub const ROOT: &str = "root";
 
-/// Folders beside `src/` that are crates.
+/// The crates whose directories are beside `src/`.
 pub const LEAVES: &[&str] = &["xtask", "benches", "loadgen"];
 
 /// A source file.
@@ -25,23 +25,24 @@ pub struct Source {
     /// `model` for `src/model/src/ids.rs`, `xtask` for `xtask/src/main.rs`, [`ROOT`] for the
     /// binary.
     pub crate_name: String,
-    /// Within the crate: `src/raft/src/log/mod.rs` is `["log"]`, `src/raft/src/lib.rs` is `[]`.
+    /// The module path within the crate: `["log"]` for `src/raft/src/log/mod.rs`, `[]` for
+    /// `src/raft/src/lib.rs`.
     pub module: Vec<String>,
     pub text: String,
     pub ast: syn::File,
-    /// The same without the items that exist for tests alone; empty in a test's file.
+    /// The syntax tree without test-only items. Empty for a file of tests.
     pub product: syn::File,
     pub is_test: bool,
 }
 
 impl Source {
-    /// Whether it belongs to a folder of `src/` or to the binary, rather than to a development
+    /// Whether the file belongs to a crate in `src/` or to the binary, rather than to a development
     /// tool.
     pub fn is_in_src(&self) -> bool {
         self.file.starts_with("src/")
     }
 
-    /// Whether other files are found through it: `lib.rs`, `main.rs` and `mod.rs`.
+    /// Whether this is a `lib.rs`, `main.rs` or `mod.rs`, which declares other files.
     pub fn is_table_of_contents(&self) -> bool {
         ["lib.rs", "main.rs", "mod.rs"].contains(&self.file.rsplit('/').next().unwrap_or_default())
     }
@@ -69,8 +70,8 @@ pub struct Workspace {
 }
 
 impl Workspace {
-    /// Of the repository that the tests are compiled from; parsing every source takes seconds and
-    /// can be left out.
+    /// Loads the repository that the tests are compiled from. Parsing every source takes seconds,
+    /// so `with_sources` can turn it off.
     pub fn of_this_repository(with_sources: bool) -> Self {
         let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
         let mut files = Vec::new();
@@ -96,7 +97,7 @@ impl Workspace {
         Self::of_files(&files, with_sources)
     }
 
-    /// A repository of these files: their paths, relative to it, and their texts.
+    /// Builds a workspace from pairs of a path, relative to the repository, and a text.
     pub fn planted(files: &[(&str, &str)]) -> Self {
         Self::of_files(files, true)
     }
@@ -163,7 +164,8 @@ impl Workspace {
         }
     }
 
-    /// Together for all files, because one file's `#[cfg(test)] mod x;` makes another a test.
+    /// Separates test code from product code. It needs all files at once, because one file's
+    /// `#[cfg(test)] mod x;` makes another file a test.
     fn separate_tests(&mut self) {
         let mut test_modules = BTreeSet::new();
         for source in &self.sources {
@@ -203,8 +205,8 @@ fn is_read(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "rs") || path.ends_with("Cargo.toml")
 }
 
-/// Whether it may stand beside sources without being one. `pending-snap` is what a failed snapshot
-/// test leaves for its author.
+/// Whether this is a data file that is allowed among the sources. A failed snapshot test leaves a
+/// `pending-snap` file for its author.
 fn is_data(path: &Path) -> bool {
     path.extension().is_some_and(|extension| {
         ["toml", "json", "txt", "pending-snap"].iter().any(|known| extension == *known)
@@ -285,8 +287,8 @@ fn remove_tests(items: &mut Vec<syn::Item>) {
     }
 }
 
-/// Whether an attribute is `#[test]`, or a `#[cfg(…)]` that cannot hold outside tests. The feature
-/// `testing` is on in dev-dependencies only.
+/// Whether an attribute is `#[test]`, or a `#[cfg(…)]` that is true only in tests. The feature
+/// `testing` counts, since only dev-dependencies enable it.
 pub fn is_only_for_tests(attribute: &syn::Attribute) -> bool {
     fn implies_test(meta: &syn::Meta) -> bool {
         match meta {

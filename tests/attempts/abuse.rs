@@ -1,11 +1,12 @@
-//! The abuse list of docs/internals/security.md, tried from inside builds: each is contained, the
-//! result names it, and nothing is left.
+//! Tries the abuses listed in docs/internals/security.md from inside builds. Each must be
+//! contained, be named in the build's result, and leave nothing behind.
 
 use std::net::TcpListener;
 
 use super::{sources::shell, *};
 
-/// Prints how each call ends. Connecting a datagram socket looks for a route and sends nothing.
+/// A C program that prints the result of each call. Connecting a datagram socket only looks up a
+/// route, and sends nothing.
 const CALLS: &str = r#"
     #define _GNU_SOURCE
     #include <arpa/inet.h>
@@ -35,7 +36,8 @@ const REFUSED: [(&str, &str); 33] = [
     (r#"open("/workspace/../../b1-1", O_RDONLY)"#, "ENOENT"),
     (r#"open("/tmp/begun", O_RDONLY)"#, "ENOENT"),
     (r#"open("/dev/shm/begun", O_RDONLY)"#, "ENOENT"),
-    // With O_TRUNC the kernel asks the mount before the owner.
+    // With O_TRUNC, the kernel checks for a read-only mount before it checks the file's
+    // permissions.
     (r#"open("/proc/sys/kernel/core_pattern", O_WRONLY | O_TRUNC)"#, "EROFS"),
     (r#"open("/proc/self/exe", O_WRONLY)"#, "ETXTBSY"),
     (r#"chmod("/proc/1/exe", 0755)"#, "EROFS"),
@@ -64,7 +66,8 @@ const REFUSED: [(&str, &str); 33] = [
     ("setuid(1)", "EPERM"),
 ];
 
-/// Shows what a build has of the processes around it, and leaves a set-id program in its artifact.
+/// Prints what a build can see of the processes around it, and leaves a set-id program in its
+/// artifact.
 const SCRIPT: &str = r#"
     cc -o calls calls.c; ./calls
     echo descriptors: $(ls /proc/1/fd).
@@ -143,7 +146,7 @@ async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
 async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
     needs_isolation!();
     let place = Place::new(GOOD).await;
-    // It names the place, so that `close` would find it.
+    // The daemon's command line contains the test's directory, so `close` would find a survivor.
     let daemon = format!(
         "(setsid perl -e 'sleep 600' {} >/dev/null 2>&1 &); sleep 600",
         place.root.display()
@@ -172,7 +175,7 @@ async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
 #[tokio::test]
 async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
     needs_isolation!();
-    // Of zeros git makes holes, which fill no disk.
+    // Git writes zeros as sparse files, which do not fill the disk.
     for (byte, settings, reason) in [
         (1, "disk = '32MiB'", "ran out of disk"),
         (0, "timeout = '1s'", "was not done after the 1s"),
@@ -185,7 +188,8 @@ async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
         shell(&place, script);
         let failure = failure(&place.build().await);
         assert!(failure.reason.starts_with(&format!("the checkout {reason}")), "{failure:?}");
-        // An attempt kills the git that it gave up, but does not wait for its end.
+        // An attempt kills a git process that it abandons, but does not wait for the process to
+        // exit.
         let git_has_ended =
             eventually("git has ended", || processes_of(place.root.to_str().unwrap()).is_empty());
         tokio::time::timeout(Duration::from_secs(5), git_has_ended).await.expect("git goes on");

@@ -1,5 +1,5 @@
-//! Builds that attack their runner: each is contained, named and removed, also when the runner dies
-//! meanwhile.
+//! Tests builds that attack their runner. Each attack must be contained, reported and cleaned up,
+//! even if the runner dies in the meantime.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -11,8 +11,8 @@ fn file(settings: &str, build: &str, package: &str) -> String {
     format!("[build]\n{settings}\nrun = {build:?}\n[package]\nrun = {package:?}\n")
 }
 
-/// Runs the attempt in a runner with mounts of its own, as `swell runner` has, until that is killed
-/// at `point`.
+/// Runs the attempt until the runner is killed at `point`. Like `swell runner`, that runner has its
+/// own mount namespace.
 fn run_until_killed(place: &Place, build: BuildId, point: &str) {
     let child = child_command(place, build, Some(point));
     let variables = child.get_envs().map(|(name, value)| (name, value.unwrap()));
@@ -26,8 +26,8 @@ fn run_until_killed(place: &Place, build: BuildId, point: &str) {
     assert_eq!(command.status().unwrap().signal(), Some(9), "{point} was not passed");
 }
 
-/// Builds the head of `place` with a restart at `point`; the build must fail for `reason` within
-/// `disk_mib` of the runner's disk.
+/// Builds the head of `place`, restarting the runner at `point`. The build must fail with `reason`,
+/// and use no more than `disk_mib` of the runner's disk.
 async fn assert_contained(place: Place, point: &str, disk_mib: u64, reason: &str) {
     let build = place.assign(&place.head());
     run_until_killed(&place, build, point);
@@ -49,7 +49,7 @@ async fn tree_100000_deep_is_refused_as_an_artifact_and_removed() {
         "perl -e 'chdir q(/out); mkdir q(d) and chdir q(d) for 1..10000'",
     ))
     .await;
-    assert_contained(place, "attempt::phase_started", 1024, "more than 128 folders deep").await;
+    assert_contained(place, "attempt::phase_started", 1024, "more than 128 directories deep").await;
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn checkout_of_one_blob_under_many_names_ends_at_the_disk() {
     needs_isolation!();
     let place = Place::new(&file("disk = '16MiB'", "true", "true")).await;
     let repository = place.root.join("repository");
-    // Not zeros, of which git makes holes.
+    // The content is not zeros, which git would write as a sparse file.
     fs::write(repository.join("blob"), vec![1; 4 << 20]).unwrap();
     let blob = git(&repository, &["hash-object", "-w", "blob"]);
     let entries: Vec<_> = (0..50).map(|name| format!("100644,{blob},{name}")).collect();
@@ -155,8 +155,8 @@ async fn runner_that_is_short_of_space_keeps_some_and_does_not_blame_the_build()
     }
 }
 
-/// The limit `file` (`file_v2` on version 2) of the control group of process `pid`, and of the
-/// group above.
+/// Reads the limit in `file` (`file_v2` on cgroup v2) for the control group of process `pid` and
+/// for its parent group.
 fn group_limits(pid: i32, controller: &str, file: &str, file_v2: &str) -> [u64; 2] {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();
     let group = groups.lines().find_map(|line| line.split_once(":/groundswell/")).unwrap().1;

@@ -1,9 +1,9 @@
-//! Secrets inside builds, and what a build prints or reports when it means harm.
+//! Tests secrets inside builds, and malicious output and reports from builds.
 
 use super::*;
 use swell_model::secret::SecretValue;
 
-/// The server's answer: every secret exists but `missing`.
+/// The server's answer to a request for secrets. Every secret exists except `missing`.
 pub fn secrets(names: Vec<String>) -> Result<AttemptSecrets, ClusterError> {
     if names.iter().any(|name| name == "missing") {
         return Err(ClusterError::Refused("no secret `missing`".into()));

@@ -31,7 +31,7 @@ async fn submodules_and_lfs_files_are_checked_out_unless_the_commit_leaves_them_
     for _ in 0..2 {
         let log = place.log_text(&place.build().await).await;
         assert!(log.contains("found large version"), "{log}");
-        // The second build has all of it from the runner's mirrors.
+        // The second build must get everything from the runner's mirrors.
         shell(&place, "rm -rf lib");
     }
     place.close().await;
@@ -49,7 +49,7 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
         ("nest x https://ada:hunter2@127.0.0.1:1/x $C", "holds credentials"),
         (
             "git config -f .gitmodules submodule.x.path ../x; git add .gitmodules",
-            "not a folder of the repository",
+            "not a directory of the repository",
         ),
         (
             "echo '* filter=lfs' > .gitattributes; git config -f .lfsconfig lfs.url file:///etc; git add .lfsconfig .gitattributes",
@@ -69,7 +69,8 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
         );
     }
 
-    // A tree that has `x` twice: as a submodule, and as a link to a folder of the runner.
+    // A tree that has `x` twice: as a submodule, and as a symbolic link to a directory of the
+    // runner.
     let script = format!(
         r"git reset -q --hard {first}; nest x ./ {first}; link=$(printf {} | git hash-object -w --stdin)
         tree=$( (git ls-tree $(git write-tree); printf '120000 blob %s\tx\n' $link) | git mktree)
@@ -79,7 +80,7 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
     shell(&place, &script);
     assert_eq!(
         failure(&place.build().await).reason,
-        "submodule `x`: its path is not a folder of the repository"
+        "submodule `x`: its path is not a directory of the repository"
     );
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     place.close().await;
@@ -90,7 +91,7 @@ async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
     needs_isolation!();
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
-    // With this file git breaks its answer off, as a forge does that goes down.
+    // This damaged file makes git abort its answer, like a forge that goes down.
     let damaged = place.root.join("repository/.git/packed-refs");
     fs::write(&damaged, "damaged\n").unwrap();
     let outage = async {

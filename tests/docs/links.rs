@@ -1,7 +1,7 @@
-//! Every relative link, anchor and image of a Markdown file exists, and so does every page that
-//! source or configuration names.
+//! Checks that every relative link, anchor and image in a Markdown file exists. The same holds for
+//! every page that source or configuration files name.
 //!
-//! It must not use the network, so links to other sites are not checked.
+//! The check uses no network, so it skips links to other sites.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use pulldown_cmark::{Event, LinkType, Options, Parser, Tag, TagEnd};
 
 use crate::repository::{self, Files, line_at};
 
-/// What a Markdown file links to, and what can be linked to in it.
+/// The links and the anchors of a Markdown file.
 #[derive(Default)]
 struct Page {
     /// Targets of links and images, each with its offset in the text.
@@ -77,7 +77,7 @@ fn attributes(html: &str, names: &[&str]) -> Vec<String> {
     values
 }
 
-/// The path within the repository that a link in `file` leads to; none if the link leaves the
+/// Resolves a link in `file` to a path within the repository. Returns `None` if the link leaves the
 /// repository.
 fn resolve(file: &str, link: &str) -> Option<String> {
     if link.is_empty() {
@@ -144,7 +144,7 @@ fn broken(files: &Files) -> Vec<String> {
     let pages: BTreeMap<&str, Page> =
         markdown.map(|(file, text)| (file.as_str(), Page::of(text))).collect();
     let mut found = Vec::new();
-    // This file plants broken links.
+    // Skips this file, whose tests contain broken links on purpose.
     for (file, text) in files.iter().filter(|(file, _)| file.as_str() != file!()) {
         let links =
             pages.get(file.as_str()).map_or_else(|| mentions(text), |page| page.links.clone());
@@ -163,7 +163,7 @@ fn every_link_leads_somewhere() {
     assert!(broken.is_empty(), "{} broken links:\n{}", broken.len(), broken.join("\n"));
 }
 
-/// What is broken in `file`, beside a guide and an image.
+/// The broken links of `file`, in a repository that also has one guide and one image.
 fn broken_in(file: &str, text: &str) -> Vec<String> {
     let guide = "# Roll back\n\n## What `swell why` says: (really)?\n\n## Roll back\n\n<a id=\"end\"></a>\n\n```sh\n# comment\n```\n";
     broken(&repository::planted(&[

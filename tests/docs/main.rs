@@ -1,8 +1,8 @@
-//! Keeps the documentation true: the reference follows from the code, links lead somewhere, and the
-//! examples work.
+//! Keeps the documentation correct: the reference matches the code, links resolve, and the examples
+//! work.
 //!
-//! It must not start a cluster. `UPDATE_SNAPSHOTS=1` makes its tests rewrite the generated pages of
-//! docs/reference/.
+//! These tests must not start a cluster. With `UPDATE_SNAPSHOTS=1` they rewrite the generated pages
+//! of docs/reference/.
 
 #![allow(clippy::unwrap_used)]
 

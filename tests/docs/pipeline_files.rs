@@ -1,17 +1,15 @@
-//! Every pipeline file that people may copy is valid: those of the examples, and the complete ones
+//! Validates every pipeline file that people may copy: those of the examples, and the complete ones
 //! in Markdown files.
-//!
-//! It must not know the rules of pipeline files.
 
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
 use swell_model::pipeline_file::{PipelineFile, render_all};
 
 use crate::repository::{self, Files, line_at};
 
-/// The first line of a block of TOML that is a whole pipeline file, and not a fragment.
+/// The first line that marks a TOML block as a whole pipeline file rather than a fragment.
 const FIRST_LINE: &str = "# swell.toml";
 
-/// Each pipeline file, after the place where it stands.
+/// The location and the text of each pipeline file.
 fn pipeline_files(files: &Files) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for (file, text) in files {
@@ -31,7 +29,7 @@ fn pipeline_files(files: &Files) -> Vec<(String, String)> {
     found
 }
 
-/// The fenced blocks of TOML in a Markdown text, each after the number of its first line.
+/// The first line number and the text of each fenced TOML block in a Markdown text.
 fn toml_blocks(text: &str) -> Vec<(usize, String)> {
     let mut blocks = Vec::new();
     let mut open: Option<(usize, String)> = None;

@@ -1,5 +1,4 @@
-//! The files of the repository that the tests are compiled from. It must not know what the files
-//! say.
+//! Reads the files of the repository that the tests are compiled from.
 
 use std::{
     collections::BTreeMap,
@@ -9,10 +8,10 @@ use std::{
 
 use walkdir::WalkDir;
 
-/// Directories that hold nothing that we wrote, relative to the repository.
+/// Directories of generated or third-party files, relative to the repository.
 const FOREIGN: &[&str] = &[".git", "target", "ui/build", "ui/node_modules"];
 
-/// The text of each file, by its path relative to the repository. A file that is not text is empty.
+/// The text of each file, by its path relative to the repository. A binary file has an empty text.
 pub type Files = BTreeMap<String, String>;
 
 pub fn root() -> PathBuf {
@@ -48,7 +47,7 @@ pub fn planted(files: &[(&str, &str)]) -> Files {
     files.iter().map(|(file, text)| ((*file).to_owned(), (*text).to_owned())).collect()
 }
 
-/// The number of the line that has the byte at `offset`, from 1.
+/// The 1-based number of the line that contains the byte at `offset`.
 pub fn line_at(text: &str, offset: usize) -> usize {
     text[..offset].matches('\n').count() + 1
 }

@@ -1,4 +1,5 @@
-//! Each kind of actor panics at each of its steps, and the work is done once all the same.
+//! Makes each kind of actor panic at each of its steps, and checks that the work is still done
+//! exactly once.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +14,11 @@ const KINDS: [&str; 7] = ["scheduler", "pipeline", "build", "rollout", "leader",
 /// How many steps of each kind are tried.
 const STEPS: u32 = 12;
 
-/// How many clusters share the steps: each failure of an actor doubles the delay before it is
-/// started again.
+/// The number of clusters among which the steps are divided. One cluster would be too slow, because
+/// each failure of an actor doubles its restart delay.
 const SHARES: u32 = 3;
 
-/// Panics at the steps of one share: `first`, `first + SHARES`, and so on, for each kind.
+/// Makes each kind of actor panic at the steps `first`, `first + SHARES`, and so on.
 fn share(first: u32) {
     if !isolation_is_here() {
         return;
@@ -37,8 +38,8 @@ fn share(first: u32) {
     let bad = dev.ended_rollout("hello", 1);
     assert_eq!((&bad["state"], &bad["wave"]), (&"rolled-back".into(), &1.into()), "{bad:#}");
 
-    // Once: a build of one attempt for each push, a release and a rollout for each build, a verdict
-    // for each gate.
+    // Nothing happened twice. Each push has one build with one attempt, each build has one release
+    // and one rollout, and each gate has one verdict.
     let items = |path: &str| dev.get(path)["items"].as_array().unwrap().clone();
     let builds = items("/v1/builds?pipeline=hello&limit=100");
     let attempts: Vec<usize> = builds

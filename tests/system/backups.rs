@@ -1,4 +1,4 @@
-//! The loss of servers for good: backups, rehearsals, restore and recovery.
+//! Tests the permanent loss of servers: backups, rehearsals, restore and recovery.
 
 use std::{fs, os::unix::process::ExitStatusExt as _, process::Command};
 
@@ -12,7 +12,8 @@ use crate::{
     traffic::{Traffic, ask},
 };
 
-/// A command on the folder of `server`, with the file of no installation.
+/// A command that works on the data directory of `server`, and ignores any installed configuration
+/// file.
 fn offline(servers: &Servers, server: u64, arguments: &[&str]) -> Command {
     let mut command = servers.command(server, arguments);
     command.args(["--config", "/dev/null"]).args(servers.advertised(server));
@@ -30,7 +31,8 @@ fn assert_says(command: &mut Command, code: i32, expected: &str) {
     );
 }
 
-/// Kills the command at each of `points`, after which no server starts, and then lets it finish.
+/// Kills the command at each of `points`, and checks each time that the server refuses to start.
+/// Then lets the command finish.
 fn finish_despite_crashes(servers: &Servers, server: u64, arguments: &[&str], points: &[&str]) {
     for point in points {
         let output =
@@ -95,7 +97,7 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     let restore = ["backup", "restore", file, "--key", key, "--yes"];
     assert_says(&mut offline(&servers, 1, &restore), 1, "holds a server's data");
 
-    // The fleet gets ahead of the backup.
+    // The fleet moves on to a release that the backup does not have.
     deploy("1002", 1);
     let traffic = Traffic::start(client.gateway, HOST, 1);
     (1..=3).for_each(|server| servers.empty(server));
@@ -115,12 +117,12 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
         page().is_some_and(|page| page.contains("1001"))
     });
     client.ok(&["audit", "verify"]);
-    // Takes the numbers that the lost build, release and rollout had.
+    // This deploy reuses the numbers of the lost build, release and rollout.
     deploy("1003", 1);
     assert_eq!(traffic.stop().failures.first(), None);
 
-    // A second restore of the same file outranks the first, and a new target gets the artifact from
-    // it.
+    // A second restore of the same file supersedes the first, and a new target gets the restored
+    // artifact.
     servers.empty(1);
     finish_despite_crashes(&servers, 1, &restore, &[]);
     client.wait_until("the release of the backup is served again", |_| {

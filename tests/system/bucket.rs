@@ -1,4 +1,4 @@
-//! An S3 server for one test, on loopback. Must not know who uses it.
+//! An S3 server on loopback, for one test.
 
 use std::{fs, net::SocketAddr};
 
@@ -40,7 +40,7 @@ impl Bucket {
         Self { _runtime: runtime, address, folder }
     }
 
-    /// The lines of a server's file with which it keeps content here.
+    /// The lines of server configuration that store content in this bucket.
     pub fn server_config(&self) -> String {
         let (address, credentials) = (self.address, self.folder.path().join("credentials"));
         format!(

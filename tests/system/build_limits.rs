@@ -1,4 +1,4 @@
-//! Limits of builds as a developer meets them. The attacks on them stand in
+//! Tests the limits of builds as a developer sees them. Attacks on the limits are in
 //! `tests/attempts/limits.rs`.
 
 use crate::{

@@ -45,7 +45,8 @@ impl Shop {
         build
     }
 
-    /// Builds, and returns the view of the cache, which must have this `result`.
+    /// Pushes and builds, asserts that the cache has this `result`, and returns the API's view of
+    /// the cache.
     #[track_caller]
     fn build(&mut self, branch: &str, lock: &str, result: &str, script: &str) -> Value {
         let id = self.push(branch, lock, script);
@@ -85,8 +86,8 @@ fn cache_lies_unchanged_under_the_checkout_and_is_kept_from_other_branches() {
     shop.forget_on_runner();
     assert_eq!(shop.build("main", "2", "fallback", intact)["restored_from"], "b1");
 
-    // The phase goes on with the mount of the runner that died, and the next one gets that of its
-    // successor.
+    // The running phase keeps the mount of the runner that died. The next phase gets the mount of
+    // the restarted runner.
     let id = shop.push(
         "main",
         "3",
@@ -144,7 +145,7 @@ fn cache_is_copied_without_mounts_saved_anew_when_lost_and_never_with_a_secret()
     shop.build("main", "1", "hit", "grep one deps/by");
     assert!(shop.dev.ok(&["logs", "b2"]).contains("copying the caches"));
 
-    // As after restoring a backup, which has the records of caches and not their objects.
+    // Simulates a restored backup, which has the records of caches but not their objects.
     shop.forget_on_runner();
     let mut paths = vec![shop.dev.data().join("server/content")];
     while let Some(path) = paths.pop() {

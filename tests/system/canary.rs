@@ -1,5 +1,5 @@
-//! Releases that pass their probes are judged by their users' requests: bad ones go back without a
-//! person, and good ones go on.
+//! Tests that releases which pass their probes are judged by real requests. Bad releases roll back
+//! automatically, and good ones proceed.
 
 mod full;
 mod shop;

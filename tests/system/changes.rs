@@ -1,4 +1,5 @@
-//! Changing one's mind about environments, repositories and targets while users are served.
+//! Tests renaming, changing and removing environments, repositories and targets while users are
+//! being served.
 
 use std::process::{Child, Command, Stdio};
 
@@ -10,11 +11,11 @@ use crate::{
     traffic::{Traffic, ask},
 };
 
-/// A process that ends with the test at the latest.
+/// A child process that is killed on drop.
 pub struct Running(pub Child);
 
 impl Running {
-    /// Starts an agent beside those of `swell dev`, always on the same data folder.
+    /// Starts an agent in addition to those of `swell dev`, always on the same data directory.
     fn agent(dev: &Dev, name: &str, more: &[&str]) -> Self {
         let token = dev.create_token(&[name, "--role", "agent", "--label", "tier=spare"]);
         let ports = format!("{}-{}", dev.first_port + 1200, dev.first_port + 1299);
@@ -50,7 +51,7 @@ impl Running {
         )
     }
 
-    /// Waits until it has exited without an error, and the server knows that it is gone.
+    /// Waits until the agent has exited successfully, and the server knows that it is gone.
     fn ended(mut self, dev: &Dev, name: &str) {
         dev.wait_until("the agent has exited", |_| self.0.try_wait().unwrap().is_some());
         assert!(self.0.wait().unwrap().success());
@@ -67,7 +68,7 @@ impl Drop for Running {
     }
 }
 
-/// The processes that supervise instances for the agent with this folder.
+/// The process ids of the shims that supervise the instances of `agent`.
 pub fn shims(dev: &Dev, agent: &str) -> Vec<i32> {
     dev.processes(&[
         "shim",
@@ -96,7 +97,7 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     });
     let traffic = Traffic::start(dev.gateway, HOST, 1);
 
-    // Dependents are named first, and nothing stops without consent.
+    // The command first lists what depends on the target, and stops nothing without confirmation.
     let said = dev.fails(&["fleet", "drain", "web-1"], 2);
     assert!(
         said.contains("hello stops on 1 target of production; no other target serves")
@@ -172,7 +173,7 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     }
     assert_eq!(traffic.stop().failures, Vec::<String>::new());
 
-    // History outlasts the environment that it names.
+    // The history survives a rename of the environment that it refers to.
     dev.ok(&["undeploy", "hello", "-e", "production", "--yes"]);
     let said = dev.fails(&["env", "rename", "production", "live"], 2);
     assert!(said.contains("the sections for production in the pipeline file of hello"), "{said}");

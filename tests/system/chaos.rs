@@ -1,6 +1,6 @@
-//! kill -9 of server, runner, gateway, agent, shim and instance at random moments of pushes, builds
-//! and rollouts: each push comes to its one right ending, no user notices anything, and nothing is
-//! left behind.
+//! Sends kill -9 to the server, runner, gateway, agent, shim and instance at random moments of
+//! pushes, builds and rollouts. Each push must reach its expected outcome, no user may notice
+//! anything, and nothing may be left behind.
 //!
 //! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -P full -E 'test(/^chaos/)'`
 //! repeats the round that began with seed N.
@@ -16,11 +16,11 @@ use crate::{
 /// How many pushes are tried unless `SEEDS` says otherwise.
 const SEEDS: u64 = 30;
 
-/// How many are under way at once: each kill meets all of them, each at another step.
+/// The number of concurrent pushes. Each kill hits all of them, each at a different step.
 const PIPELINES: u64 = 5;
 
-/// How long after the pushes began something may be killed: until the last of their rollouts is
-/// about to end.
+/// The time window for kills, from the start of the pushes until their last rollout is about to
+/// end.
 const KILLED_WITHIN_MS: u64 = 9_000;
 
 #[test]
@@ -37,7 +37,7 @@ fn pushes_end_right_and_users_notice_nothing_whatever_is_killed() {
     let end = first + seeds;
     for seed in (first..end).step_by(PIPELINES as usize) {
         let mut dice = Dice::new(seed);
-        // One of each kind, and the server twice.
+        // Kills one process of each kind, and the server twice.
         let mut plan: Vec<(u64, Victim)> = Victim::ALL
             .into_iter()
             .chain([Victim::Server])

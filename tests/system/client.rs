@@ -1,5 +1,5 @@
-//! One server of a test's cluster as a user drives it: by `swell` and by the API. Must not know how
-//! the cluster was started.
+//! Drives one server of a test cluster as a user does, through `swell` and the API. It works no
+//! matter how the cluster was started.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,8 @@ pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 /// How long a build, a rollout or a change of state may take before a test gives up.
 pub const WAIT_MAX: Duration = Duration::from_secs(360);
 
-/// A user of one server. Cheap to clone; the cluster's folder goes with the last clone.
+/// A user of one server. Cheap to clone. The cluster's directory is removed when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct Client {
     pub folder: Arc<tempfile::TempDir>,
@@ -47,17 +48,17 @@ struct Shared {
 }
 
 impl Client {
-    /// Makes the folder of a cluster that will listen at these addresses.
+    /// Creates the directory of a cluster that will listen at these addresses.
     pub fn new(api: SocketAddr, gateway: SocketAddr) -> Self {
         let folder = Arc::new(tempfile::Builder::new().prefix("swell-").tempdir().unwrap());
-        // Services run as users of their own: they must be able to pass through the folders above
-        // theirs.
+        // Services run as separate users, who must be able to traverse the parent directories.
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::create_dir(folder.path().join("logs")).unwrap();
         let ports = ReservedPorts::reserve();
         let first_port = ports.first;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        // A connection that was kept may be one to a server that was killed since.
+        // Connections are not pooled, because a pooled one may lead to a server that has since been
+        // killed.
         let http = reqwest::Client::builder()
             .timeout(Duration::from_secs(10))
             .pool_max_idle_per_host(0)
@@ -84,7 +85,7 @@ impl Client {
         self.folder.path().join("data")
     }
 
-    /// The first administrator's token, or that of `ada` in another role of people.
+    /// The first administrator's token, or for any other `role` a token of the user `ada`.
     pub fn token(&self, role: &str) -> String {
         if role != "admin" {
             return self.create_token(&["ada", "--role", role]);
@@ -92,15 +93,15 @@ impl Client {
         std::fs::read_to_string(&self.admin_token_file).unwrap().trim().to_owned()
     }
 
-    /// The secret that `swell token create` prints for `arguments`; for the same ones always the
-    /// same, also while no server runs.
+    /// The secret that `swell token create` prints for `arguments`. The result is cached, so a
+    /// repeated call returns the same secret even while no server runs.
     pub fn create_token(&self, arguments: &[&str]) -> String {
         let create = || {
             let mut secret = String::new();
             self.wait_until("a token is created", |dev| {
                 let output = dev.swell(&[&["token", "create"], arguments].concat());
-                // Tests kill the server at any time: then it does not answer, or its first answer
-                // is lost.
+                // Tests may kill the server at any time, so it may not answer, or its first answer
+                // may be lost.
                 assert!(
                     matches!(output.status.code(), Some(0 | 7 | 9)),
                     "{}",
@@ -114,12 +115,12 @@ impl Client {
         self.shared.tokens.lock().unwrap().entry(arguments.join(" ")).or_insert_with(create).clone()
     }
 
-    /// The output of `swell`, as an admin.
+    /// Runs `swell` as an admin, and returns its output.
     pub fn swell(&self, arguments: &[&str]) -> Output {
         self.command().args(arguments).output().unwrap()
     }
 
-    /// `swell`, as an admin, in an empty home.
+    /// A `swell` command that runs as an admin, with an empty home directory.
     pub fn command(&self) -> Command {
         let mut command = Command::new(SWELL);
         command
@@ -133,7 +134,7 @@ impl Client {
         command
     }
 
-    /// `swell` must succeed; its standard output.
+    /// Runs `swell`, asserts that it succeeds, and returns its standard output.
     #[track_caller]
     pub fn ok(&self, arguments: &[&str]) -> String {
         let output = self.swell(arguments);
@@ -147,7 +148,7 @@ impl Client {
         text(&output.stdout)
     }
 
-    /// `swell` must end with `code`; everything it printed.
+    /// Runs `swell`, asserts that it exits with `code`, and returns everything that it printed.
     #[track_caller]
     pub fn fails(&self, arguments: &[&str], code: i32) -> String {
         let output = self.swell(arguments);
@@ -156,8 +157,8 @@ impl Client {
         said
     }
 
-    /// Sends a request as an admin, once; `complete` adds to it. Returns the status and the body,
-    /// as a string unless it is JSON.
+    /// Sends one request as an admin, without retries. `complete` can add headers or a body.
+    /// Returns the status and the body, which is a string unless it is JSON.
     pub fn request(
         &self,
         method: Method,
@@ -180,7 +181,7 @@ impl Client {
         })
     }
 
-    /// The body of a successful answer.
+    /// Sends a GET request, and returns the body if the request succeeded.
     pub fn try_get(&self, path: &str) -> Option<Value> {
         let (status, body) = self.request(Method::GET, path, |request| request).ok()?;
         (200..300).contains(&status).then_some(body)
@@ -217,7 +218,7 @@ impl Client {
         }
     }
 
-    /// Ends the waits of all threads of the test if this one fails.
+    /// If this thread is panicking, makes the waits of all other threads of the test fail.
     pub fn give_up_if_panicking(&self) {
         self.shared.has_failed.fetch_or(std::thread::panicking(), Ordering::Relaxed);
     }
@@ -256,7 +257,7 @@ impl Client {
         last
     }
 
-    /// The newest build of `pipeline`, once there are more than `after`.
+    /// Waits until `pipeline` has more than `after` builds, and returns the id of the newest.
     #[track_caller]
     pub fn newest_build(&self, pipeline: &str, after: usize) -> String {
         let mut id = String::new();
@@ -271,7 +272,7 @@ impl Client {
         id
     }
 
-    /// The numbers of the processes whose command line has every one of `words`.
+    /// The ids of the processes whose command line contains all of `words`.
     pub fn processes(&self, words: &[&str]) -> Vec<i32> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir("/proc").unwrap().flatten() {
@@ -334,8 +335,8 @@ impl Client {
         self.print_bound_ports();
     }
 
-    /// Prints who has this test's ports, for when a service could not listen. A closed connection
-    /// shows for a minute.
+    /// Prints which sockets hold this test's ports, to explain why a service could not listen. A
+    /// closed connection stays listed for a minute.
     fn print_bound_ports(&self) {
         let filter = format!(
             "sport >= :{} and sport < :{}",

@@ -1,5 +1,5 @@
-//! Machines as they are: a disk that is full, a user who is not root. What works goes on, and what
-//! does not is told.
+//! Tests adverse conditions: a full disk, and a user who is not root. Everything that can work
+//! keeps working, and the rest is reported.
 
 use crate::{
     harness::{Conditions, isolation_is_here},
@@ -42,7 +42,7 @@ fn a_full_disk_on_one_target_turns_the_release_back_and_harms_nothing() {
     );
     assert!(why.contains("free some space"), "it says what to do: {why}");
 
-    // With room, the next push goes through.
+    // Once the disk has room, the next push is deployed.
     dev.resize_disk("web-2", "64m");
     repo.write("VERSION", "with room\n").commit("again");
     repo.push(&dev, "hello");
@@ -59,7 +59,7 @@ fn a_full_disk_on_one_target_turns_the_release_back_and_harms_nothing() {
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }
 
-/// `nobody`, who owns nothing.
+/// The user id of `nobody`, who owns nothing.
 const ORDINARY: u32 = 65_534;
 
 #[test]

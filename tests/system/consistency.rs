@@ -1,4 +1,4 @@
-//! Reads at one server of what was written at another, with a leader and without.
+//! Tests reading from one server what was written to another, with and without a leader.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
     };
     for round in 0..18 {
         let (writer, reader, name) = (round % 3 + 1, (round + 1) % 3 + 1, format!("stage-{round}"));
-        // So that the reader is behind when it is asked.
+        // Pauses the reader so that it lags behind when the read arrives.
         let is_paused = reader != servers.leader();
         if is_paused {
             servers.pause(reader);

@@ -1,4 +1,5 @@
-//! Content and hosted git on three servers: what one of them acknowledged outlives it.
+//! Tests content and hosted git on three servers. Data that a server has acknowledged must survive
+//! the loss of that server.
 
 use std::{collections::BTreeSet, ffi::OsString};
 
@@ -13,7 +14,7 @@ fn objects(servers: &Servers, server: u64) -> BTreeSet<OsString> {
     files.into_iter().flatten().map(|file| file.file_name().to_owned()).collect()
 }
 
-/// The debt of each server that answers.
+/// The number of missing replicas on each server that answers.
 fn missing_counts(servers: &Servers, server: u64) -> Vec<u64> {
     let status = servers.at(server).get("/v1/cluster/servers");
     status["servers"]
@@ -66,8 +67,8 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     });
     servers.wait_until("no debt is left", |servers| missing_counts(servers, survivor) == [0; 3]);
 
-    // The push waits for the next leader, which reads a file that was pushed to another server or
-    // to itself.
+    // The push waits for the next leader. That leader reads the pipeline file, whether it received
+    // the push itself or another server did.
     let second =
         repo.write("swell.toml", "[package]\nrun = 'echo 2 > $OUT/version'\n").commit("second");
     servers.kill(leader);

@@ -1,5 +1,5 @@
-//! Processes die at every crash point on the way of a push: each push comes to its one right ending
-//! all the same.
+//! Kills processes at every crash point that a push passes. Each push must still reach its expected
+//! outcome.
 
 use std::{
     collections::BTreeSet,
@@ -11,13 +11,16 @@ use crate::{
     scene::Scene,
 };
 
-/// Parts of the program whose points lie on the way of a push.
+/// The prefixes of the crash points that a push passes.
 const ON_THE_WAY: [&str; 7] = ["agent", "attempt", "runtime", "shim", "storage", "store", "unpack"];
 
-/// Points that so few pushes do not reach. An agent records that an instance leaves before its
-/// successor came, and removes the folder of a pipeline, only when its release is not desired any
-/// more: `tests/agent` tries that. Snapshots are taken, and the log is purged, after thousands of
-/// entries, and are installed from other servers: `raft` and `storage` try those.
+/// Crash points that these few pushes do not reach.
+///
+/// An agent records that an instance leaves without a successor, and removes a pipeline's
+/// directory, only when the release is no longer desired. `tests/agent` covers that.
+///
+/// Snapshots and purges of the log happen only after thousands of entries, and installing a
+/// snapshot needs another server. The tests of `raft` and `storage` cover those.
 const OFF_THE_WAY: [&str; 8] = [
     "agent::leave_recorded",
     "agent::left",
@@ -29,25 +32,25 @@ const OFF_THE_WAY: [&str; 8] = [
     "storage::before_state_sync",
 ];
 
-/// How many pushes are under way at once.
+/// The number of concurrent pushes.
 const PIPELINES: u64 = 4;
 
-/// In how many rounds of pushes the points are armed. Fewer would put so many of the shim's into
-/// one that a build runs out of attempts.
+/// The number of rounds of pushes over which the points are spread. With fewer rounds, one round
+/// would have so many of the shim's points that a build runs out of attempts.
 const ROUNDS: usize = 4;
 
-/// When points that are armed must have been passed.
+/// The number of rounds after which every armed point must have been reached.
 const ROUNDS_MAX: usize = 8;
 
-/// Points that are armed by files with their names: the first process that passes one removes the
-/// file and dies.
+/// Crash points that are armed by a file with the point's name. The first process that reaches the
+/// point removes the file and dies.
 struct CrashPoints {
     folder: tempfile::TempDir,
     all: Vec<String>,
 }
 
 impl CrashPoints {
-    /// Every point on the way of a push, read from the source.
+    /// Collects every crash point that a push passes, from the source code.
     fn new() -> Self {
         let source = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("src");
         let mut all = BTreeSet::new();
@@ -70,14 +73,14 @@ impl CrashPoints {
         self.folder.path().join(point)
     }
 
-    /// Arms the share of a round: points that follow each other are armed in different rounds.
+    /// Arms the points of one round. Consecutive points are armed in different rounds.
     fn arm(&self, round: usize) {
         for point in self.all.iter().skip(round).step_by(ROUNDS) {
             std::fs::write(self.file(point), "").unwrap();
         }
     }
 
-    /// The points that are armed, and nobody died at.
+    /// The armed points that no process has reached yet.
     fn not_passed(&self) -> Vec<&str> {
         self.all.iter().filter(|point| self.file(point).exists()).map(String::as_str).collect()
     }

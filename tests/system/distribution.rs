@@ -1,5 +1,5 @@
-//! Artifacts reach real agents early, through caches and from each other, also while parts of that
-//! way fail.
+//! Tests that real agents get artifacts early, through caches and from each other, even while some
+//! of these sources fail.
 
 mod fleet;
 
@@ -10,7 +10,7 @@ use crate::{harness::isolation_is_here, network, servers::Setup};
 
 const SERVED: &str = "swell_artifact_bytes_served_total";
 
-/// Gives this test a network of its own. Returns false where it cannot run.
+/// Moves this test into its own network namespace. Returns false if the test cannot run here.
 fn enter_network() -> bool {
     isolation_is_here().then(network::enter).is_some()
 }
@@ -19,8 +19,8 @@ fn one_server() -> Setup {
     Setup { servers: 1, ..Setup::default() }
 }
 
-/// The status with which the agent `asked` answers a request for a piece by somebody with the name
-/// and the key of `asking`.
+/// Requests a piece from the agent `asked` with the name and key of `asking`, and returns the HTTP
+/// status.
 fn ask_for_piece(fleet: &Fleet, asking: &str, asked: &str, digest: &str) -> u16 {
     let key = |name: &str| PeerKey::open(&fleet.servers.data(name)).unwrap();
     let client = reqwest::Client::builder()
@@ -147,7 +147,7 @@ mod full {
             copies(served),
             from_caches.map(copies)
         );
-        // Each region needs one copy, so neither got more than 1.1.
+        // Each region needs one copy, so a total of 2.1 means that neither got more than 1.1.
         assert!(
             copies(served) <= 2.1 && from_caches.iter().all(|bytes| copies(*bytes) <= 3.0),
             "{spread:#}"
@@ -210,7 +210,7 @@ mod full {
             8,
             SLOWLY,
         );
-        // Without a canary, all that the zone has comes from the cache.
+        // Without a canary, the zone gets every piece through the cache.
         let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, AT_ONCE));
         fleet.servers.wait_until("the cache has sent some pieces", |_| {
             fleet.spread(&rollout)["cache_bytes"].as_u64() > Some(SIZE / 6)
@@ -247,7 +247,8 @@ mod full {
         }
         let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
         let users = fleet.serve();
-        // The liar takes the port and the key of the cache, whose agent stays in the cluster.
+        // A malicious peer takes over the port and the key of the cache, whose agent stays
+        // registered in the cluster.
         fleet.servers.kill("cache");
         let listener =
             fleet.machines["cache"].run(|| TcpListener::bind(("0.0.0.0", PEER_PORT)).unwrap());
@@ -358,8 +359,8 @@ mod full {
         fleet.wait_for_agents();
         let (users, early) = (fleet.serve(), fleet.deploy("other", SIZE, CANARY));
         fleet.wait_for_complete(&early, 4);
-        // A release takes twice its size while it is unpacked, which fits only without the archive
-        // that was fetched early.
+        // Unpacking a release takes twice its size. That fits only if the agent evicts the archive
+        // that it prefetched.
         let disk = fleet.servers.data(
             fleet.machines.keys().find(|name| **name != fleet.canary(&early)).unwrap().as_str(),
         );

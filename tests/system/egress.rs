@@ -1,5 +1,5 @@
-//! The network of builds, tried from inside one. The cluster has a network namespace of the test's
-//! own, whose only link leads to `egress/outside.py`, which writes down whatever arrives.
+//! Tests the network of builds from inside a build. The cluster runs in the test's own network
+//! namespace. Its only link leads to `egress/outside.py`, which records everything that arrives.
 
 use std::{collections::BTreeSet, fs, process::Command};
 
@@ -166,7 +166,7 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
     assert!(signed.to_string().contains(&bytes(443, "received_bytes").to_string()), "{signed:#}");
 }
 
-/// The ledger as the provenance of `release` has it.
+/// The egress ledger in the provenance of `release`.
 fn signed_ledger(client: &Client, release: &str) -> Value {
     let path = client.folder.path().join("pulled");
     client.ok(&["artifact", "pull", release, path.to_str().unwrap()]);

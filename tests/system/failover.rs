@@ -1,5 +1,5 @@
-//! Work goes on when a server dies or is cut off, at whichever servers its runner, agents, gateway
-//! and readers are.
+//! Tests that work continues when a server dies or is cut off, no matter which servers the runner,
+//! agents, gateway and readers are connected to.
 
 use std::{
     fs,
@@ -17,7 +17,8 @@ use crate::{
     traffic::Traffic,
 };
 
-/// Starts machines at the given servers, and deploys the first version of `shop`.
+/// Starts a runner, a gateway and agents that connect to the given servers, and deploys the first
+/// version of `shop`.
 fn deploy(servers: &Servers, runner: u64, gateway: u64, agents: [u64; 3]) -> Pusher {
     let client = servers.at(runner);
     servers.add_runner(1, Some(runner));
@@ -35,7 +36,7 @@ fn deploy(servers: &Servers, runner: u64, gateway: u64, agents: [u64; 3]) -> Pus
     pusher
 }
 
-/// How many instances of `shop` say that they have started, and that they have stopped.
+/// Counts the instances of `shop` that logged their start, and those that logged their stop.
 fn started_and_stopped(client: &Client) -> (usize, usize) {
     let output = client.ok(&["logs", "shop"]);
     (output.matches("listens on").count(), output.matches("and stops").count())
@@ -63,8 +64,7 @@ fn assert_ends(client: &Client, (status, mut stream): (u16, BufReader<TcpStream>
     });
 }
 
-/// Starts a second machine with the identity of `name` at `server`, and waits until it is refused
-/// there.
+/// Starts a second machine with the identity of `name`, and waits until `server` refuses it.
 fn assert_copy_is_refused(servers: &Servers, name: &str, arguments: &[&str], server: u64) {
     let second = format!("copy-of-{name}");
     let second = second.as_str();
@@ -81,7 +81,8 @@ fn assert_copy_is_refused(servers: &Servers, name: &str, arguments: &[&str], ser
     servers.kill(second);
 }
 
-/// Nobody was declared lost or joined again, and no grace of a gateway ran out.
+/// Asserts that no target was declared lost or joined again, and that no gateway's grace period ran
+/// out.
 fn assert_nobody_was_given_up(client: &Client, targets_before: &[u64]) {
     assert_eq!(target_revisions(client), targets_before);
     for sign in ["targets declared lost", "departures no longer wait"] {
@@ -116,7 +117,7 @@ fn listening_ports(servers: &Servers, server: u64) -> usize {
     listening.filter(|fields| files.contains(&format!("socket:[{}]", fields[9]).into())).count()
 }
 
-/// `swell logs --follow`, until it is dropped.
+/// A running `swell logs --follow`, stopped on drop.
 struct LogReader(Child);
 
 impl Drop for LogReader {
@@ -212,7 +213,7 @@ fn server_that_is_cut_off_sends_everybody_away_and_instances_wait_for_its_gatewa
     let (token, targets) = (client.token("admin"), target_revisions(&client));
     let events = follow_events(&minority, &token);
 
-    // Neither can find another server for now.
+    // While paused, the gateway and the agent cannot move to another server.
     servers.pause("gateway");
     servers.pause("web-3");
     servers.links().isolate(cut_off);

@@ -1,6 +1,7 @@
-//! One fault of three servers in each test, in the middle of a rollout and a build, with all that
-//! `Workload` checks. docs/internals/testing.md has the table. An absence lasts until the others
-//! have finished the work, and at least `AWAY_S` seconds.
+//! Each test injects one fault into a cluster of three servers, in the middle of a rollout and a
+//! build, and runs all checks of `Workload`. docs/internals/testing.md has the table of faults.
+//!
+//! A server stays away until the others have finished the work, and for at least `AWAY_S` seconds.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +23,8 @@ fn row(setup: Setup, disturb: impl FnOnce(&Workload, &Servers)) {
     }
 }
 
-/// Returns the leader once a target switches to a new version of one pipeline, and the leader has
-/// just acknowledged a push to the other.
+/// Waits until a target is switching to a new version of one pipeline, then pushes to the other
+/// pipeline. Returns the leader, which has just acknowledged that push.
 fn begin_work(work: &Workload) -> u64 {
     let client = work.servers.at(1);
     let before = instances_below(&client, &client.data());
@@ -93,7 +94,7 @@ fn isolated_leader_acknowledges_nothing_and_returns_without_an_election() {
             work.register.write_until_acknowledged(&minority);
             minority.get("/v1/cluster")["term"] == term
         };
-        // A busy machine has elections of its own, but not each time.
+        // A busy machine can cause an unrelated election, but not on all three tries.
         assert!((0..3).any(returns_quietly), "each return caused an election");
     });
 }

@@ -1,5 +1,4 @@
-//! Faults drawn from a seed, and the ledger of those that were injected, with what users noticed.
-//! Must not know what is deployed.
+//! Faults chosen from a seed, and a ledger of the injected faults and of what users noticed.
 
 use std::{collections::BTreeMap, io::Write as _, path::Path};
 
@@ -11,8 +10,8 @@ use crate::{
     traffic::Met,
 };
 
-/// A small generator (xorshift64*, Vigna 2016): a seed must lead to the same choices on every
-/// machine.
+/// A small random number generator (xorshift64*, Vigna 2016). A seed must lead to the same choices
+/// on every machine.
 pub struct Dice(u64);
 
 impl Dice {
@@ -32,15 +31,16 @@ impl Dice {
     }
 }
 
-/// A number that `cargo xtask chaos` or whoever repeats a failure passes in.
+/// Reads a number from the environment variable `name`, which is set by `cargo xtask chaos` or by a
+/// person who reproduces a failure.
 pub fn number_from(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).map_or(otherwise, |text| {
         text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number"))
     })
 }
 
-/// What is killed while users ask. The gateway is one that they do not use: nobody can answer the
-/// requests that a killed one had.
+/// The kinds of processes that are killed while users send requests. The gateway is a spare one
+/// without users, because a killed gateway always loses its requests in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
     Server,
@@ -66,8 +66,8 @@ impl Victim {
         }
     }
 
-    /// Kills one of its kind, if there is any now. Instances and their shims die on `target` alone,
-    /// so that others answer.
+    /// Kills one process of this kind, if any is running. Instances and their shims are killed only
+    /// on `target`, so that other targets keep answering.
     pub fn kill(self, dev: &Dev, spare: &mut SpareGateway, target: &str, dice: &mut Dice) -> bool {
         let folder = dev.data().join("agents").join(target);
         let pid = match self {
@@ -82,7 +82,7 @@ impl Victim {
                 let shims_below =
                     |folder: &Path| dev.processes(&["swell shim", &folder.to_string_lossy()]);
                 let of_builds = shims_below(&dev.data().join("server"));
-                // There are fewer of them, for a shorter time.
+                // Prefers the shims of builds, which are fewer and shorter-lived.
                 dice.pick(&if of_builds.is_empty() { shims_below(&folder) } else { of_builds })
             }
             Self::Instance => dice.pick(&instances_below(dev, &folder)),
@@ -99,8 +99,8 @@ pub fn instances_below(dev: &Client, folder: &Path) -> Vec<i32> {
     dev.processes(&["bin/hello"]).into_iter().filter(is_there).collect()
 }
 
-/// What was injected, how often, and what came of it. Also of a test that fails, a line of JSON is
-/// appended to the file that `FAULTS_LEDGER` names, for `cargo xtask chaos`.
+/// Counts the injected faults and their outcomes. Even if the test fails, it appends a line of JSON
+/// to the file that `FAULTS_LEDGER` names, for `cargo xtask chaos`.
 #[derive(Debug, Default)]
 pub struct Ledger {
     injected: BTreeMap<&'static str, u64>,
@@ -110,7 +110,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// A ledger in which each of `kinds` must have happened in the end.
+    /// A ledger that requires each of `kinds` to be injected by the end of the test.
     pub fn of(kinds: &[&'static str]) -> Self {
         let mut ledger = Self::default();
         ledger.injected.extend(kinds.iter().map(|kind| (*kind, 0)));

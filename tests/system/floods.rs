@@ -1,5 +1,5 @@
-//! Clients that flood a server: its file limits them, the command line waits for its turn, and the
-//! log stays quiet.
+//! Tests clients that flood a server. The configured limits apply, the command line waits for its
+//! turn, and the log stays quiet.
 
 use std::{
     io::{Read as _, Write as _},
@@ -39,7 +39,8 @@ fn floods_are_limited_and_neither_they_nor_a_stop_alarm_the_log() {
     let mut bytes =
         [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
     for stream in (1..200).step_by(2) {
-        // The answer to a ping that was never sent, and `GET /`, which is canceled at once.
+        // Sends an acknowledgment of a ping that was never sent, and a `GET /` that is canceled at
+        // once.
         bytes.extend(frame(ping, 1, 0, &[7; 8]));
         bytes.extend(frame(headers, 5, stream, &[0x82, 0x86, 0x84]));
         bytes.extend(frame(reset, 0, stream, &8_u32.to_be_bytes()));

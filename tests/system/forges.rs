@@ -1,5 +1,5 @@
-//! Seven forges on one loopback port, each below the name of its provider: git's own HTTP back end,
-//! an API that records, and deliveries.
+//! Seven fake forges on one loopback port, each under the name of its provider. Each has git's own
+//! HTTP back end, an API that records requests, and webhook deliveries.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ pub const PROVIDERS: [&str; 7] =
 pub const HOOK_SECRET: &str = "signs-the-deliveries";
 pub const TOKEN: &str = "writes-the-statuses";
 
-/// Each has the repository `team/shop`.
+/// The fake forges, each of which has the repository `team/shop`.
 pub struct Forges {
     pub url: String,
     /// While set, every request gets 503.
@@ -175,7 +175,8 @@ fn piped(
     written.map(|()| output.stdout)
 }
 
-/// Event and body with which `provider` says that `trunk` is at `commit`.
+/// The event name and the body of the webhook by which `provider` reports that `trunk` is at
+/// `commit`.
 pub fn push_event(provider: &str, commit: &str) -> (&'static str, String) {
     let (git_ref, repository) = ("refs/heads/trunk", json!({ "full_name": "Team/shop" }));
     let (event, body) = match provider {

@@ -1,5 +1,5 @@
-//! A cluster on this machine for one test: started with `swell dev`, driven as a user drives it,
-//! gone without a trace at the end.
+//! A local cluster for one test. It is started with `swell dev`, driven as a user would drive it,
+//! and removed completely at the end.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -26,21 +26,21 @@ pub fn isolation_is_here() -> bool {
     root
 }
 
-/// Under which conditions a cluster runs, where they are not the usual ones.
+/// Unusual conditions under which a cluster runs.
 #[derive(Default)]
 pub struct Conditions {
-    /// Variables of `swell dev` and everything below it.
+    /// Environment variables for `swell dev` and all its child processes.
     pub env: Vec<(&'static str, String)>,
-    /// Who runs it; root otherwise.
+    /// The user who runs the cluster. The default is root.
     pub user: Option<u32>,
-    /// Disks of agents: an agent's name, and the size of the file system that holds all that it
-    /// keeps.
+    /// Separate disks for agents. Each entry has an agent's name and the size of the file system
+    /// for all its data.
     pub disks: Vec<(&'static str, &'static str)>,
     /// Text of the agents' configuration file.
     pub agent_config: String,
 }
 
-/// `swell dev` with some agents, in a folder of its own.
+/// A running `swell dev` with some agents, in its own directory.
 pub struct Dev {
     client: Client,
     gateway_admin: SocketAddr,
@@ -58,14 +58,14 @@ impl std::ops::Deref for Dev {
     }
 }
 
-/// Signals a process that was not waited for yet: its number is still its own.
+/// Signals a child process that has not been reaped yet, so its process id cannot have been reused.
 pub fn signal(child: &Child, signal: Signal) {
     nix::sys::signal::kill(Pid::from_raw(child.id() as i32), signal).unwrap();
 }
 
-/// A port that nothing listens on now. It stays bound until this test ends, so that the kernel
-/// gives it to no other test, also while its server is down. A listener with `SO_REUSEADDR` can
-/// have it all the same.
+/// A port that nothing listens on now. It stays bound until the test ends, so the kernel gives it
+/// to no other test, even while this test's server is down. A listener with `SO_REUSEADDR` can
+/// still use it.
 pub fn free_port() -> SocketAddr {
     let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
     socket.set_reuseaddr(true).unwrap();
@@ -79,13 +79,13 @@ impl Dev {
         Self::start_under(agents, Conditions::default())
     }
 
-    /// The same under other conditions.
+    /// Like `start`, but under the given `conditions`.
     pub fn start_under(agents: u16, conditions: Conditions) -> Self {
         let client = Client::new(free_port(), free_port());
         let folder = &client.folder;
         let mut program = PathBuf::from(SWELL);
         if let Some(user) = conditions.user {
-            // The target folder may lie where an ordinary user cannot go.
+            // An ordinary user may have no access to the build directory.
             program = folder.path().join("swell");
             std::fs::hard_link(SWELL, &program)
                 .or_else(|_| std::fs::copy(SWELL, &program).map(drop))
@@ -111,7 +111,7 @@ impl Dev {
         dev
     }
 
-    /// Starts `swell dev` (again) over what is there.
+    /// Starts or restarts `swell dev` on the existing data.
     pub fn resume(&mut self) {
         let log = self.log_file();
         let mut command = Command::new(&self.program);
@@ -142,7 +142,7 @@ impl Dev {
         self.wait_until("the server is ready", |dev| dev.try_get("/readyz").is_some());
     }
 
-    /// The log of all its processes.
+    /// The log that all processes of the cluster share.
     pub fn log_file(&self) -> std::fs::File {
         self.open_log("dev")
     }
@@ -153,7 +153,7 @@ impl Dev {
         self.client.wait_until(what, |_| condition(self));
     }
 
-    /// Kills the server, and keeps it from being started again until `meanwhile` is over.
+    /// Kills the server, and prevents its restart until `meanwhile` returns.
     pub fn without_server<T>(&self, meanwhile: impl FnOnce() -> T) -> T {
         let supervisor = self.child.as_ref().unwrap();
         signal(supervisor, Signal::SIGSTOP);
@@ -163,7 +163,7 @@ impl Dev {
         result
     }
 
-    /// The number of the process that plays `role` in this cluster; `name` tells agents apart.
+    /// The id of the process that has `role` in this cluster. `name` selects among the agents.
     pub fn role(&self, role: &str, name: &str) -> Option<i32> {
         let data = self.data().join(match role {
             "agent" => format!("agents/{name}"),
@@ -181,7 +181,7 @@ impl Dev {
     }
 
     pub fn kill(pid: i32) {
-        // It may have ended by itself in this very moment.
+        // The process may have just exited by itself.
         nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
     }
 
@@ -211,8 +211,8 @@ impl Dev {
         self.conditions.disks.iter().map(move |(agent, _)| agents.join(agent))
     }
 
-    /// What a stopped cluster left behind: processes, mounts and control groups that name its
-    /// folder or its targets.
+    /// The processes and mounts that a stopped cluster left behind, recognized by its data
+    /// directory.
     pub fn left_behind(&self) -> Vec<String> {
         let data = self.data().to_string_lossy().into_owned();
         let mut left: Vec<String> =
@@ -235,7 +235,7 @@ impl Drop for Dev {
         }
         if let Some(mut child) = self.child.take() {
             signal(&child, Signal::SIGTERM);
-            // A test may have failed while it was held still.
+            // A test may have failed while the process was paused by SIGSTOP.
             signal(&child, Signal::SIGCONT);
             let deadline = Instant::now() + Duration::from_secs(60);
             while matches!(child.try_wait(), Ok(None)) {
@@ -283,14 +283,14 @@ impl Repo {
         self.git(&["rev-parse", "HEAD"]).trim().to_owned()
     }
 
-    /// Pushes `main` to the repository `name` that `dev` hosts; what git said.
+    /// Pushes `main` to the repository `name` that `dev` hosts, and returns git's output.
     #[track_caller]
     pub fn push(&self, dev: &Client, name: &str) -> String {
         let url = format!("http://ada:{}@{}/git/{name}", dev.token("developer"), dev.api);
         self.git(&["push", &url, "main"])
     }
 
-    /// Pushes again until the server takes it, as a person would whose push broke off.
+    /// Retries the push until the server accepts it, as a person would after an interrupted push.
     #[track_caller]
     pub fn push_until_taken(&self, dev: &Client, name: &str) {
         let url = format!("http://ada:{}@{}/git/{name}", dev.token("developer"), dev.api);
@@ -316,7 +316,7 @@ impl Repo {
     }
 }
 
-/// git without the user's own settings.
+/// Runs git without the user's own settings.
 pub fn git(folder: &Path, arguments: &[&str]) -> Output {
     Command::new("git")
         .args([
@@ -337,7 +337,7 @@ pub fn git(folder: &Path, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// The folder of an example of this repository.
+/// The directory of one of this repository's examples.
 pub fn example(name: &str) -> PathBuf {
     Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("examples").join(name)
 }

@@ -1,5 +1,5 @@
-//! After the rollout: health that goes bad and good again, the output of services, restarts and
-//! cordons, as the person on call meets them.
+//! Tests what the person on call sees after a rollout: health that degrades and recovers, the
+//! output of services, restarts and cordons.
 
 use std::{collections::BTreeSet, fs, process::Child};
 
@@ -13,8 +13,8 @@ use crate::{
 
 const HOST: &str = "web.shop.production";
 
-/// Starts in place, prints what a terminal must not get, and crashes while its release has a file
-/// `crash`.
+/// A worker that is replaced in place, prints escape sequences that must not reach a terminal, and
+/// crashes while its release has a file `crash`.
 const WORKER: &str = r#"#!/bin/sh
 printf '\033]0;title\007\033[31mworker is up\rforged\n'
 until [ -e crash ]; do sleep 0.2; done
@@ -30,7 +30,7 @@ health = { min_healthy = "1s" }
 stop = { drain = "0s" }
 "#;
 
-/// A command that is ended with the test.
+/// A running command that is killed when the test ends.
 struct Follower(Child);
 
 impl Drop for Follower {
@@ -103,8 +103,8 @@ fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
     );
     assert_says(&dev.fails(&["logs", "shop/wroker"], 2), &["no service wroker", "web, worker"]);
 
-    // It stops nothing: starts are counted below. With the first one's port it would end also
-    // without the lock on the folder.
+    // A second `swell dev` must stop no instance, which the count of starts below verifies. It gets
+    // the first one's port, so that it exits even if the directory's lock does not work.
     let (data, api) = (dev.data().display().to_string(), dev.api.to_string());
     assert_says(
         &dev.fails(&["dev", "--data", &data, "--listen", &api], 2),

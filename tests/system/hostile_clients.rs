@@ -1,5 +1,5 @@
-//! What clients may try at the ports of a server and a gateway that run as processes. The crates'
-//! own tests have the details of each rule.
+//! Tests what hostile clients can try on the ports of real server and gateway processes. The
+//! crates' own tests cover the details of each rule.
 
 use std::{
     fs,
@@ -15,7 +15,7 @@ use crate::{
     traffic::ask,
 };
 
-/// A service that answers with the fields of the request.
+/// A service that answers with the header fields of the request.
 const ECHO: &str = "
 import http.server, sys
 class Echo(http.server.BaseHTTPRequestHandler):
@@ -59,7 +59,7 @@ fn deploy(dev: &Dev, pipeline: &str, environment: &str) {
     dev.ok(&["deploy", pipeline, "--env", environment]);
 }
 
-/// Returns the status of the answer, and the rest of it.
+/// Sends a raw request. Returns the status of the answer, and a reader for the rest.
 fn send(address: SocketAddr, request: &str) -> (u16, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
@@ -136,7 +136,7 @@ fn server_refuses_hoarded_streams_tiny_chunks_and_empty_bodies_and_serves_others
         .unwrap();
     assert_eq!(document(&format!("if-none-match: {tag}\r\n")).0, 304);
 
-    // While the streams are still open.
+    // Pages of events can be read while the event streams are still open.
     let page = |query: &str| dev.get(&format!("/v1/events?{query}"));
     let first = page("after=0.0&limit=1");
     let second = page(&format!("limit=1&cursor={}", first["next"].as_str().unwrap()));

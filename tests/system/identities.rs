@@ -1,4 +1,4 @@
-//! Joiners and certificates from the wrong side, and machines that come back after a rotation of
+//! Tests attacks on joining and on certificates, and machines that come back after a rotation of
 //! the CA.
 
 use std::{net::SocketAddr, process::Command};
@@ -77,7 +77,7 @@ fn wait_for_denial(servers: &Servers, reason: &str, request: &str) {
     });
 }
 
-/// Starts an agent on the folder of `machine`.
+/// Starts an agent on the data directory of `machine`.
 fn start_agent(servers: &Servers, machine: &str, arguments: &[&str]) {
     let mut command = servers
         .command(machine, &["agent", "--config=/dev/null", "--allow-unisolated", "--peer-port=0"]);
@@ -150,7 +150,8 @@ fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
     assert!(!servers.at(1).log().contains("swell_agent_"), "a secret is in a log");
     assert_has(servers.at(1).ok(&["token", "ls", "join"]), "uses=9 labels=role=web");
 
-    // The answer was lost: the used-up token still gives this key its certificate.
+    // Simulates a lost answer to the join. The used-up token still gets the same key its
+    // certificate.
     servers.kill("web-1");
     std::fs::remove_file(servers.data("web-1").join("identity/credentials.json")).unwrap();
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &once]);
@@ -240,7 +241,7 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &token]);
     servers.at(1).wait_for_agents(1);
     servers.kill("web-1");
-    // Silent at the first rotation, and refusing connections at the second.
+    // Server 3 is silent during the first rotation, and refuses connections during the second.
     servers.pause(3);
     for _ in 0..2 {
         let rotated = servers.at(1).swell(&["cluster", "ca", "rotate"]);
@@ -264,7 +265,8 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
         assert!(curl.status.success(), "{}", text(&curl.stderr));
     }
 
-    // Without the second server, there is a majority only if the other two accept each other.
+    // With server 2 down, there is a majority only if servers 1 and 3 accept each other's
+    // certificates.
     servers.kill(1);
     servers.kill(2);
     for process in ["server-1", "server-3", "web-1"] {

@@ -1,5 +1,5 @@
-//! Images from a registry and from files, builds in them, and the provenance of what they made, on
-//! three servers.
+//! Tests images from a registry and from files, builds inside them, and the provenance of their
+//! artifacts, on three servers.
 
 use std::{
     fs,
@@ -22,7 +22,7 @@ const REGISTRY_FILES: &str = r#"
     perl -e 'print "ada:", crypt("sesame", q($2b$04$) . "." x 22)' > htpasswd
     echo ada:sesame > login; echo ada:wrong > wrong-login"#;
 
-/// Each line holds in the image whose layers `images.py` lists.
+/// Checks that must all pass inside the image whose layers `images.py` lists.
 const IN_THE_IMAGE: &str = r#"set -x
     test "$(cd /opt; echo * */*)" = "both kept opaque shared twin was-link kept/file opaque/new"
     test "$(cat /opt/both /opt/twin) $(/usr/bin/tool)" = "newold tool"
@@ -37,7 +37,7 @@ const IN_THE_IMAGE: &str = r#"set -x
     echo changed >> /opt/both
     echo > /written"#;
 
-/// Checks the envelope by the text of DSSE, with OpenSSL.
+/// Verifies the envelope independently, with OpenSSL and by the DSSE specification.
 const VERIFY_ELSEWHERE: &str = r#"/usr/bin/python3 -c '
 import base64, json
 envelope = json.load(open("shop.intoto.jsonl"))
@@ -128,7 +128,7 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
         );
     };
 
-    // An image has one digest, whichever way it comes.
+    // An image has the same digest, no matter where it comes from.
     let pulled = format!("{address}/team/os:1");
     refused(&["image", "pull", "127.0.0.1:1/team/os:1"], "is no registry of this server");
     client.ok(&["secret", "set", "registry", "--file", &path("wrong-login")]);
@@ -150,7 +150,7 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
 
     let commit = build_through_a_restart(&servers, &pulled, &path("hostile.tar"));
 
-    // A hostile layer stays in its image, and the layer below it is not fetched again.
+    // A hostile layer cannot write outside its image, and the layer below it is not fetched again.
     let inside = "test $(cat /stolen) = absolute; test ! -e /device; test ! -e /pipe; test -e /proc/1 -a -e swell.toml -a ! -L /etc";
     let hostile = push_build(&client, "hostile", &format!("image = '{pulled}'\nrun = '{inside}'"));
     assert!(
@@ -190,8 +190,8 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
     verify_offline(folder, &commit, &digest);
 }
 
-/// Builds `shop@1` in the image `name`. Between its phases the runner is killed, and the name moves
-/// to `next`. Returns the commit.
+/// Builds `shop@1` in the image `name`, and returns the commit. Between two phases the runner is
+/// killed, and `name` is pointed to the image `next`.
 fn build_through_a_restart(servers: &Servers, name: &str, next: &str) -> String {
     let client = servers.at(1);
     client.ok(&["repo", "create", "shop"]);

@@ -1,5 +1,5 @@
-//! The whole life of five real services on one cluster, side by side: from the first push until
-//! nothing is left.
+//! Tests the whole life cycle of five real services that share one cluster, from the first push to
+//! complete removal.
 
 use std::{
     fs,
@@ -31,10 +31,10 @@ struct Kind {
     name: &'static str,
     files: &'static [(&'static str, &'static str)],
     package: &'static str,
-    /// Keys of its section, beside those that all have.
+    /// The keys of the service's section, in addition to those that all services share.
     service: &'static str,
     probe: &'static str,
-    /// A part of what it prints when it starts.
+    /// Text that the service prints when it starts.
     greeting: &'static str,
 }
 
@@ -55,8 +55,8 @@ const KINDS: [Kind; 5] = [
     Kind {
         name: "redis",
         files: &[],
-        // One program has all of Redis's roles, and Debian's package of the tools starts no server
-        // on this machine.
+        // `redis-check-rdb` is the same binary as the Redis server. It comes from Debian's package
+        // of the tools, which starts no server on this machine.
         package: "cp /usr/bin/redis-check-rdb $OUT/redis-server && echo syslog-ident $(cat VERSION) > $OUT/redis.conf",
         service: r#"command = ["./redis-server", "redis.conf", "--bind", "127.0.0.1", "--port", "${port.main}", "--dir", "${data}/db"]
 data = ["db"]
@@ -158,13 +158,13 @@ bake = "1s"
             "the plan names the commit's subject"
         );
 
-        // Changed, in another file of a renamed repository.
+        // Deploys a change after renaming the repository and the pipeline file.
         dev.ok(&["repo", "rename", name, renamed]);
         dev.ok(&["pipeline", "edit", name, "--file", "app.toml"]);
         repo.git(&["mv", "swell.toml", "app.toml"]);
         release(renamed, "second", 1);
 
-        // Renamed, with its history and without another build.
+        // The renamed pipeline keeps its history, and needs no new build.
         assert!(dev.fails(&["pipeline", "rename", name, renamed], 7).contains("to keep serving"));
         dev.ok(&["undeploy", name, "-e", "production", "--yes"]);
         dev.ok(&["pipeline", "rename", name, renamed, "--yes"]);
@@ -185,7 +185,7 @@ bake = "1s"
         dev.ok(&["repo", "rm", renamed, "--yes"]);
     }
 
-    /// Lets all instances hang, and restarts them while their log is followed.
+    /// Makes all instances hang, and restarts them while their log is being followed.
     fn hang_and_restart(&self, dev: &Dev, pipeline: &str) {
         let log = dev.folder.path().join(format!("{pipeline}.log"));
         let follow = ["logs", pipeline, "-e", "production", "-f", "--tail", "1000"];
@@ -227,7 +227,7 @@ fn wait_for_health(dev: &Dev, pipeline: &str, state: &str) {
     });
 }
 
-/// The state of its health in `status`.
+/// The health of `pipeline`, as `status` reports it.
 fn health(dev: &Dev, pipeline: &str) -> Value {
     let status: Value = serde_json::from_slice(&dev.swell(&["status", "--json"]).stdout).unwrap();
     let shown = status["deployments"]
@@ -238,7 +238,7 @@ fn health(dev: &Dev, pipeline: &str) -> Value {
     shown.map_or(Value::Null, |shown| shown["health"]["state"].clone())
 }
 
-/// The answer of Redis on the first target.
+/// Sends `command` to Redis on the first target, and returns the answer.
 fn redis(dev: &Dev, pipeline: &str, command: &str) -> Option<String> {
     let target = dev.get("/v1/targets/web-1");
     let seen =
@@ -274,13 +274,14 @@ fn names_in(folder: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Content outlasts its lease only if state names it: the sweep takes the rest.
+/// Asserts that the state refers to no stored content. The sweep then removes all content once its
+/// lease ends.
 async fn assert_no_content_is_named(server: &Path) {
     let node = Node::start(Options::new(server, 1)).await.unwrap();
     let content = Embedded::open(server.join("content"), EmbeddedOptions::default()).await.unwrap();
     let stored: Vec<_> =
         content.list(None, 10_000).await.unwrap().into_iter().map(|object| object.digest).collect();
-    assert!(node.view().applied() > 0 && !stored.is_empty(), "this is not the server's folder");
+    assert!(node.view().applied() > 0 && !stored.is_empty(), "this is not the server's directory");
     assert_eq!(unnamed_content(&node.view(), stored.clone()).unwrap(), stored);
     node.shutdown().await.unwrap();
 }

@@ -1,16 +1,16 @@
-//! Decides whether what clients saw of a register could have happened one operation at a time, each
-//! between its request and its answer (Herlihy and Wing 1990; the search is Lowe's just-in-time
-//! linearization, 2017). Must not know what keeps the register.
+//! Checks that the history of a register is linearizable: that the operations could have happened
+//! one at a time, each between its request and its answer (Herlihy and Wing 1990). The search is
+//! Lowe's just-in-time linearization (2017).
 
 use std::collections::BTreeSet;
 
-/// A register begins as 0, and no value is written twice. A refused change is left out: nobody may
-/// ever read its value.
+/// An access to a register. The register starts at 0, and no value is written twice. A refused
+/// change is left out of the history, so reading its value is a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     Read(u64),
     Write(u64),
-    /// Writes the second value if it finds the first.
+    /// Compare-and-swap: writes the second value if the register holds the first.
     Swap(u64, u64),
 }
 
@@ -18,8 +18,8 @@ pub enum Access {
 pub struct Operation {
     pub access: Access,
     pub began: u64,
-    /// None if the client never learned the outcome: it may take effect at any later time, or
-    /// never.
+    /// `None` if the client never learned the outcome. The operation may then take effect at any
+    /// later time, or never.
     pub ended: Option<u64>,
 }
 
@@ -37,10 +37,11 @@ impl Access {
     }
 }
 
-/// The error shows the first answer that no order explains, with the operations around it.
+/// Checks that `history` is linearizable. The error shows the first answer that no order explains,
+/// with the operations around it.
 pub fn check(history: &[Operation]) -> Result<(), String> {
-    // A change without an answer whose value nobody found explains nothing, and each would double
-    // the search.
+    // Skips unanswered changes whose value nobody observed. They explain nothing, and each would
+    // double the search.
     let found: BTreeSet<u64> =
         history.iter().filter_map(|operation| operation.access.found()).collect();
     let mut moments = BTreeSet::new();
@@ -50,7 +51,8 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
             moments.extend(operation.ended.map(|ended| (ended, true, number)));
         }
     }
-    // Each is a value, and the operations that have begun and not taken effect.
+    // Each possible state is the register's value and the operations that have begun but not yet
+    // taken effect.
     let mut possible = vec![(0, BTreeSet::new())];
     for (_, is_answer, number) in moments {
         if !is_answer {

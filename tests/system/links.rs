@@ -1,6 +1,6 @@
-//! The cables between servers: a proxy in front of each peer port that holds back bytes from one
-//! server to another while a test says so. They arrive late when the cable is back, as those of TCP
-//! do. Must not know what the bytes mean.
+//! Simulates the network between servers. A proxy in front of each peer port holds back the bytes
+//! from one server to another while a test has cut that link. When the link heals, the bytes arrive
+//! late, as they would with TCP.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use tokio::{
     sync::watch,
 };
 
-/// Servers are named by their numbers in the test.
+/// The links between all servers, which are identified by their numbers in the test.
 pub struct Links {
     cables: Arc<Cables>,
     runtime: tokio::runtime::Runtime,
@@ -26,9 +26,9 @@ pub struct Links {
 
 #[derive(Default)]
 struct Cables {
-    /// Pairs of the server that dials and the one that it cannot reach.
+    /// The cut links, each as the server that connects and the server that it cannot reach.
     cut: watch::Sender<BTreeSet<(u64, u64)>>,
-    /// The process of each server.
+    /// The process id of each server.
     processes: Mutex<BTreeMap<u64, u32>>,
 }
 
@@ -42,7 +42,7 @@ impl Links {
         Self { cables: Arc::default(), runtime }
     }
 
-    /// Leads connections from `front` to the peer port of `server` at `back`.
+    /// Forwards connections from `front` to the peer port of `server` at `back`.
     pub fn connect(&self, server: u64, front: SocketAddr, back: SocketAddr) {
         let (listener, cables) =
             (self.runtime.block_on(TcpListener::bind(front)).unwrap(), Arc::clone(&self.cables));
@@ -58,8 +58,8 @@ impl Links {
         self.cables.processes.lock().unwrap().insert(server, pid);
     }
 
-    /// Silences the connections that `from` opens to `to`, as a firewall does. Those that `to`
-    /// opens work.
+    /// Silences the connections that `from` opens to `to`, as a firewall does. Connections that
+    /// `to` opens still work.
     pub fn cut_one_way(&self, from: u64, to: u64) {
         self.cables.cut.send_if_modified(|cut| cut.insert((from, to)));
     }
@@ -78,7 +78,7 @@ impl Links {
         self.heal_but(&[]);
     }
 
-    /// Leaves exactly these one-way cuts.
+    /// Heals all links except for these one-way `cuts`.
     pub fn heal_but(&self, cuts: &[(u64, u64)]) {
         self.cables.cut.send_replace(cuts.iter().copied().collect());
     }
@@ -125,8 +125,8 @@ impl Cables {
     }
 }
 
-/// The server that holds the socket from one port to another. All have the same address, so only
-/// the kernel knows.
+/// The server that owns the socket between these two ports. All servers share one IP address, so
+/// only the kernel can tell.
 fn owner((source, destination): (u16, u16), processes: &BTreeMap<u64, u32>) -> Option<u64> {
     let filter = format!("sport = :{source} and dport = :{destination}");
     let listed = std::process::Command::new("ss")

@@ -1,4 +1,4 @@
-//! `swell server` by itself with a file of settings, for tests that need no fleet.
+//! A single `swell server` with a configuration file, for tests that need no fleet.
 
 use std::{
     fs::{self, File},
@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use crate::harness::{SWELL, WAIT_MAX, free_port, signal, text};
 
-/// A server in a folder of its own.
+/// A server with its own directory.
 pub struct LoneServer {
     pub folder: tempfile::TempDir,
     pub api: SocketAddr,
@@ -19,7 +19,7 @@ pub struct LoneServer {
 }
 
 impl LoneServer {
-    /// Starts a server whose file says `settings`.
+    /// Starts a server with `settings` as its configuration file.
     pub fn start(settings: &str) -> Self {
         let mut server =
             Self { folder: tempfile::tempdir().unwrap(), api: free_port(), child: None };
@@ -31,7 +31,7 @@ impl LoneServer {
         server
     }
 
-    /// Starts it over what it kept, and waits until it leads.
+    /// Starts the server on its existing data, and waits until it is the leader.
     pub fn resume(&mut self) {
         let mut command = Command::new(SWELL);
         command.args([
@@ -55,7 +55,7 @@ impl LoneServer {
         self.wait_for_log("leadership began");
     }
 
-    /// Ends it with a signal.
+    /// Stops the server with a signal, and waits for its exit.
     pub fn end(&mut self, how: Signal) {
         if let Some(mut child) = self.child.take() {
             signal(&child, how);
@@ -63,7 +63,7 @@ impl LoneServer {
         }
     }
 
-    /// All that it logged since it was last started.
+    /// Everything that the server has logged since its last start.
     pub fn log(&self) -> String {
         fs::read_to_string(self.folder.path().join("log")).unwrap()
     }
@@ -82,7 +82,7 @@ impl LoneServer {
         }
     }
 
-    /// `swell` as an admin, in the server's folder.
+    /// A `swell` command that runs as an admin, in the server's directory.
     pub fn command(&self) -> Command {
         let mut command = Command::new(SWELL);
         command
@@ -97,7 +97,7 @@ impl LoneServer {
         fs::read_to_string(self.folder.path().join("data/tokens/admin")).unwrap().trim().to_owned()
     }
 
-    /// `swell` must succeed.
+    /// Runs `swell` and asserts that it succeeds.
     #[track_caller]
     pub fn ok(&self, arguments: &[&str]) {
         let output = self.command().args(arguments).output().unwrap();

@@ -1,5 +1,6 @@
-//! Seeded malformed bytes on both ports: in place of a handshake, as a certificate within it, and
-//! after it. `SEED` and `ROUNDS` try others.
+//! Sends malformed bytes, generated from a seed, to both ports of a server: instead of the TLS
+//! handshake, as a certificate within it, and after it. Set `SEED` and `ROUNDS` to try other
+//! inputs.
 
 use std::{
     io::{self, Write as _},
@@ -86,7 +87,7 @@ fn with_mutated_certificate(random: &mut Rng, tls: &ClientConfig) -> ClientConfi
     tls
 }
 
-/// Asks on a connection that stays open.
+/// Asserts that a request succeeds on `connection`, which stays open.
 fn assert_served(connection: &mut (impl io::Read + io::Write)) {
     connection.write_all(b"HEAD /v1/whoami HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
     let (mut head, mut byte) = (Vec::new(), [0]);
@@ -149,7 +150,8 @@ fn malformed_bytes_end_only_their_own_connection() {
         let answer = ask(server.clone(), peer, Method::POST, method, |request| {
             request.body(mutated(random, MESSAGE))
         });
-        // The message itself opens a replication, whose entries are the malformed bytes then.
+        // On `/raft/append` the message only opens a replication stream. The malformed bytes then
+        // count as its entries, so the status need not be 400.
         assert!(answer.starts_with("400") || method == "/raft/append", "{method}: {answer}");
         let joiner = MachineKey::in_memory().unwrap().client_config(token.authority).unwrap();
         let answer = ask(joiner, api, Method::POST, "/v1/join", |request| {

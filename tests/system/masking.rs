@@ -1,5 +1,5 @@
-//! A build and a service print their secrets in every way, and nobody finds them: in no answer and
-//! in no file.
+//! A build and a service print their secrets in many encodings. The secrets must appear in no
+//! answer and in no file.
 
 use std::{fs, path::Path, process::Command};
 
@@ -9,12 +9,14 @@ use crate::{
     service_secrets::unpack_databases,
 };
 
-/// The letters and digits at both ends are the same in every encoding that escapes.
+/// A secret whose letters and digits at both ends survive every encoding that only escapes
+/// characters.
 const TOKEN: &str = r#"Zk8qLw3vXn &<it's "$a">/+?\ßYt6mRb2cHd"#;
 const LINES: &str = "Jp4sVe9gQa-first\nWu7nKf5xTo-second\n";
 const CORES: [&str; 4] = ["Zk8qLw3vXn", "Yt6mRb2cHd", "Jp4sVe9gQa", "Wu7nKf5xTo"];
 
-/// Prints the secrets in the folder `$1`, each form after its name.
+/// Prints the secrets in the directory `$1` in many encodings, each labeled with the encoding's
+/// name.
 const LEAK: &str = r#"#!/bin/bash
 export LC_ALL=C.UTF-8
 cd "$1"; token=$(cat token)
@@ -31,8 +33,8 @@ sed 's/^/lines: /' lines
 echo "stays: $(cat short) a713f1f09aa98b76fb2a883e896f113d27f6c9bb 123e4567-e89b-12d3-a456-426614174000 Z"
 "#;
 
-/// The report holds the secret in hex with spaces, since the files of the workspace are searched
-/// too.
+/// The pipeline file. Its test report holds the secret as hex with spaces, because the test also
+/// searches the workspace's files for the usual encodings.
 const FILE: &str = r#"
 [test]
 secrets = ["token", "lines", "short", "empty"]
@@ -130,7 +132,7 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     repo.push(&dev, "shop");
     let id = dev.newest_build("shop", 0);
 
-    // The last line ends as the token begins, and nothing follows it.
+    // The last line ends with the first character of the token, and no output follows it.
     let once_printed = |arguments: &[&str]| {
         let mut said = String::new();
         dev.wait_until("the last line is printed", |dev| {
@@ -139,7 +141,7 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
         });
         said
     };
-    // Whoever reads while a line is being written may get it in pieces.
+    // A client that reads while a line is being written may get the line in pieces.
     let early = once_printed(&["logs", &id]);
     assert!(!needles.iter().any(|needle| early.replace('\n', "").contains(needle)), "{early}");
     assert_masked(&once_printed(&["logs", &id]), &needles);
@@ -187,7 +189,7 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     assert_masked(&once_printed(&["logs", "shop"]), &needles);
 
-    // A backup is encrypted, so it is searched as the folder that it restores.
+    // A backup is encrypted, so the test restores it and searches the restored directory.
     let [key, backup, restored] = ["key", "backup", "restored"]
         .map(|name| dev.folder.path().join(name).display().to_string());
     dev.ok(&["backup", "keygen", &key]);

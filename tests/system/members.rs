@@ -1,7 +1,8 @@
-//! Servers join, lead, move, leave and are replaced, and are upgraded one by one under load.
+//! Tests that servers can join, lead, move, leave and be replaced, and be upgraded one by one under
+//! load.
 //!
-//! `OTHER_SWELL=PROGRAM` names the other binary of the rolling upgrade, such as that of the commit
-//! before; without it, it is this one.
+//! `OTHER_SWELL=PROGRAM` names the other binary of the rolling upgrade, such as a build of the
+//! previous commit. By default both binaries are the one under test.
 
 use std::{
     ffi::OsStr,
@@ -23,7 +24,7 @@ fn members(servers: &Servers, at: u64) -> Vec<Value> {
     servers.at(at).get("/v1/cluster/servers")["servers"].as_array().unwrap().clone()
 }
 
-/// Waits until `at` finds the members to be the healthy voters `ids`.
+/// Waits until the server `at` reports that the members are exactly the healthy voters `ids`.
 #[track_caller]
 fn wait_for_voters(servers: &Servers, at: u64, ids: &[u64]) {
     servers.wait_until(&format!("{ids:?} are the members, and healthy"), |_| {
@@ -88,8 +89,8 @@ fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
     assert!(init.output().unwrap().status.success());
     assert_refuses(&mut init, &["belongs to a cluster already"]);
 
-    // The joiner dies with its identity and no log. The leader dies when Raft has a voter that
-    // state takes for a learner.
+    // The joining server dies when it has an identity but no log. The leader dies when Raft counts
+    // the new server as a voter, but the state still lists it as a learner.
     let mut join = servers.server_command(2);
     join.args(["--join", &servers.join_token(&["--role", "server"])]);
     servers.inject(2, "member::joined", 1);
@@ -113,7 +114,7 @@ fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
         &["does not answer", "1 of 2 voters", "swell cluster recover"],
     );
 
-    // Its new address cannot be agreed on without it.
+    // The cluster needs the vote of server 2 to commit that server's new address.
     let (mut moved, address) =
         (changed(&servers, 2, SWELL, Some("--peer-")), servers.peer(8).to_string());
     moved.args(["--peer-listen", &address]);
@@ -218,8 +219,8 @@ fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
     servers.assert_converged();
 }
 
-/// Writes to the server that `in_use` names until `done` is closed, each request once. Returns
-/// their number.
+/// Writes to the server in `in_use` until `done` is closed, without retries. Returns the number of
+/// writes.
 fn write_until(servers: &Servers, in_use: &Mutex<u64>, done: &mpsc::Receiver<()>) -> usize {
     let mut written = 0;
     while done.recv_timeout(std::time::Duration::from_millis(20))
@@ -315,8 +316,8 @@ fn rolling_upgrade_to_the_next_protocol_version_keeps_the_fleet_working() {
         }
     };
 
-    // One release is under way during the upgrade. The next ones need the older runner, agents and
-    // gateway on newer servers.
+    // One release rolls out during the upgrade. The next releases need the older runner, agents and
+    // gateway to work with newer servers.
     pusher.push(&first, 2, Version::Good);
     upgrade(1);
     pusher.assert_right_ending(&first, &[first.gateway]);

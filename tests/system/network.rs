@@ -1,5 +1,5 @@
-//! Machines in network namespaces of their own, joined by a router. The namespaces have no names,
-//! and end with their last processes.
+//! Simulates machines as network namespaces, joined by a router. The namespaces are anonymous, and
+//! disappear with their last processes.
 
 use std::{
     fs::{self, File},
@@ -29,7 +29,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Call it on the thread that called [`enter`].
+    /// Creates a machine. Must be called on the thread that called [`enter`].
     pub fn new(number: u8) -> Self {
         let made = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).map(|()| File::open("/proc/thread-self/ns/net"))
@@ -65,7 +65,7 @@ impl Machine {
         std::thread::scope(|scope| scope.spawn(entered).join().unwrap().unwrap())
     }
 
-    /// Lets connections to `port` go unanswered, as a firewall does that drops packets.
+    /// Leaves connections to `port` unanswered, like a firewall that drops packets.
     pub fn block(&self, port: u16) {
         self.ip(&format!("rule add ipproto tcp sport {port} blackhole"));
     }

@@ -1,4 +1,4 @@
-//! Webhooks as their receivers meet them, across a crash of the server.
+//! Tests webhooks from the receiver's side, across a crash of the server.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use crate::{
     lone_server::LoneServer,
 };
 
-/// A key, and the same as its file has it.
+/// The signing key. The next constant is the same key in the format of its file.
 const KEY: &str = "abcabcabcabcabcabcabcabc";
 const SECRET: &str = "whsec_YWJjYWJjYWJjYWJjYWJjYWJjYWJjYWJj";
 

@@ -1,5 +1,5 @@
-//! A runner that takes only one build, without a virtual machine. `xtask/vm/fresh.sh` checks the
-//! example hook with one.
+//! Tests a runner that takes only one build. No virtual machine is used here: `xtask/vm/fresh.sh`
+//! checks the example hook with a real one.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 

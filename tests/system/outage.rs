@@ -1,5 +1,5 @@
-//! Without a server the fleet goes on; afterwards everything converges to the present, not to the
-//! past.
+//! Tests that the fleet keeps running without a server. Afterward everything must converge on the
+//! latest desired state, not on an earlier one.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn the_fleet_serves_and_mends_itself_without_a_server() {
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
     dev.wait_until("the gateway routes", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
 
-    // The server is stopped, not killed: `swell dev` would start it again, so it is held still.
+    // The server is paused rather than killed, because `swell dev` would restart it.
     let server = dev.role("server", "").unwrap();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(server), nix::sys::signal::Signal::SIGSTOP)
         .unwrap();
@@ -61,7 +61,7 @@ fn an_agent_that_was_away_converges_to_the_present() {
     repo.push(&dev, "hello");
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
 
-    // One agent is held still through two rollouts. Its instance goes on.
+    // One agent is paused through two rollouts. Its instance keeps running.
     let agent = dev.role("agent", "web-3").unwrap();
     let hold = |signal| nix::sys::signal::kill(nix::unistd::Pid::from_raw(agent), signal).unwrap();
     hold(nix::sys::signal::Signal::SIGSTOP);

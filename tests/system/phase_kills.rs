@@ -1,8 +1,8 @@
-//! kill -9 of runner, shim and server in each phase of a build: it is finished once, and its log
-//! has each line once.
+//! Sends kill -9 to the runner, the shim and the server in each phase of a build. The build must
+//! finish exactly once, and its log must have each line exactly once.
 //!
 //! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P full -E 'test(/^phase_kills/)'`
-//! runs 50 builds from seed N on.
+//! runs 50 builds, starting at seed N.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -16,8 +16,8 @@ use crate::{
 const RUNNER: &str = "runner-1";
 const SCRIPTED: [&str; 3] = ["build", "test", "package"];
 
-/// Each victim in each phase in which it exists. The first five, the default, have every phase and
-/// every victim.
+/// Every combination of a phase and a victim that exists in that phase. The first five run by
+/// default, and cover every phase and every victim.
 #[rustfmt::skip]
 const CASES: [(&str, Victim); 13] = [
     ("checkout", Victim::Runner), ("build", Victim::Server), ("test", Victim::Shim), ("package", Victim::Runner),
@@ -26,8 +26,8 @@ const CASES: [(&str, Victim); 13] = [
     ("upload", Victim::Runner),
 ];
 
-/// Each phase prints 2,000 lines in pieces and waits at its gate. Run twice in one workspace, it
-/// would fail.
+/// A pipeline file in which each phase prints 2,000 lines in pieces and then waits at its gate. A
+/// phase fails if it runs twice in the same workspace.
 fn file(client: &Client) -> String {
     let section = |phase| {
         let print = format!(
@@ -41,8 +41,8 @@ fn file(client: &Client) -> String {
     SCRIPTED.map(section).concat()
 }
 
-/// Opens the gates of other phases until the build stands at that of `phase`, and returns its
-/// process.
+/// Opens the gates of other phases until the build waits at the gate of `phase`. Returns the
+/// process id of that gate.
 fn advance_to(client: &Client, phase: &str) -> i32 {
     let mut found = None;
     client.wait_until(&format!("the build stands in {phase}"), |client| {
@@ -111,14 +111,14 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
         repo.push_until_taken(&client, "shop");
         let id = client.newest_build("shop", earlier);
         let waiting = hold_in(&servers, &id, phase);
-        // The moment within the phase.
+        // Picks a random moment within the phase.
         std::thread::sleep(Duration::from_millis(dice.below(100)));
         if victim == Victim::Shim {
             shims().into_iter().for_each(Dev::kill);
         } else {
             let process = if victim == Victim::Runner { RUNNER } else { "server-1" };
             servers.kill(process);
-            // In half of the cases the phase ends while the victim is away.
+            // In half of the cases the phase ends while the victim is down.
             if let Some(waiting) = waiting.filter(|_| dice.below(100) < 50) {
                 let running = shims();
                 Dev::kill(waiting);
@@ -135,7 +135,8 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
             client.try_get(&format!("/v1/builds/{id}")).is_some_and(|build| build["ended"] == true)
         });
 
-        // A phase dies with its shim, and is not run again over what it left.
+        // A phase dies with its shim. The build then needs a second attempt, because a phase is
+        // never rerun on its own leftovers.
         let (build, needed) = (client.ended_build(&id), if victim == Victim::Shim { 2 } else { 1 });
         assert!(
             build["state"] == "ready-to-deploy"

@@ -1,6 +1,6 @@
-//! Three things that consensus must get right, each with a fault that shows it on real servers.
-//! Each test then switches a planted bug on, and must notice it. That second part needs the cargo
-//! feature `planted-bugs`.
+//! Tests three properties that consensus must have, each with a fault that exercises it on real
+//! servers. Each test then switches on a planted bug, and must detect it. That second part needs
+//! the cargo feature `planted-bugs`.
 
 use std::{env, fs};
 
@@ -14,10 +14,11 @@ use crate::{
     servers::{Servers, Setup},
 };
 
-/// A delay of the disk that no test outlasts.
+/// A disk delay that is longer than any test.
 const STALLED_MS: i64 = 3_600_000;
 
-/// The switch of a bug on all servers. It does nothing while a scenario is to pass.
+/// Switches a planted bug on or off on all servers. It does nothing in the run that is expected to
+/// pass.
 struct Bug<'a> {
     servers: &'a Servers,
     planted: Option<PlantedBug>,
@@ -32,8 +33,8 @@ impl Bug<'_> {
     }
 }
 
-/// `scenario` must pass, and with `bug` fail with one of `symptoms`. An election at the wrong
-/// moment hides a bug, so it has five tries.
+/// Asserts that `scenario` passes without `bug`, and fails with one of `symptoms` when the bug is
+/// on. An election at the wrong moment can hide a bug, so the scenario gets five tries.
 fn assert_catches(
     bug: PlantedBug,
     symptoms: &[&str],
@@ -57,7 +58,7 @@ fn assert_catches(
     assert!(symptoms.iter().any(|symptom| why.contains(symptom)), "{why}");
 }
 
-/// Returns the leader, once all servers have a new write.
+/// Makes a write, waits until all servers have it, and returns the leader.
 fn settle(servers: &Servers, register: &Register) -> u64 {
     (1..=3).for_each(|server| servers.wait_ready(server));
     register.write_until_acknowledged(&servers.at(1));
@@ -71,8 +72,9 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
         PlantedBug::AcknowledgeBeforeSync,
         &["not linearizable"],
         |servers, register, bug| {
-            // A kill leaves what the kernel has not written yet. Only the log is synced, so a power
-            // loss may take the rest back to here.
+            // A kill keeps the data in the kernel's page cache, but a power loss does not. Only the
+            // log is synced, so a power loss may reset everything else to the copies that are made
+            // here.
             let synced = tempfile::tempdir().unwrap();
             let folders = |server: u64| {
                 ["state", "events"].map(|name| {
@@ -88,8 +90,8 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
                 servers.restart(server);
             }
             let leader = settle(servers, register);
-            // For this write alone: a single server that lost what it acknowledged would be found
-            // out by the others, and stop.
+            // The bug is on for this write only. If a single server lost data that it had
+            // acknowledged, the others would detect that and the server would stop.
             bug.switch(true);
             (1..=3).for_each(|server| servers.delay_disk(server, STALLED_MS));
             register.write(&servers.at(leader), None);
@@ -124,8 +126,8 @@ fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
         servers.kill(leader);
         servers.delay_disk(leader, 0);
 
-        // Only the former leader can ask for votes, and it goes on with the server that lacks the
-        // entry.
+        // Only the former leader can ask for votes. It forms a majority with the server that lacks
+        // the entry.
         servers.pause(holder);
         servers.links().heal_but(&[
             (holder, leader),

@@ -1,4 +1,4 @@
-//! The policy of targets, as whoever pushes meets it.
+//! Tests the policy of targets from the side of a developer who pushes.
 
 use std::os::unix::fs::MetadataExt;
 

@@ -1,5 +1,5 @@
-//! Ports for the services of tests, below those that the kernel gives out by itself. The tests of
-//! `tests/agent/` run beside these, and share this file.
+//! Reserves ports for the services of tests, below the kernel's ephemeral range. The tests in
+//! `tests/agent/` run at the same time as the system tests, and share this file.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ const RANGES: u16 = 14;
 /// How long a test waits for another one to release its range.
 const WAIT_MAX: Duration = Duration::from_secs(360);
 
-/// A range that no other test holds, whichever process it runs in, until this is dropped.
+/// A range of ports that no test in any other process or thread can hold until this is dropped.
 pub struct ReservedPorts {
     pub first: u16,
     _lock: Flock<File>,

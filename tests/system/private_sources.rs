@@ -1,5 +1,5 @@
-//! Private repositories with submodules and LFS, over real ssh and https: by logins that name
-//! secrets, and the site's CA.
+//! Tests private repositories with submodules and LFS over real ssh and https, using logins that
+//! refer to secrets, and the site's own CA.
 
 use std::{
     fs,
@@ -19,7 +19,8 @@ use crate::{
 
 const TOKEN: &str = "token-of-the-forge";
 
-/// A repository in `host` whose file `large` is in LFS and has its name.
+/// Creates a repository in `host`. Its file `large` is stored in LFS, and contains the repository's
+/// name.
 fn repository(host: &Path, name: &str) -> Repo {
     let (repo, oid) = (
         Repo::of(host, name, tempfile::tempdir().unwrap().path()),
@@ -54,7 +55,7 @@ fn nest(parent: &Repo, child: &Repo, url: &str) -> String {
         .commit("add a submodule")
 }
 
-/// Asks for a build; its record, or the refusal, must have `expected`.
+/// Requests a build, and asserts that its record or the refusal contains `expected`.
 #[track_caller]
 fn assert_build(client: &Client, mut request: Value, expected: &str) {
     request["again"] = true.into();
@@ -142,7 +143,8 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
         .output();
     assert_eq!(by_developer.unwrap().status.code(), Some(8));
 
-    // The runner has these commits by now, but not for this pipeline, and not for a fork.
+    // The runner has these commits by now, but must not reuse them for another pipeline or for a
+    // fork.
     ok(&format!("pipeline create lib --url {https}/lib --no-supersede"));
     assert_build(&client, json!({ "pipeline": "lib", "commit": of_lib }), "/lib` refuses access");
     ok(&format!("pipeline edit lib --login {https} --login-secret token"));
@@ -153,7 +155,7 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
         "/deep` refuses access",
     );
 
-    // The same two as hosted repositories, with their large files elsewhere.
+    // The same two repositories, now hosted by the cluster, with their LFS files on another server.
     let lfs = format!("[lfs]\nurl = {https}/lib.git/info/lfs\n");
     deep.write(".lfsconfig", &lfs).commit("name the LFS server");
     nest(lib.write(".lfsconfig", &lfs), &deep, "../deep.git");

@@ -1,4 +1,4 @@
-//! From `git push` to a fleet, and back: what the product is for.
+//! Tests the product's main path: from `git push` to a running fleet, and back by rollback.
 
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ pub fn cluster(agents: u16) -> (Dev, Repo) {
     cluster_under(agents, Conditions::default())
 }
 
-/// The same under other conditions.
+/// Like `cluster`, but under the given `conditions`.
 pub fn cluster_under(agents: u16, conditions: Conditions) -> (Dev, Repo) {
     let dev = Dev::start_under(agents, conditions);
     dev.ok(&["env", "create", "production"]);
@@ -24,7 +24,7 @@ pub fn cluster_under(agents: u16, conditions: Conditions) -> (Dev, Repo) {
     (dev, repo)
 }
 
-/// Makes a rollout of the sample take seconds.
+/// Edits the sample's pipeline file so that a rollout takes only seconds.
 pub fn hurry(repo: &Repo) {
     let file = std::fs::read_to_string(repo.path.join("swell.toml")).unwrap();
     let quick = file
@@ -63,7 +63,7 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
         matches!(crate::traffic::ask(dev.gateway, HOST, "/"), Ok((200, _)))
     });
 
-    // The second, while users ask.
+    // The second release is deployed while users send requests.
     let traffic = Traffic::start(dev.gateway, HOST, 4);
     repo.write("VERSION", "2\n").commit("the second version");
     repo.push(&dev, "hello");
@@ -80,7 +80,8 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
         "a convergence, an analysis and a bake for each wave: {second:#}"
     );
 
-    // A bad one: its health check fails. It is stopped at its first wave and goes back by itself.
+    // A bad release fails its health check. It is stopped in its first wave and rolled back
+    // automatically.
     repo.write("BROKEN", "").commit("a bad idea");
     repo.push(&dev, "hello");
     let bad = dev.ended_rollout("hello", 2);
@@ -130,7 +131,7 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }
 
-/// How many bytes of artifacts the server has given out so far.
+/// The bytes of artifacts that the server has served so far.
 fn fetched_bytes(dev: &Dev) -> u64 {
     let metrics = dev.get("/metrics");
     let mut lines = metrics.as_str().unwrap().lines();
@@ -181,7 +182,8 @@ fn fast_forward_to_a_commit_with_an_earlier_build_is_deployed_and_a_reset_is_not
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     assert_eq!(rollout["release"], build["release"]);
 
-    // The reset is considered before the push that follows it.
+    // The server handles the reset of the branch before the next push, so a build for the reset
+    // would be counted below.
     push(&parent, "feature");
     let later = repo.commit("a later one");
     push(&later, "later");

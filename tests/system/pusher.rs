@@ -1,5 +1,5 @@
-//! Somebody who pushes one version after another to a pipeline, and knows the one right ending of
-//! each.
+//! A simulated developer who pushes one version after another to a pipeline, and knows the expected
+//! outcome of each.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -10,19 +10,19 @@ use crate::{
     traffic::ask,
 };
 
-/// Whether a pushed version works, and how it fails where it does not.
+/// Whether a pushed version works, and if not, how it fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// Works.
+    /// Starts, and passes its health check.
     Good,
     /// Starts, and fails its health check.
     Sick,
-    /// Ends as soon as it is started.
+    /// Exits as soon as it is started.
     Crashing,
 }
 
 impl Version {
-    /// Four of five are good.
+    /// Picks a version by `seed`. Four out of five are good.
     pub fn of(seed: u64) -> Self {
         match seed % 10 {
             4 => Self::Sick,
@@ -45,7 +45,7 @@ pub struct Pusher {
     pub host: String,
     repo: Repo,
     pipeline_file: String,
-    /// The seed and kind of what was pushed last.
+    /// The seed and the kind of the last pushed version.
     pushed: (u64, Version),
     /// How many pushes have ended.
     ended: usize,
@@ -71,7 +71,7 @@ impl Pusher {
         }
     }
 
-    /// Pushes a version until the server takes it.
+    /// Commits a version, and retries the push until the server accepts it.
     #[track_caller]
     pub fn push(&mut self, dev: &Client, seed: u64, version: Version) {
         self.pushed = (seed, version);
@@ -88,14 +88,14 @@ impl Pusher {
         self.repo.push_until_taken(dev, &self.name);
     }
 
-    /// Waits for the end of the last push, which must be the right one: one build that succeeds,
-    /// one rollout that ends as the version deserves, and then on every target and at each of
-    /// `gateways` the last good version. Returns how the rollout ended.
+    /// Waits for the outcome of the last push, and asserts that it is the expected one. There must
+    /// be one successful build, and one rollout that ends as the version requires. Afterward every
+    /// target and each of `gateways` must serve the last good version. Returns the final state of
+    /// the rollout.
     #[track_caller]
     pub fn assert_right_ending(&mut self, dev: &Client, gateways: &[SocketAddr]) -> &'static str {
         let (name, (seed, version)) = (&self.name, self.pushed);
-        // Until then the server may be killed again and again: that it does not answer is no
-        // failure yet.
+        // The server may still be killed repeatedly, so a missing answer is not a failure yet.
         dev.wait_until(&format!("seed {seed}: the push to {name} is built"), |dev| {
             let builds =
                 dev.try_get(&format!("/v1/builds?pipeline={name}&limit=500")).unwrap_or_default();
@@ -117,7 +117,8 @@ impl Pusher {
         version.ending()
     }
 
-    /// Counts builds and rollouts, after the last push has ended.
+    /// Asserts that each push led to exactly one build and one rollout. Call it after the last push
+    /// has ended.
     #[track_caller]
     pub fn assert_nothing_repeated(&self, dev: &Client) {
         let (name, (seed, _)) = (&self.name, self.pushed);
@@ -166,13 +167,15 @@ pub fn assert_serves(
     }
 }
 
-/// A bake and a warm time of one second. Traffic is split and measured, but the judge only watches:
-/// it would wait for more requests, and would rightly pause for a gateway that a test has cut off.
-/// The tests in `canary` let it decide.
+/// Settings for a bake and a warm time of one second each.
+///
+/// Traffic is split and measured, but the judge runs in shadow mode. Otherwise it would wait for
+/// more requests, and would rightly pause when a test cuts off a gateway. The tests in `canary` let
+/// the judge decide.
 pub const QUICK_BAKE: &str = "bake = \"1s\"\nkeep_warm = \"1s\"\nanalysis = { mode = \"shadow\" }";
 
-/// The sample's pipeline file, for rollouts that take seconds and builds that run beside each
-/// other. Probes have time: the machine is busy.
+/// The sample's pipeline file, edited so that rollouts take seconds and builds can run
+/// concurrently. Probes get a longer timeout, because the machine is busy.
 pub fn quick(repo: &Path) -> String {
     let mut file = std::fs::read_to_string(repo.join("swell.toml")).unwrap();
     for (usual, quick) in [

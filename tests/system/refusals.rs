@@ -1,4 +1,5 @@
-//! Bad input: each gets a clear error that says what to do, the right exit code, and loses nothing.
+//! Tests bad input. Each case must give a clear error that says what to do, exit with the right
+//! code, and lose no data.
 
 use crate::{
     harness::{Conditions, Dev, Repo, example, isolation_is_here, text},
@@ -154,15 +155,15 @@ fn a_truncated_database_file_is_named_and_not_repaired() {
         .unwrap();
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "no other configuration would help: {said}");
-    assert!(said.contains(&*raft.to_string_lossy()), "it names the folder: {said}");
+    assert!(said.contains(&*raft.to_string_lossy()), "it names the directory: {said}");
 
-    // Put back what was there: nothing is lost.
+    // Once the file is restored, no data is missing.
     std::fs::write(&log, bytes).unwrap();
     dev.resume();
     assert_eq!(dev.get("/v1/repositories/kept")["name"], "kept");
 }
 
-/// The largest file of one of these kinds.
+/// The largest file in `folder` with one of these extensions.
 fn newest_with(folder: &std::path::Path, endings: &[&str]) -> std::path::PathBuf {
     let files = std::fs::read_dir(folder).unwrap().flatten().map(|entry| entry.path());
     let of_kind = files.filter(|path| {

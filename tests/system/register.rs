@@ -1,6 +1,5 @@
-//! A number that clients read and change through the API of any server, with the history of what
-//! they saw. It is the selector of an environment without targets. Must not know which faults
-//! happen.
+//! A register that clients read and write through the API of any server, with the history of what
+//! they saw. The value is a number, stored in the selector of an environment without targets.
 
 use std::{
     sync::{
@@ -20,7 +19,8 @@ use crate::{
 
 const PATH: &str = "/v1/environments/register";
 
-/// Longer than an election, so that requests which live through one are judged.
+/// Longer than an election, so that requests that span an election get an answer and can be
+/// checked.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The result of a read.
@@ -32,8 +32,8 @@ pub struct Reading {
 
 #[derive(Default)]
 pub struct Register {
-    /// Orders requests and answers. A change writes the moment of its request, so no value is
-    /// written twice.
+    /// A logical clock that orders requests and answers. A change writes the time of its request as
+    /// the value, so no value is written twice.
     moments: AtomicU64,
     history: Mutex<Vec<Operation>>,
 }
@@ -66,8 +66,8 @@ impl Register {
         Some(Reading { value, revision: shown["revision"].as_u64().unwrap() })
     }
 
-    /// Sends one change without an `Idempotency-Key`, if given on the condition that `expected`
-    /// still holds. True if it is acknowledged.
+    /// Sends one write without an `Idempotency-Key`. With `expected`, the write is conditional on
+    /// that reading still being current. Returns whether the write was acknowledged.
     pub fn write(&self, client: &Client, expected: Option<Reading>) -> bool {
         let began = self.now();
         let tag = expected.map_or("*".to_owned(), |expected| format!("\"{}\"", expected.revision));
@@ -111,7 +111,7 @@ impl Register {
         self.history.lock().unwrap().iter().map(kind).collect()
     }
 
-    /// Checks the history. No request may be under way.
+    /// Checks that the history is linearizable. No request may be in flight.
     pub fn check(&self) -> Result<(), String> {
         linearizability::check(&self.history.lock().unwrap())
     }

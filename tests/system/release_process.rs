@@ -22,8 +22,8 @@ use crate::{
 const IDLE: &str =
     "[service.app]\ncommand = ['sleep', '9999']\nhealth.min_healthy = '1s'\nstop.drain = '0s'\n";
 
-/// Stands in for a database: each task that starts connects to it, and waits for the status with
-/// which it is to exit.
+/// A stand-in for a database. Each task connects to it at its start, and waits for the test to send
+/// its exit status.
 struct Ledger {
     port: u16,
     calls: mpsc::Receiver<Call>,
@@ -51,7 +51,7 @@ impl Ledger {
         Self { port, calls }
     }
 
-    /// The section of a task that calls it.
+    /// The pipeline file's section for a task that calls this ledger.
     fn task(&self, name: &str) -> String {
         let call = format!(
             "exec 3<>/dev/tcp/127.0.0.1/{}; echo $SWELL_TASK $$ >&3; read status <&3",
@@ -123,8 +123,8 @@ impl Project {
     }
 }
 
-/// Waits until the rollout has ended or needs a person, and asserts its state or the code of what
-/// it waits for.
+/// Waits until the rollout has ended or needs a person. Asserts that its state or its wait code is
+/// `expected`.
 #[track_caller]
 fn assert_reaches(client: &Client, id: &str, expected: &str) -> Value {
     let mut rollout = Value::Null;
@@ -142,7 +142,7 @@ fn assert_reaches(client: &Client, id: &str, expected: &str) -> Value {
     rollout
 }
 
-/// The number of targets that a rollout or one of its waves has assigned its release.
+/// The number of targets to which a rollout, or one of its waves, has assigned its release.
 fn changed(of: &Value) -> u64 {
     ["changing", "healthy", "failed", "reverting", "restored"]
         .iter()
@@ -150,7 +150,7 @@ fn changed(of: &Value) -> u64 {
         .sum()
 }
 
-/// Runs `swell` with a developer's token. Returns its status and all that it said.
+/// Runs `swell` with a developer's token. Returns its exit code and all of its output.
 fn as_developer(client: &Client, name: &str, line: &str) -> (i32, String) {
     let token = client.create_token(&[name, "--role", "developer"]);
     let output = client.command().env("SWELL_TOKEN", token).args(line.split(' ')).output().unwrap();

@@ -1,5 +1,5 @@
-//! The wall between a developer and the server, from the developer's side: sources, slow fetches,
-//! many branches, protected ones.
+//! Tests the boundary between a developer and the server, from the developer's side: sources, slow
+//! fetches, many branches, and protected branches.
 
 use std::{
     io::Write as _,
@@ -13,8 +13,8 @@ use crate::harness::{Dev, Repo, SWELL, git, isolation_is_here, text};
 
 const FILE: &str = "[package]\nrun = \"touch $OUT/x\"\n";
 
-/// A cluster with the hosted repository and pipeline `shop`, and a work tree without a pipeline
-/// file whose remote `swell` it is.
+/// A cluster with the hosted repository and pipeline `shop`. Also returns a work tree that has no
+/// pipeline file, and has that repository as its remote `swell`.
 fn cluster() -> (Dev, Repo) {
     let dev = Dev::start(1);
     dev.ok(&["repo", "create", "shop"]);
@@ -87,7 +87,8 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
     };
     let slow: Vec<TcpStream> = (0..64).map(begin).collect();
     assert_refused(&repo.path, &["ls-remote", &url(&dev, "viewer")], "error: 429");
-    // Fewer than 20 where the server has few descriptors, and with them few places for one token.
+    // The share is below 20 if the server has few file descriptors, and therefore few slots for
+    // each token.
     let share = slow.iter().filter(|stream| is_served(stream)).count();
     assert!((1..=20).contains(&share), "{share}");
     repo.git(&["push", "swell", "main"]);
@@ -221,6 +222,7 @@ fn default_branch_is_built_before_500_that_were_pushed_earlier() {
             .filter(|at| from < *at && *at < to)
             .count()
     };
-    // The one that was under way, and one that was being decided on.
+    // At most two builds get ahead of `main`: the one that was running, and one that was being
+    // scheduled.
     assert!(between("created_at", pushed, queued) <= 2 && between("ended_at", queued, ended) <= 2);
 }

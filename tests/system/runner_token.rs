@@ -1,5 +1,5 @@
-//! Somebody who has broken out of a build and holds the runner's token: gets the attempts of that
-//! runner, and nothing else.
+//! Tests an attacker who has escaped from a build and holds the runner's token. The attacker must
+//! get access to that runner's attempts, and to nothing else.
 
 use reqwest::Method;
 use serde_json::Value;
@@ -31,7 +31,7 @@ use crate::{
     runners::{TOO_LARGE_FOR_DEV, push_build},
 };
 
-/// Stands for an answer that is no problem.
+/// The result that stands for a successful answer, in place of an error code.
 const ACCEPTED: &str = "accepted";
 
 /// The holder of a token, who speaks the protocol of runners by hand.
@@ -62,7 +62,7 @@ impl Intruder {
         })
     }
 
-    /// Offers to work, and claims the first attempt of the first build from now on. Returns that
+    /// Offers to take work, and keeps claiming the first attempt of the first build. Returns that
     /// build once it is assigned.
     fn take_build(&self) -> Build {
         let ((mut session, _), (assign, mut assigned)) =
@@ -78,8 +78,8 @@ impl Intruder {
                 {
                     let Ok(frame) = frame else { return };
                     if let ServerToRunner::Assignments(mut all) = session.decode(&frame).unwrap() {
-                        // As a runner does: the server passed over the claim that came before the
-                        // assignment.
+                        // Repeats the claim as a real runner does, because the server ignored the
+                        // claim that came before the assignment.
                         if session.send(&heartbeat).await.is_err() {
                             return;
                         }
@@ -94,7 +94,7 @@ impl Intruder {
         self.runtime.block_on(first).unwrap().build
     }
 
-    /// The code of the problem that a request gets, or [`ACCEPTED`].
+    /// Sends a request, and returns its error code or [`ACCEPTED`].
     fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> String {
         self.runtime.block_on(async {
             let request = reqwest::Client::new()
@@ -176,7 +176,7 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
     dev.ok(&["repo", "create", "secret"]);
     push_build(&dev, "shop", TOO_LARGE_FOR_DEV);
     let build = owner.take_build();
-    // At once: an attempt that is not acknowledged in time is lost.
+    // Acknowledges at once, because an attempt that is not acknowledged in time is declared lost.
     assert_eq!(owner.report(&AttemptReport::Acknowledged { unisolated: None }), ACCEPTED);
 
     assert_eq!(owner.hello(PROTOCOL_VERSION).1, ServerToRunner::Refused(RunnerRefusal::NameInUse));
@@ -224,7 +224,8 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
     );
 }
 
-/// Tries to read an object that is no part of the pipeline's caches, and to list it in one.
+/// Tries to read an object that does not belong to the pipeline's caches, and to list it in a
+/// cache.
 fn reach_for_content_through_a_cache(intruder: &Intruder) {
     let foreign = [header(Digest::of(b"another pipeline")), b"private".to_vec()].concat();
     assert_eq!(intruder.upload("log", &foreign), ACCEPTED);
@@ -264,7 +265,7 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
     );
 }
 
-/// Tries to make a release of what is none, then makes a real one. Returns its artifact.
+/// Tries to make a release from forged artifacts, then makes a real one. Returns the real artifact.
 fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
     for phase in Phase::ALL {
         let (started_at, skipped) = (Timestamp(0), false);

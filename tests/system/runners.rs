@@ -1,5 +1,5 @@
-//! The runner as a process of its own: builds outlive it and its server, are followed and canceled
-//! through its session, and end once.
+//! Tests the runner as a separate process. Builds survive the death of the runner and of its
+//! server, are followed and canceled through its session, and end exactly once.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -14,7 +14,8 @@ use crate::harness::{Client, Dev, Repo, example, isolation_is_here, text};
 /// test.
 pub const TOO_LARGE_FOR_DEV: &str = "cpu = 1000";
 
-/// `swell runner` with its own folder, file and token, as on another machine. Killed when dropped.
+/// A `swell runner` with its own directory, configuration and token, as on another machine. Killed
+/// when dropped.
 struct OwnRunner(Child);
 
 impl OwnRunner {
@@ -62,15 +63,15 @@ pub fn push_build(dev: &Client, name: &str, build: &str) -> String {
     dev.newest_build(name, 0)
 }
 
-/// A command of a build that goes on until the test ends it. The cluster's port tells it from those
-/// of other tests.
+/// A gate: a command that blocks a build until the test kills it. It contains the cluster's port,
+/// which distinguishes it from the gates of other tests.
 pub fn gate(dev: &Client) -> String {
     format!("sleep 900.{}", dev.api.port())
 }
 
 pub fn gate_processes(dev: &Client) -> Vec<i32> {
-    // A child of the script's shell has the gate in its arguments too, until it becomes any other
-    // command.
+    // Matches only the end of the command line. A forked child of the script's shell also has the
+    // gate in its arguments, until it executes another command.
     let arguments = gate(dev).replace(' ', "\0") + "\0";
     let is_gate = |pid: &i32| {
         std::fs::read_to_string(format!("/proc/{pid}/cmdline"))

@@ -1,5 +1,5 @@
-//! What fault tests disturb: several pipelines at work on one fleet, while users ask for all their
-//! pages.
+//! The setting for fault tests: several pipelines that deploy to one fleet, while users request all
+//! their pages.
 
 use crate::{
     faults::Ledger,
@@ -13,13 +13,14 @@ pub struct Scene {
     dev: Dev,
     spare: SpareGateway,
     pushers: Vec<Pusher>,
-    /// They ask the gateway of `dev`.
+    /// The users who send requests to the gateway of `dev`.
     users: Option<Traffic>,
     pub ledger: Ledger,
 }
 
 impl Scene {
-    /// Three targets on which `pipelines` serve. `kinds` are the faults that must happen.
+    /// Starts three targets that serve this many `pipelines`. `kinds` are the faults that the test
+    /// must inject.
     pub fn set_up(pipelines: usize, conditions: Conditions, kinds: &[&'static str]) -> Self {
         let dev = Dev::start_under(3, conditions);
         dev.ok(&["env", "create", "production"]);
@@ -33,8 +34,8 @@ impl Scene {
         scene
     }
 
-    /// Pushes to as many pipelines as there are `seeds`, at once, while `disturb` does its work.
-    /// Every push must come to its right ending, and no user notice anything.
+    /// Pushes concurrently to one pipeline for each of `seeds`, while `disturb` injects faults.
+    /// Every push must reach its expected outcome, and no user may notice anything.
     #[track_caller]
     pub fn push_each(
         &mut self,
@@ -75,8 +76,8 @@ impl Scene {
         }
     }
 
-    /// Stops everything; nothing may be left behind, and nothing that was to be injected be
-    /// missing.
+    /// Stops everything. Asserts that nothing is left behind, and that every required kind of fault
+    /// was injected.
     #[track_caller]
     pub fn finish(mut self) {
         if let Some(users) = self.users.take() {

@@ -11,7 +11,7 @@ use crate::{
     servers::{Servers, Setup},
 };
 
-/// Builds everything into the artifact that commonly differs between machines.
+/// A pipeline file that writes into its artifact everything that commonly differs between machines.
 const REPRODUCIBLE: &str = r#"
 [build]
 cpu = 1
@@ -227,7 +227,8 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
         "Asia/Kathmandu",
     ]);
     for count in 0..4 {
-        // A build that stayed queued would serve the next time, and hide one that is served twice.
+        // Cancels each build. A queued build would be reused at the next scheduled time, which
+        // would hide a time that fires twice.
         let id = client.newest_build("shop", count);
         client.wait_until("the build is canceled", |_| {
             client.swell(&["abort", &id]);

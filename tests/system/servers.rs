@@ -1,8 +1,9 @@
-//! Several servers for one test, with runners, agents and a gateway that joined over TLS. Each is a
-//! process that only the test starts again. Must not know what is deployed.
+//! A cluster of several servers for one test, with runners, agents and a gateway that joined over
+//! TLS. Each is a separate process, and only the test restarts it.
 //!
-//! Servers are numbered from 1 by the test; [`Servers::id`] gives the cluster's id. The others are
-//! named `runner-1`, `web-1` and `gateway`. `KEEP_LOGS=DIR` keeps the whole logs below that folder.
+//! The test numbers the servers from 1, and [`Servers::id`] gives the id that the cluster assigned.
+//! The other processes have names such as `runner-1`, `web-1` and `gateway`. `KEEP_LOGS=DIR` keeps
+//! the full logs in that directory.
 
 use std::{
     collections::BTreeMap,
@@ -23,11 +24,11 @@ use crate::{
     links::Links,
 };
 
-/// Ports for the services of each agent. As many before those of the first agent are for servers
-/// and the gateway.
+/// The number of ports for each agent. A block of the same size, before the first agent's, is for
+/// the servers and the gateway.
 const PORTS_EACH: u16 = 100;
 
-/// Five hours and a year, back and ahead.
+/// Clock jumps of five hours and of a year, backward and forward.
 pub const CLOCK_JUMPS_MS: [i64; 4] = [-18_000_000, -31_622_400_000, 18_000_000, 31_622_400_000];
 
 /// The parts of a cluster; by default three servers and nothing else.
@@ -39,13 +40,13 @@ pub struct Setup {
     pub gateway: bool,
     /// Whether servers reach each other through [`Servers::links`].
     pub links: bool,
-    /// The address at which other machines reach the servers, where that is not loopback.
+    /// The address at which other machines reach the servers, if it is not loopback.
     pub host: Option<Ipv4Addr>,
-    /// Size of a file system for each server alone, such as `512m`.
+    /// If set, each server gets its own file system of this size, such as `512m`.
     pub disk: Option<&'static str>,
     /// Text of the servers' configuration file.
     pub server_config: String,
-    /// Variables of all processes.
+    /// Environment variables for all processes.
     pub env: Vec<(&'static str, String)>,
 }
 
@@ -67,7 +68,8 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// Three servers, a runner, three agents and a gateway, as a `Pusher` needs them. Takes root.
+    /// Three servers, a runner, three agents and a gateway, as a `Pusher` needs them. Requires
+    /// root.
     pub fn fleet() -> Self {
         Self { runners: 1, agents: 3, gateway: true, ..Self::default() }
     }
@@ -105,8 +107,8 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Founds a cluster and waits until everybody has joined. With agents it has the environment
-    /// `production`.
+    /// Creates a cluster and waits until all its parts have joined. A cluster with agents gets the
+    /// environment `production`.
     pub fn start(setup: Setup) -> Self {
         let (client, links) = (Client::new(free_port(), free_port()), setup.links.then(Links::new));
         let mut servers = Self { client, setup: setup.clone(), processes: Mutex::default(), links };
@@ -157,7 +159,7 @@ impl Servers {
         }
     }
 
-    /// Has one more server join, waits until it votes, and returns its number.
+    /// Adds a server, waits until it is a voter, and returns its number.
     pub fn add_server(&self) -> u64 {
         let server = self.numbers().len() as u64 + 1;
         self.prepare_machine(server);
@@ -173,18 +175,18 @@ impl Servers {
         self.wait_ready(server);
     }
 
-    /// Starts `runner-NUMBER`. It is given the address of the server `pinned`, or none but those in
-    /// its token.
+    /// Starts `runner-NUMBER`. It connects to the server `pinned`, or else to the addresses in its
+    /// join token.
     pub fn add_runner(&self, number: u16, pinned: Option<u64>) {
         self.add_machine(&format!("runner-{number}"), &["runner"], &[], pinned);
     }
 
-    /// Starts the agent `web-NUMBER`, at most the thirteenth.
+    /// Starts the agent `web-NUMBER`. The number can be at most 13.
     pub fn add_agent(&self, number: u16, pinned: Option<u64>) {
         self.add_agent_with(number, &[], pinned);
     }
 
-    /// The same with `labels`, each as `--label=NAME=VALUE`.
+    /// Like `add_agent`, with `labels` in the form `--label=NAME=VALUE`.
     pub fn add_agent_with(&self, number: u16, labels: &[&str], pinned: Option<u64>) {
         let (name, first, data) = (
             format!("web-{number}"),
@@ -239,8 +241,8 @@ impl Servers {
         self.at(self.leader()).ok(&[&["cluster", "token"], arguments].concat()).trim().to_owned()
     }
 
-    /// `swell ARGUMENTS --data FOLDER` on the machine of `process`. `CLUSTER_SWELL` names another
-    /// program for it, such as a release build.
+    /// The command `swell ARGUMENTS --data DIR` on the machine of `process`. Set `CLUSTER_SWELL` to
+    /// run another binary, such as a release build.
     pub fn command(&self, process: impl Named, arguments: &[&str]) -> Command {
         let mut command = Command::new(std::env::var_os("CLUSTER_SWELL").unwrap_or(SWELL.into()));
         command
@@ -256,7 +258,7 @@ impl Servers {
         command
     }
 
-    /// `swell server` with its folder and addresses, without `--join`.
+    /// The command `swell server` with its directory and addresses, without `--join`.
     pub fn server_command(&self, server: u64) -> Command {
         let mut command = self.command(server, &["server", "--token-rate", "0"]);
         command.arg("--config").arg(self.config_file()).args(self.advertised(server));
@@ -278,7 +280,8 @@ impl Servers {
         (host.unwrap_or(Ipv4Addr::LOCALHOST), self.at(server).api.port()).into()
     }
 
-    /// Runs `command` as `process`, now and at each restart. Kills the one before.
+    /// Runs `command` as `process`, now and at each restart. Kills any earlier process of that
+    /// name.
     pub fn spawn(&self, process: impl Named, mut command: Command) {
         self.kill(process);
         let name = process.process_name();
@@ -293,8 +296,8 @@ impl Servers {
         self.lock().insert(name, Process { command, child, is_paused: false });
     }
 
-    /// Starts `process` again over what it kept, after a kill if it runs. Does not wait: see
-    /// [`wait_ready`](Self::wait_ready).
+    /// Restarts `process` on its existing data, killing it first if it is running. Does not wait:
+    /// see [`wait_ready`](Self::wait_ready).
     pub fn restart(&self, process: impl Named) {
         self.kill(process);
         let command = self
@@ -323,12 +326,12 @@ impl Servers {
         self.wait_exit(process)
     }
 
-    /// Holds `process` still by SIGSTOP.
+    /// Pauses `process` with SIGSTOP.
     pub fn pause(&self, process: impl Named) {
         self.signal(process, Signal::SIGSTOP);
     }
 
-    /// Lets `process` continue by SIGCONT.
+    /// Resumes `process` with SIGCONT.
     pub fn resume(&self, process: impl Named) {
         self.signal(process, Signal::SIGCONT);
     }
@@ -342,7 +345,7 @@ impl Servers {
         });
     }
 
-    /// Kills `server` and deletes all that it kept.
+    /// Kills `server` and deletes all its data.
     pub fn empty(&self, server: u64) {
         self.kill(server);
         for entry in fs::read_dir(self.data(server)).unwrap().flatten() {
@@ -378,7 +381,7 @@ impl Servers {
         self.client.wait_until(what, |_| condition(self));
     }
 
-    /// The CLI, the API and git at `server`, over plain HTTP on loopback.
+    /// A client for the CLI, the API and git at `server`, over plain HTTP on loopback.
     pub fn at(&self, server: u64) -> Client {
         let mut client = self.client.clone();
         client.api = self.address(server * 3);
@@ -394,8 +397,8 @@ impl Servers {
         self.address(server * 3 + 1 + u64::from(self.links.is_some()))
     }
 
-    /// Outside the kernel's range for outgoing connections, so that none takes the port of a server
-    /// that is down.
+    /// A local address outside the kernel's ephemeral port range, so that no outgoing connection
+    /// takes the port of a server that is down.
     fn address(&self, offset: u64) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.client.first_port + offset as u16).into()
     }
@@ -413,7 +416,7 @@ impl Servers {
         self.numbers().into_iter().filter(runs).collect()
     }
 
-    /// The running servers but `server`.
+    /// The running servers except `server`.
     pub fn others(&self, server: u64) -> Vec<u64> {
         self.running().into_iter().filter(|other| *other != server).collect()
     }
@@ -445,7 +448,8 @@ impl Servers {
         leader.unwrap()
     }
 
-    /// Waits until all running servers have the same last event, which must end the same chain.
+    /// Waits until all running servers have the same last event, and asserts that their event
+    /// chains have the same head.
     #[track_caller]
     pub fn assert_converged(&self) {
         self.compare_heads(&self.running()).unwrap();
@@ -493,7 +497,7 @@ impl Servers {
     }
 
     /// Sets a value of `swell_system::crash::setting` for `process`, or arms its crash point
-    /// `name`. It outlives restarts.
+    /// `name`. The setting survives restarts.
     pub fn inject(&self, process: impl Named, name: &str, value: i64) {
         let folder = self.faults(process);
         fs::create_dir_all(&folder).unwrap();
@@ -501,17 +505,17 @@ impl Servers {
         fs::rename(folder.join("new"), folder.join(name)).unwrap();
     }
 
-    /// Sets the wall clock of `process` so far ahead of this machine's.
+    /// Sets the wall clock of `process` to `offset_ms` ahead of this machine's.
     pub fn set_clock(&self, process: impl Named, offset_ms: i64) {
         self.inject(process, "clock::offset_ms", offset_ms);
     }
 
-    /// Lets each write to the log of `server` take so long, also the one under way.
+    /// Delays each write to the log of `server` by `delay_ms`, including a write in progress.
     pub fn delay_disk(&self, server: u64, delay_ms: i64) {
         self.inject(server, "storage::log_delay_ms", delay_ms);
     }
 
-    /// Leaves no byte free on the disk of `server`, which [`Setup::disk`] gave it.
+    /// Fills the disk of `server` completely. Requires [`Setup::disk`].
     pub fn fill_disk(&self, server: u64) {
         assert!(self.setup.disk.is_some(), "the servers share this machine's disk");
         let mut filler = fs::File::options()
@@ -519,7 +523,7 @@ impl Servers {
             .append(true)
             .open(self.data(server).join("filler"))
             .unwrap();
-        // Much faster than writing, which takes the rest.
+        // Allocating is much faster than writing, so only the remainder is written.
         let mut length = 0;
         while nix::fcntl::posix_fallocate(&filler, length, 16 << 20).is_ok() {
             length += 16 << 20;
@@ -531,7 +535,7 @@ impl Servers {
         fs::remove_file(self.data(server).join("filler")).unwrap();
     }
 
-    /// The data folder of `process`.
+    /// The data directory of `process`.
     pub fn data(&self, process: impl Named) -> PathBuf {
         self.client.data().join(process.process_name())
     }

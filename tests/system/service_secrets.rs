@@ -1,4 +1,5 @@
-//! Secrets from `swell secret set` to the processes of services, and into no file on the way.
+//! Tests that secrets get from `swell secret set` to the processes of services, and are written to
+//! no file in clear text on the way.
 
 use std::{
     fs,
@@ -74,11 +75,12 @@ fn wait_for_all(client: &Client, password: &str) {
     });
 }
 
-/// Writes the records of each database below `folder` into a file beside its own, which are
-/// compressed.
+/// Dumps the records of each database below `folder` into a plain file in the database's directory.
+/// The database's own files are compressed, and cannot be searched.
 pub fn unpack_databases(folder: &Path) {
     let mut options = rocksdb::Options::default();
-    // As the writer did, or a read-only open may crash: see `applied_of_checkpoint`.
+    // Uses the same option as the writer, or a read-only open may crash: see
+    // `applied_of_checkpoint`.
     options.set_track_and_verify_wals_in_manifest(true);
     for current in walkdir::WalkDir::new(folder)
         .into_iter()
@@ -101,7 +103,7 @@ pub fn unpack_databases(folder: &Path) {
     }
 }
 
-/// The files below `folder` that hold one of `values`, as it is or in hex.
+/// The files below `folder` that contain one of `values`, verbatim or in hex.
 fn files_with(folder: &Path, values: &[&str]) -> String {
     let hex =
         |value: &str| value.bytes().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
@@ -225,7 +227,7 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
         status_with(client, &stranger, Method::GET, "/v1/agents/secrets/production/shop@1") == 403
     });
 
-    // Servers remember what Vault gave them.
+    // Servers cache what Vault gave them, so the rotation works while Vault is sealed.
     vault.store.lock().unwrap().is_sealed = true;
     with_value(&client, &["rotate", "db", "--env", "production"], PASSWORDS[1]);
     wait_for_all(&client, PASSWORDS[1]);
@@ -263,7 +265,7 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
     servers.restart("web-1");
     wait_for_all(&client, PASSWORDS[2]);
 
-    // A fourth folder gets the content of the backup, decrypted.
+    // Restores the backup into a fourth data directory, which then holds its decrypted content.
     let mut restore = servers.command(
         4,
         &["backup", "restore", "backup", "--key", "recovery", "--yes", "--config", "/dev/null"],

@@ -1,5 +1,5 @@
-//! Services as teams have them: behind wrappers, with strict hosts, in images, on chosen targets,
-//! and behind HTTPS.
+//! Tests services as teams really run them: behind wrappers, with strict host checks, in images, on
+//! chosen targets, and behind HTTPS.
 
 mod full;
 
@@ -112,7 +112,7 @@ impl Shop {
         repo
     }
 
-    /// Runs a script in the test's folder, and returns its output.
+    /// Runs a script in the test's directory, and returns its output.
     #[track_caller]
     fn sh(&self, script: &str) -> String {
         let output = Command::new("sh")
@@ -158,7 +158,7 @@ fn program_behind_a_wrapper_is_probed_like_a_visitor_gets_its_values_and_finishe
     shop.assert_deployed(&shop.ended());
     assert_eq!([shop.get("/env/V"), shop.get("/env/W")], ["pa$$word$x${y}", "a$$b"]);
 
-    // It is answered three seconds after SIGTERM.
+    // The service answers this request three seconds after it gets SIGTERM.
     let mut slow = TcpStream::connect(dev.gateway).unwrap();
     write!(slow, "POST /until-stopped HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").unwrap();
     dev.ok(&["restart", "shop"]);
@@ -201,7 +201,7 @@ fn build_has_its_tags_is_not_root_and_may_name_its_own_folder() {
     assert!(shop.get("/file/version").starts_with("v1.0.0-1-g"), "{}", shop.get("/file/version"));
     assert_eq!(ask(dev.gateway, HOST, "/file/.git/config").unwrap().0, 404);
 
-    // The commit has an artifact, but its version is a stale one now.
+    // The commit already has an artifact, but the new tag makes the version in that artifact stale.
     repo.git(&["tag", "v1.1.0"]);
     push_tags();
     dev.ok(&["build", "shop", "--ref", "refs/tags/v1.1.0"]);

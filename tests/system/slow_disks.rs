@@ -12,7 +12,7 @@ fn servers_whose_disks_are_too_slow_to_elect_say_so_and_elect_with_a_longer_time
     (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
     let first = servers.leader();
     let others = servers.others(first);
-    // Longer than a candidate waits for a vote.
+    // The delay is longer than a candidate waits for a vote.
     (1..=3).for_each(|server| servers.delay_disk(server, 600));
     servers.kill(first);
     servers.wait_until("a server names the cause", |_| {

@@ -1,5 +1,5 @@
-//! A second gateway beside the one of `swell dev`: it can be killed while the users of the first
-//! are counted.
+//! A second gateway beside the one of `swell dev`. Tests can kill it while they count the failed
+//! requests of the first.
 
 use std::{
     net::SocketAddr,
@@ -24,7 +24,7 @@ impl SpareGateway {
         Self { address, admin, child: spawn(dev, address, admin) }
     }
 
-    /// Kills it and starts it again, over what it had kept.
+    /// Kills the gateway and restarts it on its existing data.
     pub fn kill(&mut self, dev: &Dev) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();

@@ -1,7 +1,7 @@
-//! The only server is killed while releases are switched, and stays away: users notice nothing, and
-//! afterwards every switch comes to its end.
+//! Kills the only server while releases are being switched, and keeps it down. Users must notice
+//! nothing, and afterward every switch must complete.
 //!
-//! Several pipelines switch in turn, so that one absence meets each at another moment.
+//! Several pipelines switch one after another, so that one outage hits each at a different moment.
 
 use std::{
     path::{Path, PathBuf},
@@ -21,14 +21,15 @@ use crate::{
 /// How many moments are tried unless `MOMENTS` says otherwise.
 const MOMENTS: u64 = 6;
 
-/// For how many seconds the server stays away unless `AWAY_S` says otherwise.
+/// The seconds for which the server stays down, unless `AWAY_S` says otherwise.
 const AWAY_S: u64 = 5;
 
-/// The most pipelines that share an absence: more would be slower than their deadlines on two
+/// The most pipelines that share one outage. With more, rollouts would miss their deadlines on two
 /// cores.
 const PIPELINES_MAX: u64 = 10;
 
-/// Where in its switch a rollout may be, by the gates that it has passed.
+/// The stages in which the outage can hit a rollout, indexed by the number of gates that the
+/// rollout has passed.
 const PLACES: [&str; 3] =
     ["server away in first wave", "server away in bake", "server away in last wave"];
 
@@ -58,7 +59,7 @@ impl Artifact {
         Self { version, folder: output, pipeline_file }
     }
 
-    /// Uploads it, whereupon it is deployed.
+    /// Uploads the artifact, which starts a deploy.
     fn push(&self, dev: &Dev, pipeline: &str) {
         let commit = format!("{:040x}", self.version);
         let (folder, file) = (self.folder.to_string_lossy(), self.pipeline_file.to_string_lossy());
@@ -77,7 +78,7 @@ impl Artifact {
         ]);
     }
 
-    /// Pushes it to one pipeline after another within `duration`.
+    /// Pushes the artifact to one pipeline after another, spread over `duration`.
     fn push_in_turn(&self, dev: &Dev, pipelines: &[String], duration: Duration) {
         std::thread::scope(|scope| {
             for (turn, pipeline) in (0..).zip(pipelines) {
@@ -89,7 +90,8 @@ impl Artifact {
         });
     }
 
-    /// Waits for the ends of its rollouts, which follow `before` others of each pipeline.
+    /// Waits until the artifact is deployed in all `pipelines`. `before` is the number of earlier
+    /// rollouts of each.
     fn deployed(&self, dev: &Dev, pipelines: &[String], before: usize) -> Vec<Value> {
         let deployed = pipelines.iter().map(|pipeline| {
             let rollout = dev.ended_rollout(pipeline, before);
@@ -107,7 +109,7 @@ impl Artifact {
     }
 }
 
-/// Since 1970, in milliseconds, as the API tells times.
+/// The current Unix time in milliseconds, which is the API's format for times.
 fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
@@ -135,7 +137,7 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
     let first = Artifact::build(folder.path(), 1);
     first.push_in_turn(&dev, &pipelines, Duration::from_secs(5));
     let rollouts = first.deployed(&dev, &pipelines, 0);
-    // How long a switch takes on this machine: the moments are spread over it.
+    // Measures how long a switch takes on this machine. The moments are spread over that time.
     let mut lengths: Vec<u64> = rollouts
         .iter()
         .map(|rollout| time(rollout, "ended_at") - time(rollout, "created_at"))

@@ -1,5 +1,5 @@
-//! TLS on the API port, and its clients: machines and people reach the cluster by it alone, and
-//! move when their server dies.
+//! Tests TLS on the API port. Machines and people reach the cluster through TLS alone, and fail
+//! over when their server dies.
 
 use std::{
     fs,
@@ -29,7 +29,7 @@ struct Person {
     addr: String,
 }
 
-/// A command that follows something; killed when dropped.
+/// A running command that follows a stream of output. Killed when dropped.
 struct Follower(Child, PathBuf);
 
 impl Follower {
@@ -85,7 +85,8 @@ impl Person {
         )
     }
 
-    /// Pushes to the first server with the settings that `swell repo create` has `said`.
+    /// Pushes to the first server with the git settings in `said`, the output of
+    /// `swell repo create`.
     fn pushes(&self, repo: &Repo, said: &str) {
         let swell = format!("!HOME={} {SWELL}", self.client.folder.path().display());
         for setting in said.split('`').filter_map(|part| part.strip_prefix("git config ")) {
@@ -187,7 +188,8 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
     assert!(built.numbers().into_iter().eq(1..=200), "{:?}", built.numbers());
     assert!(MACHINES.iter().all(|name| servers.exit(*name).is_none()));
 
-    // Its join token is used up and names a dead server, and its certificate is due.
+    // The runner's join token is used up and names a dead server, and its certificate is due for
+    // renewal.
     let old = identity(&servers, "runner-1").credentials().chain;
     servers.set_clock("runner-1", 2 * 86_400_000);
     servers.restart("runner-1");
@@ -224,8 +226,8 @@ fn api_port_serves_others_than_loopback_only_over_tls_with_the_right_certificate
     if !isolation_is_here() {
         return;
     }
-    // The network of this thread and of its processes, in which an address that is not loopback
-    // leads nowhere else.
+    // This thread and its processes get their own network namespace, so that a non-loopback address
+    // cannot reach another machine.
     let alone = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
         for words in ["link set lo up", "address add 192.0.2.1/32 dev lo"] {
@@ -238,7 +240,7 @@ fn api_port_serves_others_than_loopback_only_over_tls_with_the_right_certificate
 }
 
 fn try_the_port(servers: &Servers, outside: &str) {
-    // Another cluster's CA stands for a public one.
+    // Another cluster's CA plays the part of a public CA.
     let public = ServerIdentity::found(&servers.data("public"), 1).unwrap();
     public.renew(&public.first_authority().unwrap().unwrap(), &["localhost".to_owned()]).unwrap();
     let server = |key: &str| {
@@ -254,7 +256,7 @@ fn try_the_port(servers: &Servers, outside: &str) {
     servers.kill(1);
     ends(server("server-1"), 2, "belong together");
     servers.spawn(1, server("public"));
-    // Asked on loopback, which is served besides.
+    // This asks on loopback, where the server listens too.
     servers.wait_ready(1);
 
     let answer = |request: &[u8]| {

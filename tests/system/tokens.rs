@@ -1,5 +1,5 @@
-//! Tokens from the wrong side: machines that claim more than theirs grant, revoked ones, and an
-//! administrator who is locked out.
+//! Tests the misuse of tokens: machines that claim more than their token grants, revoked tokens,
+//! and an administrator who is locked out.
 
 use std::process::{Child, Stdio};
 
@@ -11,7 +11,7 @@ use crate::{
     traffic::ask,
 };
 
-/// An agent or gateway beside those of `swell dev`, until dropped.
+/// An agent or gateway in addition to those of `swell dev`. It runs until dropped.
 struct Machine(Child);
 
 impl Machine {

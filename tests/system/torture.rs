@@ -1,8 +1,8 @@
-//! Builds and rollouts on three servers under one random fault after another, while runners and
-//! agents are killed beside them.
+//! Runs builds and rollouts on three servers under one random fault after another, while runners
+//! and agents are killed too.
 //!
-//! `cargo xtask torture --seed N --minutes M` repeats the order and the lengths of the faults;
-//! which server leads is up to the machine.
+//! `cargo xtask torture --seed N --minutes M` reproduces the order and the durations of the faults.
+//! The seed does not determine which server leads.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -43,7 +43,7 @@ const SERVER_FAULTS: &[Fault] = &[
         turn.last_and_heal();
     }),
     ("partition: split", |turn| {
-        // The third server still reaches both, or nobody reaches anybody.
+        // Either the third server still reaches both others, or no server reaches any other.
         turn.servers.links().cut(turn.any, turn.third);
         if turn.dice.below(2) == 0 {
             turn.servers.links().isolate(6 - turn.any - turn.third);
@@ -69,7 +69,7 @@ const SERVER_FAULTS: &[Fault] = &[
     ("slow disk", |turn| {
         turn.servers.delay_disk(turn.any, 50 << turn.dice.below(7));
         turn.last();
-        // Its state may be ahead of its log now.
+        // The server's state may now be ahead of its log.
         if turn.dice.below(2) == 0 {
             turn.servers.restart(turn.any);
         }
@@ -92,14 +92,14 @@ const FLEET_FAULTS: &[Fault] = &[
     ("killed agent", |turn| turn.kill_one_of("web", 3)),
 ];
 
-/// The servers by their parts when a fault begins.
+/// The roles of the servers at the start of a fault.
 struct Turn<'a> {
     servers: &'a Servers,
     dice: &'a mut Dice,
     leader: u64,
     follower: u64,
     third: u64,
-    /// The leader or the follower.
+    /// Either the leader or the follower.
     any: u64,
 }
 
@@ -115,7 +115,8 @@ impl<'a> Turn<'a> {
         sleep(Duration::from_millis(ms.start + self.dice.below(ms.end - ms.start)));
     }
 
-    /// One fault in eight outlasts the time-outs of proposals and connections.
+    /// Waits for the duration of a fault. One fault in eight lasts longer than the timeouts of
+    /// proposals and connections.
     fn last(&mut self) {
         let ms = if self.dice.below(8) == 0 { 10_000..15_000 } else { 500..5000 };
         self.wait(ms);

@@ -1,4 +1,4 @@
-//! Users who ask for pages again and again, through the gateway, and count what does not come.
+//! Simulated users who keep requesting pages through the gateway, and count the failures.
 
 use std::{
     collections::BTreeMap,
@@ -12,12 +12,12 @@ use std::{
     time::Duration,
 };
 
-/// What the users met.
+/// The answers and failures that the users have seen.
 #[derive(Debug, Default, Clone)]
 pub struct Met {
-    /// Pages by their content.
+    /// The number of times that each page was served, keyed by its content.
     pub pages: BTreeMap<String, u64>,
-    /// What went wrong, in words.
+    /// A description of each failed request.
     pub failures: Vec<String>,
 }
 
@@ -27,7 +27,7 @@ impl Met {
     }
 }
 
-/// Asks until it is stopped.
+/// Sends requests until it is stopped.
 pub struct Traffic {
     met: Arc<Mutex<Met>>,
     stop: Arc<AtomicBool>,
@@ -35,12 +35,12 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// `users` ask `gateway` for `/` of `host`, each every few milliseconds.
+    /// Starts this many `users`. Each requests `/` of `host` from `gateway` every few milliseconds.
     pub fn start(gateway: SocketAddr, host: &str, users: usize) -> Self {
         Self::start_on_all(gateway, &[host.to_owned()], users)
     }
 
-    /// The same of each of `hosts` in turn.
+    /// Like `start`, but each user cycles through `hosts`.
     pub fn start_on_all(gateway: SocketAddr, hosts: &[String], users: usize) -> Self {
         let (met, stop) = (Arc::new(Mutex::new(Met::default())), Arc::new(AtomicBool::new(false)));
         let threads = (0..users).map(|user| {
@@ -72,7 +72,7 @@ impl Traffic {
         Self { threads: threads.collect(), met, stop }
     }
 
-    /// What the users met until now.
+    /// The results of all requests so far.
     pub fn so_far(&self) -> Met {
         self.met.lock().unwrap().clone()
     }
@@ -86,12 +86,12 @@ impl Traffic {
     }
 }
 
-/// One request: its status and its body.
+/// Sends one request, and returns the status and the body.
 pub fn ask(address: SocketAddr, host: &str, path: &str) -> std::io::Result<(u16, String)> {
     ask_with(address, host, path, "")
 }
 
-/// The same with further header `fields`, each with its line break.
+/// Like `ask`, with additional header `fields`. Each field must end with its line break.
 pub fn ask_with(
     address: SocketAddr,
     host: &str,

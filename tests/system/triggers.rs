@@ -1,4 +1,5 @@
-//! Pushes to forges become builds, and builds become commit statuses, whatever is lost on the way.
+//! Tests that pushes to forges become builds, and builds become commit statuses, even when messages
+//! are lost.
 //!
 //! `DELIVERIES=10000 cargo test --all-features --test system triggers::each -- --nocapture` runs
 //! the long form.
@@ -23,7 +24,7 @@ use crate::{
     servers::{Servers, Setup},
 };
 
-/// Pushes between two checks of all heads.
+/// The number of pushes between two checks of all heads.
 const ROUND: u64 = 500;
 const BUILT_WITHIN: Duration = Duration::from_secs(60);
 
@@ -202,7 +203,8 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     server.ok(&["trigger", "set", "shop", "--hook-secret=hook", "--forks"]);
     built(&server, "shop", &first, "ready-to-deploy");
     assert_eq!(deliver(&server, "github/shop", push_event("github", &first)), Some(200), "no news");
-    // The next poll is ten minutes away, and the leader stays.
+    // The next poll is ten minutes away and the leader does not change, so only the delivery can
+    // start this build.
     let pushed = commit(trunk, "echo pushed");
     assert_eq!(deliver(&server, "github/shop", push_event("github", &pushed)), Some(202));
     built(&server, "shop", &pushed, "ready-to-deploy");
@@ -217,7 +219,8 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
         Some(413) | None
     ));
 
-    // A pull request from before forks were built is built only by its delivery.
+    // A pull request that was opened before builds of forks were enabled is built only when a
+    // delivery announces it.
     register(&server, &forges, "github");
     let pull = json!({ "number": 1, "state": "open", "head": { "repo": { "id": 2 } }, "base": { "repo": { "id": 1 } } });
     let body = json!({ "pull_request": pull, "repository": { "full_name": "team/shop" } });
@@ -273,8 +276,8 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
             let head =
                 forges.commit(provider, "refs/heads/trunk", &file(&format!("echo {number}")));
             let before = heads.insert(provider, head.clone());
-            // The last of a round is among the tenth that is lost. Another tenth is followed by an
-            // older one.
+            // One delivery in ten is lost, including the last of each round. Another one in ten is
+            // followed by a late delivery of an older commit.
             let late = before.filter(|_| number % 10 == 4);
             for commit in (number % 10 != 9).then_some(head).into_iter().chain(late) {
                 let hook = if number % 2 == 0 {

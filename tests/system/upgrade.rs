@@ -1,5 +1,5 @@
-//! `swell upgrade` on a program of the test, with bundles that OpenSSL signed as it does for
-//! `cargo xtask dist`.
+//! Tests `swell upgrade` with small scripts that stand in for the installed and the new program.
+//! OpenSSL signs the bundles, as it does for `cargo xtask dist`.
 
 use std::process::Command;
 

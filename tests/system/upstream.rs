@@ -1,5 +1,5 @@
-//! Someone else's server: lighttpd, its upstream release taken from Debian's source packages,
-//! unmodified except for a `swell.toml`.
+//! Builds and deploys a third-party server: the upstream release of lighttpd from Debian's source
+//! packages, unmodified except for a `swell.toml`.
 
 use std::{path::Path, process::Command};
 

@@ -1,5 +1,5 @@
-//! A stand-in for Vault with one path in a key-value store of version 2, which records what it is
-//! asked.
+//! A stand-in for Vault that serves one path of a version 2 key-value store, and records every
+//! request.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -14,7 +14,7 @@ const TOKEN: &str = "token-of-the-test";
 
 #[derive(Default)]
 pub struct Store {
-    /// The field `key` of `secret/data/shop`, from version 1 on.
+    /// The values of the field `key` of `secret/data/shop`, starting at version 1.
     pub versions: Vec<String>,
     /// Method and path of each request.
     pub requests: Vec<String>,
@@ -44,7 +44,7 @@ impl Vault {
         Self { store, address, token_file }
     }
 
-    /// The table for the file of a server.
+    /// The `[vault]` table for a server's configuration file.
     pub fn settings(&self) -> String {
         format!(
             "[vault]\naddress = \"http://{}\"\ntoken_file = {:?}\n",

@@ -1,6 +1,7 @@
-//! Three servers at work: two pipelines serve on a fleet, users ask for their pages, and clients of
-//! each server use one register. Checks all that must hold whatever happens; must not know which
-//! faults do.
+//! A workload on three servers: two pipelines serve on a fleet, users request their pages, and
+//! clients of each server use one register.
+//!
+//! It checks the invariants that must hold under any fault. The tests inject the faults.
 
 use std::{
     sync::{
@@ -29,7 +30,7 @@ pub struct Workload {
     versions: AtomicU64,
 }
 
-/// Runs when a scope is left, also by a panic.
+/// Runs a closure when the scope ends, even during a panic.
 pub struct Finally<F: Fn()>(pub F);
 
 impl<F: Fn()> Drop for Finally<F> {
@@ -39,8 +40,8 @@ impl<F: Fn()> Drop for Finally<F> {
 }
 
 impl Workload {
-    /// Deploys a first version, runs `disturb` among users and clients, and checks. `disturb` must
-    /// heal what it breaks, and count each of `kinds` in the ledger.
+    /// Deploys a first version, runs `disturb` while users and clients are active, and checks the
+    /// invariants. `disturb` must heal what it breaks, and record each of `kinds` in the ledger.
     pub fn run(setup: Setup, kinds: &[&'static str], disturb: impl FnOnce(&Self)) {
         let servers = Servers::start(Setup { links: true, ..setup });
         let first = servers.at(1);
@@ -100,14 +101,15 @@ impl Workload {
         }
     }
 
-    /// Pushes to one of [`PIPELINES`] until `server` takes it.
+    /// Pushes to one of [`PIPELINES`], and retries until `server` accepts the push.
     #[track_caller]
     pub fn push(&self, pipeline: usize, server: u64, version: Version) {
         let number = self.versions.fetch_add(1, Ordering::Relaxed);
         self.pushers[pipeline].lock().unwrap().push(&self.servers.at(server), number, version);
     }
 
-    /// Waits at `server` for the one build and the one right rollout of the last push.
+    /// Asserts through `server` that the last push led to exactly one build and one rollout, with
+    /// the expected outcome.
     #[track_caller]
     pub fn assert_right_ending(&self, pipeline: usize, server: u64) {
         let client = self.servers.at(server);

@@ -1,5 +1,5 @@
-//! `cargo xtask chaos`: the long forms of the whole system's fault tests, and a table of what was
-//! injected. Knows neither faults nor how they are made.
+//! `cargo xtask chaos`: runs the long forms of the system's fault tests, and prints a table of the
+//! injected faults. The faults themselves are defined in the tests.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -21,16 +21,17 @@ pub struct Options {
     pub seed: u64,
     /// How many versions are pushed while processes are killed.
     pub seeds: u64,
-    /// At how many moments of a switch the server is killed.
+    /// The number of moments during a switch of releases at which the server is killed.
     pub moments: u64,
-    /// For how many seconds it stays away.
+    /// The seconds for which the server stays down.
     pub away_secs: u64,
 }
 
 const USAGE: &str = "chaos takes [--seed N] [--seeds N] [--moments N] [--away 2m]";
 
 impl Options {
-    /// Reads the options. Whoever asks for seeds alone, or for moments alone, gets no others.
+    /// Parses the options. If only `--seeds` or only `--moments` is given, the other kind of test
+    /// is skipped.
     pub fn parse(arguments: &[&str]) -> Result<Self> {
         let (mut seed, mut seeds, mut moments, mut away_secs) = (1, None, None, 120);
         let mut arguments = arguments.iter();
@@ -59,7 +60,7 @@ fn number(text: &str) -> Option<u64> {
     text.parse().ok()
 }
 
-/// `90s`, `2m`, or a number of seconds.
+/// Parses `90s`, `2m`, or a plain number of seconds.
 fn seconds(text: &str) -> Option<u64> {
     match text.strip_suffix('m') {
         Some(minutes) => number(minutes)?.checked_mul(60),
@@ -82,7 +83,8 @@ pub fn run(options: &Options) -> Result<()> {
     run_counted(&tests, &values)
 }
 
-/// Runs `tests` with `values` as variables, and shows what they injected whether they pass or not.
+/// Runs `tests` with `values` as environment variables. Shows the injected faults whether or not
+/// the tests pass.
 pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     setup::run(setup::Purpose::Test)?;
     tools::install(&[&tools::NEXTEST])?;
@@ -106,7 +108,7 @@ pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     check(&summed, tests.len(), &ledger)
 }
 
-/// What the tests wrote, a line each, in one.
+/// The sum of the ledger lines that the tests wrote, one line each.
 #[derive(Debug, Default, PartialEq)]
 struct Summed {
     lines: usize,
@@ -144,7 +146,8 @@ fn shown(summed: &Summed) -> Table {
     table
 }
 
-/// Nothing is shown by what did not happen.
+/// Fails if a test wrote no ledger line, or if a kind of fault was never injected. A pass proves
+/// nothing about a fault that did not happen.
 fn check(summed: &Summed, tests: usize, ledger: &Path) -> Result<()> {
     ensure!(
         summed.lines == tests,

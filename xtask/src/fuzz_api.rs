@@ -1,5 +1,5 @@
-//! `cargo xtask fuzz-api`: schemathesis makes requests from `/openapi.json`, valid ones and others,
-//! and holds a running server's answers to it. Knows nothing of single endpoints.
+//! `cargo xtask fuzz-api`: schemathesis generates valid and invalid requests from `/openapi.json`,
+//! and checks a running server's answers against that document.
 
 use std::{env, fs, path::PathBuf, process::Command};
 
@@ -10,12 +10,11 @@ use crate::{Usage, demo::cluster::Cluster, product, setup, steps, tools};
 /// Pinned: another version has other checks.
 const SCHEMATHESIS: &str = "schemathesis==4.32.5";
 
-/// The command by which this program runs again in a network namespace, where addresses that are
-/// made up reach nothing.
+/// The subcommand with which xtask reruns itself in a network namespace, where generated addresses
+/// reach nothing.
 pub const ISOLATED: &str = "fuzz-api-isolated";
 
-/// A service that is deployed before, so that there is a build, a release and a rollout to ask
-/// about.
+/// A service that is deployed first, so that there is a build, a release and a rollout to query.
 const PIPELINE_FILE: &str = r#"
 [build]
 run = "true"
@@ -41,7 +40,7 @@ fn environment() -> Result<PathBuf> {
     Ok(steps::tools_dir()?.join("schemathesis"))
 }
 
-/// Installs and builds what is needed, and goes on without a network.
+/// Installs and builds the prerequisites, then continues without a network.
 pub fn run(arguments: &[&str]) -> Result<()> {
     cases(arguments)?;
     ensure!(
@@ -56,7 +55,8 @@ pub fn run(arguments: &[&str]) -> Result<()> {
     )
 }
 
-/// Starts a cluster and lets schemathesis try it. Its folder stays after a failure.
+/// Starts a cluster and runs schemathesis against it. After a failure, the cluster's directory is
+/// kept.
 pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     steps::run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let folder = env::temp_dir().join(format!("swell-fuzz-api-{}", std::process::id()));
@@ -68,7 +68,7 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     let examples =
         format!("--max-examples={}", (cases(arguments)? * 3 / 2).div_ceil(operations.max(1)));
     let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
-    // Links get a time of their own: one pass follows few of them.
+    // The stateful phase gets its own time budget, because a single pass follows only a few links.
     for phases in
         [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=180"]]
     {

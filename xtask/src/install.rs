@@ -1,5 +1,5 @@
-//! `cargo xtask install`: builds the program of the demo and copies it to a directory of programs.
-//! Knows nothing of packages or services.
+//! `cargo xtask install`: builds the same program as the demo, and copies it to a directory of
+//! programs. It sets up no package and no service.
 
 use std::{
     env,

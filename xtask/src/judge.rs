@@ -1,5 +1,4 @@
-//! `cargo xtask judge`: runs the simulation of the judge, and keeps its table and its plot. Knows
-//! nothing of what is simulated.
+//! `cargo xtask judge`: runs the simulation of the judge, and saves its table and its plot.
 
 use std::process::{Command, Stdio};
 
@@ -11,7 +10,7 @@ const BUILD: &str = "build --locked --release --package swell-analysis --example
 
 const PLOT: &str = "docs/images/judge.svg";
 
-/// Takes about two minutes of one core.
+/// Runs the command, which takes about two minutes on one core.
 pub fn run() -> Result<()> {
     steps::run(&mut steps::cargo(BUILD)?)?;
     let mut simulation = Command::new(steps::target_dir()?.join("release/examples/judge"));

@@ -1,6 +1,7 @@
-//! The development commands, which `cargo xtask help` lists. The first thing that a fresh clone
-//! compiles, so it stays tiny (the standard library, anyhow and serde_json) and must not depend on
-//! the product's crate.
+//! The development commands, which `cargo xtask help` lists.
+//!
+//! This crate is the first thing that a fresh clone compiles, so it stays tiny. It uses only the
+//! standard library, anyhow and serde_json, and must not depend on the product's crates.
 
 mod bench;
 mod chaos;

@@ -5,11 +5,12 @@ use anyhow::Result;
 
 use crate::{steps, tools};
 
-/// The rules, without their simulation, which would take longer than all other tests.
+/// By default the rules are mutated. Their simulation is left out, because it would take longer
+/// than all other tests.
 const DEFAULT_PACKAGE: &str = "--package swell-model --features testing";
 
-/// Nobody reads a backtrace or the smallest failing case. Generated cases are the same for each
-/// mutant and in each run.
+/// Turns off backtraces and the shrinking of failing cases, since nobody reads them. Also makes the
+/// generated cases the same for each mutant and in each run.
 const ENVIRONMENT: [(&str, &str); 6] = [
     ("CARGO_INCREMENTAL", "1"),
     ("CARGO_PROFILE_DEV_DEBUG", "false"),

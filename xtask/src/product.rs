@@ -1,10 +1,9 @@
-//! Builds the unoptimized program, for tests or for users. Knows nothing of what is done with the
-//! program.
+//! Builds the unoptimized program, for tests or for users.
 //!
-//! Cargo unifies features over the packages that one command selects. Another selection is another
-//! set of dependencies, down to RocksDB, whose C++ alone takes longer than all the Rust. So both
-//! builds select all packages, and they differ only in the feature `planted-bugs`, which changes no
-//! third-party crate.
+//! Cargo unifies features over the packages that one command selects. A different selection
+//! therefore rebuilds dependencies, including RocksDB, whose C++ alone takes longer than all the
+//! Rust. So both builds select all packages. They differ only in the feature `planted-bugs`, which
+//! changes no third-party crate.
 
 use std::{
     path::{Path, PathBuf},
@@ -44,8 +43,8 @@ pub fn build_for_users() -> Result<PathBuf> {
 }
 
 fn build(selection: &str) -> Result<PathBuf> {
-    // With a test among the targets, dependencies have the features that those of the tests ask
-    // for, and are not compiled again for them.
+    // With a test among the targets, dependencies get the features that the dev-dependencies ask
+    // for, so the tests do not compile them again.
     steps::run(&mut steps::cargo(&format!("build {selection} --bin swell --test docs"))?)?;
     program()
 }
@@ -82,8 +81,8 @@ impl RocksDbBuilds {
         Self { since: SystemTime::now() }
     }
 
-    /// Fails when two units of RocksDB were compiled: two steps wanted it with different features,
-    /// profiles or dependencies.
+    /// Fails if RocksDB was compiled more than once, which means that two steps needed it with
+    /// different features, profiles or dependencies.
     pub fn expect_at_most_one(&self) -> Result<()> {
         let count = self.count(&steps::target_dir()?.join("debug/build"))?;
         ensure!(
@@ -99,8 +98,8 @@ impl RocksDbBuilds {
         Ok(())
     }
 
-    /// A build script leaves what it printed in a file of its unit's folder, written anew only when
-    /// it runs.
+    /// Counts the runs of RocksDB's build script. Cargo saves a script's output in a file in the
+    /// unit's directory, and rewrites that file only when the script runs.
     fn count(&self, builds: &Path) -> Result<usize> {
         let entries = std::fs::read_dir(builds)
             .with_context(|| format!("failed to list {}", builds.display()))?;

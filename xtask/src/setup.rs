@@ -1,5 +1,5 @@
-//! What a machine needs beside Rust, and how it gets it: installed with apt on Debian and Ubuntu
-//! when root, else said exactly.
+//! The prerequisites of a machine besides Rust. As root on Debian or Ubuntu they are installed with
+//! apt. Otherwise the command lists exactly what is missing.
 
 use std::{
     env, fs,
@@ -11,23 +11,23 @@ use anyhow::Result;
 
 use crate::{Usage, steps};
 
-/// Something needed, the Debian package that brings it, and a sign that it is there however it
-/// came.
+/// A prerequisite, the Debian package that provides it, and a way to detect it however it was
+/// installed.
 struct Need {
     package: &'static str,
     why: &'static str,
     sign: Sign,
 }
 
-/// Something that saves time: installed where it can be, said where it cannot, never a reason to
-/// stop.
+/// An optional tool that saves time. It is installed if possible and mentioned otherwise, and its
+/// absence is never an error.
 struct Help {
     need: Need,
-    /// Who profits; `None`: everyone.
+    /// The purpose that benefits from the tool, or `None` for all purposes.
     only: Option<Purpose>,
 }
 
-/// What a machine is made ready for. Each purpose includes those before it.
+/// The purpose for which a machine is set up. Each purpose includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub enum Purpose {
     /// Building, and the demonstration.
@@ -39,10 +39,10 @@ pub enum Purpose {
 }
 
 enum Sign {
-    /// A program on PATH or in the system's folders for programs.
+    /// A program on PATH or in the system's program directories.
     Program(&'static str),
-    /// A file whose name begins so, in one of the folders; a `*` in a folder stands for any one
-    /// name.
+    /// A file with this name prefix in one of these directories. A `*` in a directory matches any
+    /// one name.
     File(&'static [&'static str], &'static str),
 }
 
@@ -85,8 +85,8 @@ const NEEDS: &[Need] = &[
     },
 ];
 
-/// What only tests need. Debian may start the daemons among these; tests start their own on other
-/// ports, and do not use those.
+/// Prerequisites that only tests need. Debian may start the daemons among them, but tests start
+/// their own on other ports.
 const TEST_NEEDS: &[Need] = &[
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
     Need {
@@ -200,7 +200,7 @@ const HELPS: &[Help] = &[
     Help {
         need: Need {
             package: "ccache",
-            why: "RocksDB is compiled once for all profiles and target folders",
+            why: "RocksDB is compiled once for all profiles and target directories",
             sign: Sign::File(&["/usr/lib/ccache"], "c++"),
         },
         only: None,
@@ -227,7 +227,7 @@ impl Sign {
                 env::split_paths(&path).chain(system).any(|folder| folder.join(name).is_file())
             }
             Sign::File(folders, beginning) => {
-                // A folder may be named by the variable that the binding generator itself reads.
+                // Also searches `LIBCLANG_PATH`, as the binding generator does.
                 let named = env::var_os("LIBCLANG_PATH")
                     .filter(|_| *beginning == "libclang.so")
                     .map(PathBuf::from);
@@ -245,7 +245,7 @@ fn names_in(folder: &Path) -> Vec<String> {
     entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Replaces the one `*` of a pattern by what is there.
+/// Expands the single `*` of a pattern to the existing names.
 fn expand(pattern: &str) -> Vec<PathBuf> {
     let Some((before, after)) = pattern.split_once('*') else {
         return vec![PathBuf::from(pattern)];
@@ -281,7 +281,7 @@ fn missing_helps(purpose: Purpose) -> Vec<&'static Need> {
     wanted.map(|help| &help.need).filter(|need| !need.sign.is_there()).collect()
 }
 
-/// Installs what is missing, or ends with exit code 2 and what to install.
+/// Installs the missing prerequisites, or lists them and fails with exit code 2.
 pub fn run(purpose: Purpose) -> Result<()> {
     let lacking = missing(purpose);
     let helps = missing_helps(purpose);

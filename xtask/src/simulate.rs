@@ -1,5 +1,5 @@
-//! `cargo xtask simulate`: many seeded histories of the rules, and how fast they went. Knows
-//! nothing of what a history holds.
+//! `cargo xtask simulate`: runs many seeded histories against the rules, and reports the
+//! throughput.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use crate::{Usage, steps};
 const TESTS: &str =
     "test --locked --package swell-model --features simulation --profile simulation --lib";
 
-/// Tests are chosen by this part of their path: the one that takes the seed.
+/// Selects the test that takes the seed, by a part of its path.
 const FILTER: &str = "simulation::invariants";
 
 /// What the command line asked for.
@@ -51,10 +51,11 @@ impl Options {
     }
 }
 
-/// Runs the simulation and prints its throughput. The seed is printed first: with it a failure is
-/// repeated.
+/// Runs the simulation and prints its throughput. The seed is printed first, so that a failure can
+/// be reproduced.
 pub fn run(options: &Options) -> Result<()> {
-    // Built first, so that compiling is not counted; and a filter that chooses nothing would pass.
+    // Builds first, so that compiling is not timed. Then checks that the filter selects a test,
+    // because an empty selection would pass.
     steps::run(&mut steps::cargo(&format!("{TESTS} --no-run"))?)?;
     let listed = steps::cargo(&format!("{TESTS} --quiet -- {FILTER} --list"))?
         .output()

@@ -1,5 +1,4 @@
-//! Running other programs one after another, with the time that each step took. Knows nothing of
-//! what the steps are.
+//! Runs other programs one after another, and times each step.
 
 use std::{
     env,
@@ -12,15 +11,16 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// The root of the checkout that this was started from. Cargo says it at run time: several
-/// checkouts may share a target folder, and with it this very program.
+/// The root of the checkout that xtask was started from. It is read from cargo at run time, because
+/// several checkouts may share a target directory, and with it this binary.
 pub fn root() -> PathBuf {
     let package = env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
     package.parent().map_or_else(|| ".".into(), Path::to_owned)
 }
 
-/// Where to build: `CARGO_TARGET_DIR`, else a folder outside the checkout that survives it.
+/// The build directory: `CARGO_TARGET_DIR` if set, otherwise a directory outside the checkout that
+/// survives the checkout.
 pub fn target_dir() -> Result<PathBuf> {
     if let Some(chosen) = env::var_os("CARGO_TARGET_DIR").filter(|value| !value.is_empty()) {
         return std::path::absolute(chosen).context("cannot make CARGO_TARGET_DIR absolute");
@@ -28,8 +28,8 @@ pub fn target_dir() -> Result<PathBuf> {
     Ok(cache_dir().context("HOME is not set: set it, or CARGO_TARGET_DIR")?.join("target"))
 }
 
-/// Where cargo's helpers are installed: one folder a user, whatever the target folder; without a
-/// home below the target folder.
+/// The directory for cargo's helper tools. Each user has one, independent of the target directory.
+/// Without a home directory, it is inside the target directory.
 pub fn tools_dir() -> Result<PathBuf> {
     match cache_dir() {
         Some(cache) => Ok(cache.join("tools")),
@@ -55,24 +55,24 @@ fn path_in_variable(name: &str) -> Option<PathBuf> {
     env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-/// Our folder with a compiler that makes a unity build of RocksDB.
+/// Our directory with a compiler wrapper that makes a unity build of RocksDB.
 const COMPILERS: &str = "xtask/compilers";
 
-/// Debian's folder of compilers that ask ccache first.
+/// Debian's directory of compiler wrappers that use ccache.
 const CCACHE: &str = "/usr/lib/ccache";
 
 /// Lets the allocators of rustc (jemalloc) and of the C compilers (glibc) ask for huge pages, which
-/// saves them about 5 % in a virtual machine.
+/// saves about 5 % of their time in a virtual machine.
 const HUGE_PAGES: [(&str, &str); 2] = [
     ("MALLOC_CONF", "thp:always,metadata_thp:always"),
     ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=33554432"),
 ];
 
-/// Cargo, in the checkout, building where [`target_dir`] says, with [`COMPILERS`] and ccache in
-/// front of C and C++ compilers. `line` is split at spaces.
+/// A cargo command that runs in the checkout and builds in [`target_dir`], with [`COMPILERS`] and
+/// ccache in front of the C and C++ compilers. `line` is split at spaces.
 ///
-/// Both come through PATH, the one way in that no build script watches: with CC and CXX set,
-/// RocksDB would be compiled anew whenever plain `cargo` and this command take turns.
+/// Both wrappers are added through PATH, because no build script watches that variable. With CC and
+/// CXX set, RocksDB would be recompiled whenever plain `cargo` and this command take turns.
 pub fn cargo(line: &str) -> Result<Command> {
     let mut command = cargo_without_ccache(line)?;
     let path = tool_path()?;
@@ -88,8 +88,8 @@ pub fn cargo(line: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// PATH with our tools first. Cargo looks into its own folder of programs before PATH unless PATH
-/// names that folder: so it does, last.
+/// PATH with our tools first and cargo's own program directory last. Unless PATH lists that
+/// directory, cargo would search it before PATH.
 fn tool_path() -> Result<OsString> {
     let inherited = env::var_os("PATH").unwrap_or_default();
     let inherited: Vec<PathBuf> = env::split_paths(&inherited).collect();
@@ -98,8 +98,8 @@ fn tool_path() -> Result<OsString> {
     env::join_paths(folders).context("PATH cannot be extended")
 }
 
-/// Like [`cargo`], for what runs the product or tests: the compilers that they start are the
-/// machine's own.
+/// Like [`cargo`], for commands that run the product or tests. The compilers that those start must
+/// be the machine's own.
 pub fn cargo_without_ccache(line: &str) -> Result<Command> {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command
@@ -107,7 +107,8 @@ pub fn cargo_without_ccache(line: &str) -> Result<Command> {
         .current_dir(root())
         .env("CARGO_TARGET_DIR", target_dir()?)
         .env("PATH", tool_path()?);
-    // `cargo run` described xtask to us; a cargo below must not take that for its own package.
+    // `cargo run` set these variables for xtask. A nested cargo must not mistake them for those of
+    // its own package.
     for (name, _) in env::vars_os() {
         if name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
@@ -118,7 +119,7 @@ pub fn cargo_without_ccache(line: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs a program to its end, its output on ours.
+/// Runs a program to its end, and passes its output through.
 pub fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
     println!("   $ {shown}");
@@ -151,7 +152,7 @@ pub fn command_in(folder: &Path, line: &str) -> Command {
     command
 }
 
-/// Creates `folder`, without what an earlier run left in it.
+/// Creates `folder` empty, removing anything that an earlier run left in it.
 pub fn empty_folder(folder: &Path) -> Result<()> {
     let removed = if folder.exists() { std::fs::remove_dir_all(folder) } else { Ok(()) };
     removed
@@ -176,7 +177,8 @@ fn show(command: &Command) -> String {
     [&[program], &words[1..]].concat().join(" ")
 }
 
-/// Runs both at once, each to its end. Fails with the errors of all that failed.
+/// Runs both functions concurrently, each to its end. If any fails, the error includes every
+/// failure.
 pub fn side_by_side(
     first: impl FnOnce() -> Result<()>,
     second: impl FnOnce() -> Result<()> + Send,
@@ -191,7 +193,7 @@ pub fn side_by_side(
     }
 }
 
-/// Steps in order; each is announced, timed and summed up at the end.
+/// A sequence of steps. Each is announced, timed, and listed in a final summary.
 #[derive(Default)]
 pub struct Steps {
     done: Vec<(&'static str, f64)>,

@@ -1,6 +1,6 @@
-//! Tables as text and as Markdown. Knows nothing of what the cells mean.
+//! Formats tables as text and as Markdown.
 
-/// The side of its column on which a cell stands: left for words, right for numbers.
+/// The alignment of a column: left for words, right for numbers.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Align {
     Left,

@@ -1,4 +1,4 @@
-//! Lints and tests in two tiers, cheapest first. Knows which tools are asked, not what they check.
+//! Runs the lints and tests, cheapest first, in one of two tiers.
 
 use std::{env, fs};
 
@@ -29,7 +29,7 @@ pub fn set_up(tier: Tier) -> Result<()> {
 
 /// Runs all steps and stops at the first that fails.
 pub fn run(tier: Tier) -> Result<()> {
-    println!("target folder: {}", steps::target_dir()?.display());
+    println!("target directory: {}", steps::target_dir()?.display());
     let mut steps = Steps::default();
     let rocksdb = RocksDbBuilds::watch();
     steps.step("set-up", || set_up(tier))?;
@@ -40,7 +40,7 @@ pub fn run(tier: Tier) -> Result<()> {
     steps.step("build", || product::build_for_tests().map(drop))?;
     match tier {
         Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
-        // The emulator uses one core, and the compilers take what it leaves.
+        // The emulator uses one core, and the compilers use the rest.
         Tier::Full => steps.step("test programs, and the package in a virtual machine", || {
             steps::side_by_side(
                 || build_tests(&rocksdb),
@@ -50,7 +50,7 @@ pub fn run(tier: Tier) -> Result<()> {
     }
     steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
     let profile = if tier == Tier::Full { "full" } else { "default" };
-    // Last, so that the runner's closing lines stand near the end of the output.
+    // The tests run last, so that the test runner's summary is near the end of the output.
     steps.step("tests", || {
         run_tests(&format!("nextest run {SELECTION} --profile {profile} --no-fail-fast"))
     })?;
@@ -63,8 +63,8 @@ pub fn run(tier: Tier) -> Result<()> {
     Ok(())
 }
 
-/// Apart from running them: ccache serves the compilers of this step, and not those that the tests
-/// start.
+/// Builds the tests in a separate step, so that ccache serves this compilation but not the
+/// compilers that the tests start.
 fn build_tests(rocksdb: &RocksDbBuilds) -> Result<()> {
     cargo(&format!("nextest run {SELECTION} --no-run"))?;
     rocksdb.expect_at_most_one()
@@ -78,7 +78,8 @@ fn cargo(line: &str) -> Result<()> {
     steps::run(&mut steps::cargo(line)?)
 }
 
-/// Licenses, bans and sources always; advisories when somebody brought a copy of their database.
+/// Checks licenses, bans and sources. Also checks advisories if a copy of their database is
+/// provided.
 fn deny() -> Result<()> {
     cargo("deny --locked check licenses bans sources")?;
     let Some(database) = env::var_os("GROUNDSWELL_ADVISORY_DB") else {
@@ -88,8 +89,8 @@ fn deny() -> Result<()> {
         return Ok(());
     };
     let database = database.to_str().context("GROUNDSWELL_ADVISORY_DB is not UTF-8")?;
-    // Only a configuration file can say where the database is, and `[advisories]` is the last table
-    // of ours.
+    // Only a configuration file can set the database's path. Appending the key works because
+    // `[advisories]` is the last table in our file.
     let rules =
         fs::read_to_string(steps::root().join("deny.toml")).context("cannot read deny.toml")?;
     let path = steps::target_dir()?.join("deny-advisories.toml");

@@ -1,5 +1,5 @@
-//! `cargo xtask torture`: the long form of the test of three servers under random faults. Knows
-//! neither faults nor how they are made.
+//! `cargo xtask torture`: runs the long form of the test of three servers under random faults. The
+//! faults themselves are defined in the test.
 
 use anyhow::Result;
 

@@ -1,5 +1,4 @@
-//! The dashboard's folder `ui/`: its npm packages, its checks and its scripts. Knows how they are
-//! started, not what they do.
+//! Installs the npm packages of the dashboard in `ui/`, and runs its checks and scripts.
 
 use std::{
     fs,
@@ -37,7 +36,7 @@ pub fn check() -> Result<()> {
 }
 
 /// The npm packages whose code is in the dashboard, each with `name`, `version`, `license` and the
-/// `path` of its folder.
+/// `path` of its directory.
 pub fn bundled_packages() -> Result<Vec<Value>> {
     install()?;
     let out = steps::target_dir()?.join("ui");

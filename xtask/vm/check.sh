@@ -1,5 +1,6 @@
-# What `cargo xtask vm` checks, run as root by a unit of the guest at each boot. It uses the package as the README says, and knows nothing
-# of the emulator. The sample is in hello/. With next.deb beside it, this is the long form.
+# The checks of `cargo xtask vm`. A systemd unit of the guest runs them as root at each boot. They
+# use the package as the README describes. The sample project is in hello/. If next.deb is beside
+# this script, the long form runs, which adds a reboot and an upgrade.
 set -eu
 . /mnt/support.sh
 trap explain EXIT
@@ -10,14 +11,15 @@ cd /home/ada
 ADDRESS=https://10.0.0.1:7400
 PASSWORD=correct-horse-battery
 
-# Runs a command as the README's developer, who comes over TLS with a token of her own.
+# Runs a command as the README's developer, who connects over TLS with her own token.
 ada() { HOME=/home/ada SWELL_ADDR=$ADDRESS "$@"; }
 
 apt() { apt-get -qq -o Dpkg::Use-Pty=0 "$@" > /run/apt 2>&1 || fail "apt $*: $(cat /run/apt)"; }
 
 serves() { [ "$(busybox wget -q -O - --header 'Host: hello.example.com' http://10.0.0.1/)" = "$1" ]; }
 
-# push BRANCH TEXT: a commit with that text in index.html, which also tells build.sh what to do
+# push BRANCH TEXT: pushes a commit with TEXT in index.html. The text also tells build.sh what to
+# do.
 push() {
     echo "$2" > index.html
     ada git add .
@@ -25,7 +27,7 @@ push() {
     eventually "$1 is pushed" ada git push -q "$ADDRESS/git/hello" "HEAD:refs/heads/$1"
 }
 
-# ends ID CODE: waits for the end of a build or rollout, which `swell status` must give this exit code
+# ends ID CODE: waits until a build or rollout has ended. `swell status` must then exit with CODE.
 ends() {
     eventually "$1 has ended" has_ended "$1"
     [ "$code" = "$2" ] || fail "$1 ended with exit code $code, not $2: $(swell why "$1")"
@@ -35,16 +37,16 @@ has_ended() {
     code=0
     result=$(swell status "$1" --watch --timeout 60s) || code=$?
     echo "$result"
-    # An error prints no result, and 6 and 9 say that the end is still to come.
+    # An error prints no result. Exit codes 6 and 9 mean that the end is still to come.
     [ -n "$result" ] && [ "$code" != 6 ] && [ "$code" != 9 ]
 }
 
-# The oldest: httpd forks for each request.
+# The process id of the service. It is the oldest match, because httpd forks for each request.
 instance() { pgrep -o -f '^busybox httpd'; }
 
 is_healthy() { swell status | grep 'healthy 1/1'; }
 
-# A unit that crashed would be back in two seconds, unnoticed.
+# Also checks the restart counts, because a crashed unit would be back unnoticed in two seconds.
 check_units() {
     states=$(systemctl show --value -p ActiveState -p NRestarts $UNITS | xargs)
     equal 'restarts and states of the units' "$states" '0 active 0 active 0 active 0 active'
@@ -100,7 +102,7 @@ check_build() {
     eventually 'the build waits' runs 'busybox sleep 1000'
     eventually 'its daemon runs' runs 'busybox sleep 2000'
     equal "the daemon's limits" "$(limits "$(processes 'busybox sleep 2000')")" 'memory 67108864, swap 0, pids 32, cpu 90000 100000'
-    # So that their absence means something later.
+    # Checks that these traces exist now, so that their absence later proves the cleanup.
     contains 'its control group' "$(traces_of_builds)" '/groundswell/builds/.*/b1-'
     contains 'its mount' "$(traces_of_builds)" '^/dev/loop'
     contains 'its loop device' "$(loop_devices)" '/b1-.*/disk.img'
@@ -173,7 +175,8 @@ check_upgrade() {
         equal "$unit runs" "$(readlink "/proc/$(systemctl show --value -p MainPID "$unit")/exe")" /usr/bin/swell
     done
     eventually 'the gateway serves' serves first
-    # A build lets all four roles work for a while, so that an agent that replaced the instance would have done so.
+    # A build keeps all four roles busy for a while. If the agent were going to replace the
+    # instance, it would have done so by then.
     push other upgraded
     ends b5 0
     eventually 'the deployment is healthy' is_healthy
@@ -213,7 +216,7 @@ else
         touch /var/lib/check/rebooted
         systemctl disable --quiet swell-server
         trap - EXIT
-        # It complains that the guest has no D-Bus, and then asks systemd directly.
+        # systemctl warns that the guest has no D-Bus, and then asks systemd directly.
         systemctl reboot
         exec sleep infinity
     fi
@@ -221,5 +224,5 @@ fi
 check_removal
 trap - EXIT
 echo 'all checks passed'
-# The host switches the machine off when it has read that.
+# The host switches the machine off when it has read that line.
 exec sleep infinity

@@ -1,9 +1,12 @@
-# Checks on the host that a build runs in a machine that the example hook started, and that machine and credential are gone afterward.
-# It runs in an empty folder, as the first process of its own namespaces for processes and network, so nothing outlives it.
-# $1 is the program, $2 the folder of the guest's image, and $3 the hook.
+# Checks on the host that a build runs in a machine started by the example hook, and that the
+# machine and its credential are gone afterward.
+#
+# The script runs in an empty directory, as the first process of its own PID and network namespaces,
+# so nothing outlives it. $1 is the program, $2 is the directory of the guest's image, and $3 is the
+# hook.
 set -eu
 . "$(dirname "$0")/support.sh"
-# The clock is the host's here, and the host may be busy.
+# The timeout is longer here, because it runs on the clock of the host, which may be busy.
 WAIT_MAX_S=900
 trap 'tail -n 60 server.log launcher.log; swell events | tail -n 30' EXIT
 

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Turns the Debian system in the folder $1 into the guest of `cargo xtask vm`. Knows nothing of the checks, which come on a second disk.
+# Turns the Debian system in the directory $1 into the guest of `cargo xtask vm`. The checks are not
+# part of the image: they come on a second disk.
 set -eu
 cd "$1"
 
@@ -9,7 +10,7 @@ echo '127.0.0.1 localhost guest' > etc/hosts
 echo 0123456789abcdef0123456789abcdef > etc/machine-id
 rm -rf etc/apt/sources.list etc/apt/sources.list.d/* etc/apt/apt.conf.d/99mmdebstrap
 
-# Emulation is slow, and none of this concerns the package.
+# Turns off everything that the package does not need, because emulation is slow.
 rm -f etc/systemd/system/*.wants/* etc/apt/apt.conf.d/70debconf usr/lib/systemd/system-generators/*
 for unit in getty.target systemd-logind.service systemd-user-sessions.service systemd-update-utmp.service \
     systemd-update-utmp-runlevel.service systemd-tmpfiles-clean.timer systemd-journal-catalog-update.service ldconfig.service \
@@ -19,7 +20,7 @@ for unit in getty.target systemd-logind.service systemd-user-sessions.service sy
     ln -sf /dev/null "etc/systemd/system/$unit"
 done
 
-# The guest has no network device; 10.0.0.1 is the first server of the README.
+# The guest has no network device, so loopback gets 10.0.0.1, the README's first server.
 cat > etc/systemd/system/check.service <<'UNIT'
 [Unit]
 Description=Checks of cargo xtask vm

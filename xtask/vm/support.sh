@@ -1,13 +1,14 @@
-# Waiting, comparing and looking at the machine, for check.sh. Knows nothing of the order of the checks.
+# Helpers for check.sh and fresh.sh that wait, compare values and inspect the machine.
 
-# For any one wait, by the guest's clock, which a busy host hardly advances. It only ends a run that has failed.
+# The timeout for each wait, in seconds. It runs on the guest's clock, which a busy host hardly
+# advances, so it expires only if the run has failed.
 WAIT_MAX_S=180
 UNITS='swell-server swell-runner swell-agent swell-gateway'
 
 step() { echo "== $*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
 
-# Runs at every end of the script but the good one.
+# Prints diagnostics. Runs whenever the script exits without success.
 explain() {
     set +e
     echo 'FAILED: the state of the guest follows'
@@ -16,7 +17,7 @@ explain() {
     traces
     timeout 60 swell status
     timeout 60 swell events | tail -n 30
-    # The machine is switched off next, so let the serial line empty.
+    # Waits for the serial line to drain, because the machine is switched off next.
     stty -F /dev/ttyS1 drain -echo
 }
 
@@ -26,7 +27,7 @@ equal() {
     echo "$1: ${2:-none}"
 }
 
-# contains WHAT TEXT PATTERN, and prints the first line that matches
+# contains WHAT TEXT PATTERN: fails unless TEXT matches, and prints the first matching line.
 contains() {
     line=$(printf '%s\n' "$2" | grep -E -m 1 -e "$3") || fail "$1: expected '$3' in: $2"
     echo "$1: $line"
@@ -48,25 +49,27 @@ eventually() {
 
 read_clock() { IFS=. read -r now _ < /proc/uptime; }
 
-# is_empty COMMAND...: whether it succeeds and prints nothing
+# is_empty COMMAND...: whether the command succeeds and prints nothing.
 is_empty() {
     printed=$("$@" 2>&1) || printed="$printed ($1 failed)"
     echo "$printed"
     [ -z "$printed" ]
 }
 
-# The processes whose command line begins so, in the order of their ids.
+# The ids of the processes whose command line begins with $1, in ascending order.
 processes() { pgrep -f "^$1" || true; }
 runs() { [ -n "$(processes "$1")" ]; }
 
-# limits PID: memory, swap, processes and CPU of its control group, which must be one of ours
+# limits PID: prints the memory, swap, process and CPU limits of the process's control group, which
+# must be one of ours.
 limits() (
     group=$(cat "/proc/$1/cgroup")
     cd "/sys/fs/cgroup/groundswell/${group#0::/groundswell/}"
     echo "memory $(cat memory.max), swap $(cat memory.swap.max), pids $(cat pids.max), cpu $(cat cpu.max)"
 )
 
-# The mounts of swell that any process sees: the runner and the agent have mount namespaces of their own.
+# Lists swell's mounts as seen by any process, because the runner and the agent have their own mount
+# namespaces.
 mounts() { cat /proc/[0-9]*/mounts 2> /dev/null | grep -E "^/dev/loop|^[^ ]* [^ ]*$1" | sort -u; }
 loop_devices() { cat /sys/block/loop*/loop/backing_file 2> /dev/null || true; }
 groups() { find /sys/fs/cgroup -type d -path "$1" 2> /dev/null || true; }
@@ -78,7 +81,8 @@ traces_of_builds() {
     ls -A /var/lib/swell/runner/attempts
 }
 
-# Of builds and services. The units' own folders are mounted for as long as they run.
+# Lists the traces of builds and services. The units' own directories are left out, because they
+# stay mounted while the units run.
 traces() {
     groups '*/groundswell*'
     mounts '/swell/(runner|agent|data)/'
@@ -96,7 +100,8 @@ traces_of_package() {
     find /run -name '*swell*'
 }
 
-# Every file of the root disk, but for those that apt, dpkg, systemd and these checks keep for themselves.
+# Lists every file of the root disk, except those that apt, dpkg, systemd and these checks keep for
+# themselves.
 files() {
     find / -xdev \( -path /home/ada -o -path /var/lib/check -o -path /var/log -o -path /var/cache/apt -o -path /var/lib/apt \) \
         -prune -o -print | grep -vxE '/var/lib/(dpkg/[a-z]*-old|private)' | sort

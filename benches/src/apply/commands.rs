@@ -1,5 +1,4 @@
-//! The commands that are measured, in the order in which they are applied. Knows nothing of how
-//! they are measured.
+//! The commands that are measured, in the order in which they are applied.
 
 use anyhow::Result;
 use swell_model::{
@@ -23,11 +22,11 @@ use super::world::{
 /// What the cost of a command may grow with.
 pub enum Growth {
     None,
-    /// It changes or checks all targets of an environment.
+    /// The size of the environment, because the command changes or checks all its targets.
     Environment,
 }
 
-/// Prepares a cluster for a command and returns it.
+/// Prepares a cluster for a command, and returns that command.
 type Prepare = fn(&mut World) -> Result<Action>;
 
 const RUNNER: &str = "runner";

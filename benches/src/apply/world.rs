@@ -1,5 +1,5 @@
-//! The state of a cluster in RocksDB: a fleet, a pipeline and its rollouts, made by commands as a
-//! server applies them. Measures one command at a time.
+//! The state of a cluster in RocksDB: a fleet, a pipeline and its rollouts. It is built by applying
+//! commands as a server does, and measures one command at a time.
 
 use std::{
     net::Ipv4Addr,
@@ -46,28 +46,28 @@ pub const PIPELINE: &str = "shop";
 /// The label that names a target's environment.
 const LABEL: &str = "environment";
 
-/// All targets may change at once, and nobody waits.
+/// A pipeline file that lets all targets change at once, without any wait.
 const FILE: &str = "[service.web]\ncommand = [\"web\"]\nports = { http = \"auto\" }\nhealth = { http = \"/\" }\n\
                     [deploy.production]\nstrategy = \"rolling\"\nmax_unavailable = \"100%\"\n";
 
-/// Targets that report in one batch.
+/// The number of targets that report in one batch.
 const BATCH: u32 = 1000;
 
-/// State and the log's end.
+/// The state of a cluster, and the index of its last log entry.
 pub struct World {
     state: StateStore,
     index: u64,
-    /// Number of targets, and of those that are in [`ENVIRONMENT`]: the first ones.
+    /// The number of targets. The first `members` of them are in [`ENVIRONMENT`].
     pub fleet: u32,
     pub members: u32,
-    /// The build and the rollout that commands were about last.
+    /// The latest build and the latest rollout that a command concerned.
     pub build: BuildId,
     pub rollout: RolloutId,
     folder: tempfile::TempDir,
 }
 
 impl World {
-    /// Connected targets, of which `members` run the first release.
+    /// Creates `fleet` connected targets, of which `members` run the first release.
     pub fn new(fleet: u32, members: u32) -> Result<Self> {
         let folder = folder()?;
         let state = StateStore::open(folder.path())?;
@@ -96,11 +96,11 @@ impl World {
         world.apply(import(1)?)?;
         let verdict = world.roll_out(1)?;
         world.apply(verdict)?;
-        // A snapshot moves records from memory to files, as it has in every cluster that ran for a
-        // while, however small.
+        // A snapshot flushes records from memory to files. That has happened in every cluster that
+        // has run for a while, however small.
         world.state.current().checkpoint(&world.folder.path().join("snapshot"))?;
-        // The cache of recent writes would hold all of the smallest cluster, which alone would then
-        // not read from RocksDB.
+        // Reopens the store to empty the cache of recent writes. That cache would hold the whole
+        // smallest cluster, making it the only one that never reads from RocksDB.
         drop(world.state);
         world.state = StateStore::open(world.folder.path())?;
         Ok(world)
@@ -119,14 +119,14 @@ impl World {
         Ok(tx.commit(&Applied { index: self.index, ..Applied::default() })?)
     }
 
-    /// Times a command, and leaves state as it is.
+    /// Times a command without changing the state.
     pub fn time(&self, action: &Action) -> Result<Duration> {
         let (db, action, began) = (self.state.current(), action.clone(), Instant::now());
         self.run(&mut db.transaction(), action)?;
         Ok(began.elapsed())
     }
 
-    /// Counts what a command reads and writes, and leaves state as it is.
+    /// Counts what a command reads and writes, without changing the state.
     pub fn count(&self, action: &Action) -> Result<Counts> {
         let db = self.state.current();
         let mut tables = CountingTables::new(db.transaction());
@@ -182,7 +182,8 @@ impl World {
         }
     }
 
-    /// Takes the release `number` to all members, and returns the verdict that ends its rollout.
+    /// Deploys the release `number` to all members, and returns the verdict that would end its
+    /// rollout.
     pub fn roll_out(&mut self, number: u8) -> Result<RolloutAction> {
         self.apply(Self::deploy(number)?)?;
         self.apply(self.start()?)?;
@@ -238,7 +239,7 @@ pub fn healthy(
     FleetAction::RecordReports { targets: targets.map(of).collect() }
 }
 
-/// The verdict that ends a rollout to so many `targets`.
+/// The verdict that ends a rollout to this many `targets`.
 pub fn pass(rollout: RolloutId, targets: u32) -> RolloutAction {
     let evidence =
         Evidence::Baked { healthy: targets.into(), changed: targets.into(), duration: Millis(0) };
@@ -302,7 +303,7 @@ pub fn file() -> Result<Box<PipelineFile>> {
         .map_err(|wrong| anyhow!("the pipeline file is wrong: {wrong:?}"))
 }
 
-/// What target `number` of `environment` says of itself.
+/// The information that target `number` of `environment` reports about itself.
 pub fn info(number: u32, environment: &str) -> Result<TargetInfo> {
     Ok(TargetInfo {
         peer: None,

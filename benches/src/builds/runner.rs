@@ -1,5 +1,5 @@
-//! A runner that runs nothing. Its session, its reports of every phase and its uploads are those of
-//! a real one.
+//! A simulated runner that executes nothing. Its session, its reports of every phase and its
+//! uploads are those of a real runner.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -29,8 +29,8 @@ const PHASE: Duration = Duration::from_millis(200);
 
 const PIPELINE_FILE: &str = "[build]\nrun = \"true\"\n[package]\nrun = \"true\"\n";
 
-/// Builds what is assigned until something fails. Notes in `built` when it learned of each build
-/// that has succeeded.
+/// Handles assigned builds until something fails. For each successful build, records in `built`
+/// when the assignment arrived.
 pub async fn run(api: Api, built: &watch::Sender<BTreeMap<String, Instant>>) -> Result<()> {
     let (assigned, mut assignments) = tokio::sync::mpsc::channel(1024);
     let mut session = std::pin::pin!(swell_loadgen::runner::run(&api, assigned));

@@ -1,5 +1,5 @@
-//! Real agents in network namespaces, whose links `tc` shapes. The origin is one server, with a
-//! link like any target's.
+//! Measures distribution to real agents in network namespaces, with links shaped by `tc`. The
+//! origin is one server, whose link is like any target's.
 
 use std::{
     net::Ipv4Addr,
@@ -29,23 +29,24 @@ use crate::{
     server::{Server, swell},
 };
 
-/// Bytes a second that each machine can send. It is so low that the links set the pace, and not
-/// this machine's processors.
+/// The bytes per second that each machine can send. The rate is low so that the links are the
+/// bottleneck, not this machine's processors.
 const LINK_RATE: f64 = 2.5e6;
 
 /// The share of a link that is left for content, after the headers of Ethernet, IP and TCP.
 const CONTENT_SHARE: f64 = 1448.0 / 1514.0;
 
-/// How long anything may take that is waited for.
+/// The timeout for every wait.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The size from which the time of the origin alone is extrapolated. The whole artifact would take
-/// a quarter of an hour.
+/// The artifact size for measuring the origin without peers. The result is extrapolated, because
+/// the whole artifact would take a quarter of an hour.
 const ORIGIN_ALONE_BYTES: usize = 2_500_000;
 
 const AT_ONCE: &str = "strategy = 'rolling'\nmax_unavailable = '100%'";
 
-/// Call it on a runtime with one thread, which it moves into a network of its own.
+/// Runs the benchmark. It needs a single-threaded runtime, because it moves that thread into its
+/// own network namespace.
 pub async fn run(setup: &Setup, report: &Report) -> Result<()> {
     let aria2 = installed("aria2c", "aria2")?;
     report.versions(&[("aria2", version(&aria2, &["--version"]).await?)]);
@@ -243,7 +244,7 @@ impl Fleet {
             .map(drop)
     }
 
-    /// Restarts the agents without the artifacts that they do not run.
+    /// Restarts the agents after deleting the artifacts that they do not run.
     async fn lose_artifacts(&mut self, setup: &Setup, machines: &[Machine]) -> Result<()> {
         for agent in std::mem::take(&mut self.agents) {
             agent.stop().await?;
@@ -282,7 +283,7 @@ impl Fleet {
 }
 
 impl Drop for Fleet {
-    /// Ends the services too, which would outlive their agents.
+    /// Also stops the services, which would outlive their agents.
     fn drop(&mut self) {
         self.agents.iter().for_each(|agent| drop(agent.halt(false)));
         let listed = |folder: PathBuf| {
@@ -332,7 +333,7 @@ async fn shape(machine: &Machine, rate: f64) -> Result<()> {
     system(Some(machine), &format!("tc qdisc add dev eth0 root {}", bucket(rate))).await
 }
 
-/// Runs a line on `machine`, or on the router.
+/// Runs a shell command on `machine`, or on the router if that is `None`.
 async fn system(machine: Option<&Machine>, line: &str) -> Result<()> {
     let mut command = Command::new("sh");
     machine.inspect(|machine| machine.host(command.as_std_mut()));

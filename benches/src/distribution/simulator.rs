@@ -2,7 +2,7 @@
 //! and pieces.
 //!
 //! Time advances in short steps. In each step every link is divided among the transfers that use
-//! it. The simulator knows nothing of packets, disks, processors, permissions, or the limits of
+//! it. The simulator does not model packets, disks, processors, permissions, or limits on
 //! connections. A request costs at least one step, which stands in for a round trip.
 
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use swell_model::distribution::{
     Selector, Source, UPLOAD_WAIT_MS, UPLOADS_MAX, stall_spread_ms,
 };
 
-/// A run that takes longer is given up.
+/// The simulated time after which a run is abandoned.
 const LIMIT_MS: u64 = 3_600_000;
 
 /// A fleet, its links and an artifact. Rates are in bytes a second.
@@ -29,12 +29,12 @@ pub struct Scenario {
     pub cache_rate: f64,
     pub upload_rate: f64,
     pub download_rate: f64,
-    /// One target in so many uploads ten times more slowly; 0 for none.
+    /// One in this many targets uploads ten times more slowly. 0 means none.
     pub slow_one_in: usize,
-    /// One target in so many falls silent halfway through the bound, without anybody being
-    /// notified; 0 for none.
+    /// One in this many targets dies silently when half of the lower bound on the time has passed.
+    /// 0 means none.
     pub dead_one_in: usize,
-    /// One target in so many fetches the artifact; the others take no part.
+    /// One in this many targets fetches the artifact. The others take no part.
     pub fetching_one_in: usize,
     /// Whether all targets ask the cache at once, as those of a first wave and of a rollback do.
     pub is_direct: bool,
@@ -47,9 +47,9 @@ pub struct Spread {
     pub first_ms: u64,
     /// Time at which the last living target had every piece.
     pub last_ms: u64,
-    /// Copies of the artifact that the origin sent, for each region.
+    /// The copies of the artifact that the origin sent, per region.
     pub origin_copies: f64,
-    /// Copies of the artifact that the caches sent, for each zone.
+    /// The copies of the artifact that the caches sent, per zone.
     pub cache_copies: f64,
 }
 
@@ -109,12 +109,12 @@ struct Target {
     selector: Selector,
     role: FetchRole,
     neighbors: Vec<u32>,
-    /// The machine that it asks as its upstream.
+    /// The index of the machine that this target uses as its upstream.
     upstream: usize,
     takes_part: bool,
     will_die: bool,
     is_dead: bool,
-    /// Whether something happened since its selector was last asked.
+    /// Whether anything has changed since the target's selector last ran.
     has_news: bool,
     has_unannounced: bool,
     announced_at: u64,
@@ -136,7 +136,7 @@ struct Link {
     uploads: Vec<Transfer>,
     waiting: VecDeque<Transfer>,
     sent: f64,
-    /// For a cache: the pieces that it has, and those that it has asked the origin for.
+    /// For a cache: the pieces that it has, and the pieces that it has requested from the origin.
     cached: Option<(PieceSet, PieceSet)>,
 }
 
@@ -147,7 +147,7 @@ struct Transfer {
     request: Request,
     asked_at: u64,
     left: f64,
-    /// Bytes in the present step.
+    /// The bytes allotted in the current step.
     share: f64,
 }
 
@@ -259,8 +259,8 @@ impl World {
         }
     }
 
-    /// Drops canceled transfers, gives free places to those that wait, and refuses those that have
-    /// waited for too long.
+    /// Drops canceled transfers, gives free upload slots to waiting transfers, and refuses those
+    /// that have waited too long.
     fn start_uploads(&mut self) {
         let (origin, mut pulls, mut refused) = (self.targets.len(), Vec::new(), Vec::new());
         for (from, link) in self.links.iter_mut().enumerate() {
@@ -296,8 +296,8 @@ impl World {
         refused.into_iter().for_each(|transfer| self.end(transfer, Outcome::Busy));
     }
 
-    /// Divides each sender's link evenly. Where that is more than a receiver can take, its shares
-    /// shrink, and the senders offer what is left over to their other receivers.
+    /// Divides each sender's link evenly among its transfers. If a receiver cannot take that much,
+    /// its shares shrink, and the senders offer the rest to their other receivers.
     fn transfer(&mut self, step_ms: u64) {
         let seconds = step_ms as f64 / 1000.0;
         let is_dead =

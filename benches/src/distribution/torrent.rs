@@ -1,5 +1,5 @@
-//! The same spread by aria2's BitTorrent. The formats of the metainfo file and of the tracker are
-//! those of BEP 3 and BEP 23.
+//! Measures the same distribution with aria2's BitTorrent. The metainfo file and the tracker follow
+//! BEP 3 and BEP 23.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -19,12 +19,13 @@ use super::{
 };
 use crate::process::{Process, folder};
 
-/// The usual length for a file of this size.
+/// The usual piece length for a file of this size.
 const PIECE_BYTES: usize = 256 << 10;
 
 const PORT: u16 = 6881;
 
-/// Seconds from their start until the last of `machines` has `content`, which `origin` seeds.
+/// The seconds from starting the clients until the last of `machines` has `content`, which `origin`
+/// seeds.
 pub async fn spread_time(
     aria2: &Path,
     origin: &Machine,

@@ -1,6 +1,5 @@
-//! Simulated agents in a process of their own, since one process may have only some 20,000
-//! connections. Both sides: the process, and the benchmark's handle of it. Knows nothing of what is
-//! measured.
+//! A generator runs simulated agents in a separate process, since one process can have only about
+//! 20,000 connections. This file has both that process and the benchmark's handle to it.
 
 use std::{net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
 
@@ -21,14 +20,15 @@ use tokio::{
 
 use super::WAIT_MAX;
 
-/// The argument with which this program is a generator.
+/// The argument that makes this program run as a generator.
 pub const GENERATE: &str = "generate";
 
-/// Interval of a generator's news, by which times of rollouts come out too long at most.
+/// The interval between a generator's status lines. Measured rollout times are too long by at most
+/// this much.
 const NEWS_EVERY: Duration = Duration::from_millis(10);
 
-/// That of the servers' consensus. A generator stands for thousands of machines, whose frames do
-/// not wait while a server applies reports.
+/// The same niceness as the servers' consensus. A generator stands in for thousands of machines,
+/// whose frames would not have to wait while a server applies reports.
 const NICENESS: &str = "-10";
 
 /// Runs `work` with this program's main thread at the priority of a generator. A server that `work`
@@ -40,7 +40,8 @@ pub async fn with_priority<T>(work: impl Future<Output = Result<T>>) -> Result<T
     done
 }
 
-/// Without the right to it, `renice` prints a warning, as `nice` does, and the priority stays.
+/// Sets this process's niceness. Without permission, `renice` only prints a warning, as `nice`
+/// does, and the priority is unchanged.
 async fn renice(niceness: &str) -> Result<()> {
     let mut command = Command::new("renice");
     command.args(["--priority", niceness, "--pid"]).arg(std::process::id().to_string());
@@ -54,7 +55,7 @@ pub struct Share {
     pub first: u32,
     pub agents: u32,
     pub admin_token: String,
-    /// With one they join and use TLS; else each gets a token.
+    /// With a join token, the agents join and use TLS. Otherwise each agent gets an API token.
     pub join_token: Option<String>,
 }
 
@@ -62,14 +63,15 @@ pub struct Share {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct News {
     pub connected: u64,
-    /// Counted since the agents last came.
+    /// The frames with reports since the agents were last started.
     pub report_frames: u64,
-    /// Targets that were assigned, became healthy and failed, since the line before.
+    /// For each release, the number of targets that were assigned, became healthy and failed since
+    /// the previous line.
     releases: Vec<(ReleaseId, [u64; 3])>,
 }
 
-/// Runs the share in the first line of standard input. Further lines let the agents leave and come
-/// in turn; the end of input ends it.
+/// Runs the share of agents that the first line of standard input describes. Each further line
+/// alternately disconnects and reconnects the agents. The generator exits at the end of its input.
 pub async fn generate() -> Result<()> {
     let mut input = BufReader::new(tokio::io::stdin()).lines();
     let share: Share = serde_json::from_str(&input.next_line().await?.unwrap_or_default())?;
@@ -111,8 +113,8 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Starts one and waits until its agents are connected. Adds what happens to their targets to
-    /// `counters`.
+    /// Starts a generator and waits until its agents are connected. What happens to their targets
+    /// is added to `counters`.
     pub async fn start(share: Share, counters: Arc<Counters>) -> Result<Self> {
         let mut command = Command::new("nice");
         command.args(["-n", NICENESS]).arg(std::env::current_exe()?).arg(GENERATE);
@@ -134,7 +136,7 @@ impl Generator {
         self.tell("leave", 0).await
     }
 
-    /// Lets the agents come again.
+    /// Reconnects all agents.
     pub async fn come(&mut self) -> Result<()> {
         self.tell("come", self.agents).await
     }

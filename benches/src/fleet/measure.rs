@@ -1,4 +1,4 @@
-//! The figures of one server at one scale, in the order in which they are taken.
+//! The measurements of one server at one scale, in the order in which they are taken.
 
 use std::time::{Duration, Instant};
 
@@ -28,18 +28,19 @@ use crate::{
 const FAILING: u32 = 20;
 const STALLED: u32 = 2;
 
-/// Rollouts whose canaries are timed. Of 200, the 99th percentile was one of the three slowest, and
-/// varied twofold between runs.
+/// The number of rollouts whose canaries are timed. With 200, the 99th percentile was one of the
+/// three slowest, and varied twofold between runs.
 const CANARIES: usize = 1_000;
 
-/// Rollouts to all targets that are aborted; the median counts. With five, the ratio of the two
-/// scales varied by half between runs.
+/// The number of aborted rollouts to all targets, of which the median counts. With five, the ratio
+/// of the two scales varied by half between runs.
 const ABORTS: usize = 11;
 
-/// Restarts of the server; the slowest counts. Only the first follows much writing.
+/// The number of server restarts, of which the slowest counts. Only the first restart follows heavy
+/// writing.
 const RESTARTS: usize = 3;
 
-/// One figure and what it should be.
+/// One measured figure and its goal.
 #[derive(Debug)]
 pub struct Figure {
     pub case: &'static str,
@@ -115,7 +116,7 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
     figure("server killed and started, to all agents back", back, "ms", Goal::Max(30_000.0));
     figure("state writes for targets that did not change", writes, "writes", Goal::Max(0.0));
 
-    // A server that holds the same state and no session is what sessions are counted above.
+    // The baseline for the memory of sessions is a server with the same state and no sessions.
     let stopped = fleet.stop().await;
     server.kill().await?;
     server.resume().await?;
@@ -130,18 +131,19 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
     Ok(figures)
 }
 
-/// Time for what was begun to end: batches, presence, files that are merged.
+/// Waits for background work to finish: batches, presence updates and compactions.
 pub async fn settle(setup: &Setup) {
     sleep(Duration::from_secs(if setup.quick { 1 } else { 15 })).await;
 }
 
-/// Deploys again and again, and takes the time until the first target is told.
+/// Deploys repeatedly, and times how long the first target waits for its assignment. Returns the
+/// 99th percentile in milliseconds.
 pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Result<f64> {
     let pipeline = pipeline_name(0);
     let release = server.push(&pipeline, &canary(Duration::from_secs(3600)), "canary").await?;
     let id: ReleaseId = release.parse()?;
     let mut took = Vec::new();
-    // Gateways that have just connected get all routes first.
+    // Gateways that have just connected must first receive all routes.
     settle(setup).await;
     for _ in 0..if setup.quick { 2 } else { CANARIES } {
         counters.clear_timeline();
@@ -169,8 +171,9 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
     percentile(&mut took, 99.0).map(ms).context("no canary was timed")
 }
 
-/// Aborts a rollout that has told every target, of which many fail: how long until the last is told
-/// to go back, and until all run the stable release, beyond the time that instances take to start.
+/// Aborts a rollout that has reached every target, many of which fail. Measures the time until the
+/// last target is assigned the stable release again, and the time until all run it, not counting
+/// the start of instances.
 pub async fn abort(
     server: &Server,
     counters: &Counters,
@@ -181,7 +184,8 @@ pub async fn abort(
     let release = server.push(&pipeline, &rolling(FAILING, STALLED), "failing").await?;
     let id: ReleaseId = release.parse()?;
     let all = u64::from(agents);
-    // Stalled targets keep the rollout open; around their share, since each is chosen by itself.
+    // Stalled targets keep the rollout open. Their number is only roughly their share, since each
+    // target is chosen independently.
     let settled = all - all * 2 * u64::from(STALLED) / 100;
     counters.clear_timeline();
     let rollout = server.deploy(&pipeline, ENVIRONMENT, &release).await?;
@@ -195,8 +199,8 @@ pub async fn abort(
     counters.clear_timeline();
     let (api, path, began) =
         (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
-    // On a thread of its own: a person's request does not wait behind the simulated agents of this
-    // process.
+    // The request gets its own thread, because a person's request would not queue behind the
+    // simulated agents of this process.
     let request =
         move || anyhow::Ok(one_thread()?.block_on(api.post(&path, &json!({ "why": "measured" })))?);
     tokio::task::spawn_blocking(request).await??;
@@ -212,7 +216,7 @@ pub async fn abort(
     Ok([ms(told), ms(restored.saturating_sub(Duration::from_millis(START)))])
 }
 
-/// Processor time of a server to which nothing happens but heartbeats, in percent of a core.
+/// The processor time of a server that handles only heartbeats, in percent of a core.
 pub async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
     let before = server.usage()?.cpu_seconds;
     let began = Instant::now();
@@ -220,8 +224,8 @@ pub async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
     Ok((server.usage()?.cpu_seconds - before) / began.elapsed().as_secs_f64() * 100.0)
 }
 
-/// Kills the server under its agents and starts it again: how long until 99 % and until all are
-/// back, and how often they reported or joined anew.
+/// Kills the server while its agents are connected, and restarts it. Measures the time until 99 %
+/// and until all agents are back, and how often they reported or joined again.
 async fn restart(
     setup: &Setup,
     server: &mut Server,

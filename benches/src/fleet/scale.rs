@@ -1,5 +1,5 @@
-//! What there is while a server is measured: targets, pipelines, open rollouts. Sets it up through
-//! the API; measures nothing.
+//! Sets up the targets, pipelines and open rollouts that exist while a server is measured. It uses
+//! only the API.
 
 use std::time::Duration;
 
@@ -27,18 +27,18 @@ pub const START: u64 = 500;
 pub const GATEWAYS: u32 = 2;
 pub const WATCHERS: u32 = 20;
 
-/// How much there is.
+/// The size of the cluster under measurement.
 #[derive(Debug, Clone, Copy)]
 pub struct Scale {
-    /// Connected agents.
+    /// The number of connected agents.
     pub agents: u32,
-    /// Other targets that once joined, in groups that are environments of their own.
+    /// The number of other targets, which joined once and are now disconnected. They form groups,
+    /// each of which is an environment.
     pub others: u32,
     pub groups: u32,
-    /// Pipelines; all of them run on all agents, and have an open rollout in each group.
+    /// The number of pipelines. Each runs on all agents, and has an open rollout in each group.
     pub pipelines: u32,
-    /// Whether the connected agents join with a key and use TLS, as those on other machines than
-    /// the server's do.
+    /// Whether the connected agents join with a key and use TLS, as agents on remote machines do.
     pub is_encrypted: bool,
 }
 
@@ -66,8 +66,8 @@ impl Scale {
         self.groups * self.pipelines
     }
 
-    /// Gives `server` all of it; the connected agents, on which the first release of every pipeline
-    /// runs.
+    /// Sets everything up on `server`. Returns the connected agents, which run the first release of
+    /// every pipeline.
     pub async fn set_up(&self, server: &Server) -> Result<Fleet> {
         let api = server.api()?;
         api.post(
@@ -108,7 +108,7 @@ impl Scale {
             let state = server.ended(&rollout, WAIT_MAX).await?;
             ensure!(state == "deployed", "the first rollout of {pipeline} ended as {state}");
             for group in 0..self.groups {
-                // Open for as long as nobody is connected there.
+                // The rollout stays open for as long as no agent of the group is connected.
                 server.deploy(&pipeline, &group_name(group), &release).await?;
             }
         }
@@ -140,14 +140,14 @@ fn group_name(group: u32) -> String {
     format!("group-{group}")
 }
 
-/// A pipeline file whose rollouts change all targets at once; on a share of them it fails, on
-/// another it never ends.
+/// A pipeline file whose rollouts change all targets at once. Its release fails on `fail_percent`
+/// of the targets, and never finishes starting on `stall_percent`.
 pub fn rolling(fail_percent: u32, stall_percent: u32) -> String {
     let deploy = "strategy = \"rolling\"\nmax_unavailable = \"100%\"\nmax_failures = \"50%\"\ndeadline = \"1h\"";
     file(fail_percent, stall_percent, deploy)
 }
 
-/// A pipeline file whose rollouts begin with one target and look at it for long.
+/// A pipeline file whose rollouts begin with one target, and watch it for the time `bake`.
 pub fn canary(bake: Duration) -> String {
     file(
         0,

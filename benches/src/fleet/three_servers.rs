@@ -1,8 +1,8 @@
-//! Three servers with 50,000 simulated agents, 5,000 of them over TLS: the limits of one server,
-//! and a leader that is killed.
+//! Measures three servers with 50,000 simulated agents, 5,000 of them over TLS: the limits of one
+//! server, and the effect of killing the leader.
 //!
-//! With 20,000 descriptors a server takes 17,000 agents. So the leader stays away under 33,000
-//! agents, and is started again under 50,000.
+//! With 20,000 file descriptors, a server accepts 17,000 agents. So the killed leader stays down
+//! only in the case of 33,000 agents, and is restarted at once in the case of 50,000.
 
 use std::{
     sync::Arc,
@@ -24,8 +24,8 @@ use super::{
 };
 use crate::{Setup, cluster::Cluster, goal::Goal, report::Report, sample::ms, server::Server};
 
-/// The agents of each generator. Those of the first use TLS, and two servers hold all but those of
-/// the last.
+/// The number of agents in each generator. The first generator's agents use TLS. Two servers can
+/// hold all agents except the last generator's.
 const SHARES: [u32; 4] = [5_000, 14_000, 14_000, 17_000];
 
 const MIB: f64 = 1_048_576.0;
@@ -120,8 +120,8 @@ impl Bench<'_> {
         Ok(release.parse()?)
     }
 
-    /// Kills the leader. It is started again at once if it `returns`, else when the figures are
-    /// taken.
+    /// Kills the leader. If `returns` is set, it is restarted at once, and otherwise after the
+    /// measurement.
     async fn kill_leader(&mut self, case: &str, returns: bool) -> Result<()> {
         let leader = self.cluster.leader().await?;
         let status = self.cluster.servers[leader].api()?.get("/v1/cluster").await?;
@@ -131,7 +131,8 @@ impl Bench<'_> {
         if returns {
             self.cluster.servers[leader].resume().await?;
         }
-        // Watched until a target that was not noticed to be back would be declared lost.
+        // Keeps watching for so long that a target whose return went unnoticed would be declared
+        // lost.
         let watched =
             if self.setup.quick { Duration::from_secs(3) } else { TARGET_GRACE.as_duration() * 2 };
         let mut back = began.elapsed();
@@ -162,8 +163,8 @@ impl Bench<'_> {
         if returns { Ok(()) } else { self.cluster.servers[leader].resume().await }
     }
 
-    /// Counts the memory of sessions above servers that hold the same state and none. `largest` is
-    /// that of a server under the whole fleet.
+    /// Measures the memory per session, against servers with the same state and no sessions.
+    /// `largest` is the memory of the largest server under the whole fleet.
     async fn sessions(&mut self, largest: f64) -> Result<()> {
         try_join_all(self.generators.iter_mut().map(Generator::leave)).await?;
         try_join_all(self.cluster.servers.iter_mut().map(Server::kill)).await?;

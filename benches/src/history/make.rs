@@ -1,10 +1,10 @@
-//! Writes the folder of a server that has been at work for some days: builds, releases, deploys and
-//! events in the shape in which the product leaves them. What is due is in the archive; half of the
-//! pipelines keep their history for a week, the others for the default time.
+//! Writes the data directory of a server that has run for some days, with builds, releases, deploys
+//! and events as the product would leave them. Everything that is due for archiving is in the
+//! archive. Half of the pipelines keep their history for a week, and the others for the default
+//! time.
 //!
-//! The records are made by the product's own rules, with made-up times and ids that follow from a
-//! seed. Events that no rule has a part in (what targets report) fill up the number that is asked
-//! for. Must not know what is measured on the folder.
+//! The product's own rules create the records, with made-up times and with ids that follow from a
+//! seed. Events that no rule creates (reports of targets) are added to reach the requested number.
 
 use std::{
     collections::BTreeMap,
@@ -54,10 +54,10 @@ pub const PIPELINES: u64 = 40;
 const RUNNERS: u64 = 20;
 const TARGETS: u32 = 12;
 
-/// Builds that are written in one transaction.
+/// The number of builds that are written in one transaction.
 const BATCH: u64 = 100;
 
-/// Builds that still wait at the end.
+/// The number of builds that are still queued at the end.
 const QUEUED: u64 = 20;
 
 /// How large a history is.
@@ -117,7 +117,7 @@ impl Size {
             size.days >= 1 && size.builds >= 1 && size.releases <= size.builds,
             "there is at least a day and a build, and a build a release"
         );
-        Ok((folder.context("which folder? usage: make-history DIR [--days N] …")?, size))
+        Ok((folder.context("which directory? usage: make-history DIR [--days N] …")?, size))
     }
 }
 
@@ -138,7 +138,7 @@ pub async fn make(data: &Path, size: Size) -> Result<()> {
         .with_context(|| format!("failed to read {}", data.display()))?
         .next()
         .is_some();
-    ensure!(!occupied, "{} is not empty; name a new folder", data.display());
+    ensure!(!occupied, "{} is not empty; name a new directory", data.display());
     let content: Arc<dyn ContentStore> =
         Arc::new(Embedded::open(data.join("content"), EmbeddedOptions::default()).await?);
     let mut maker = Maker::new(BulkFolder::create(data, 1)?, content, size, Timestamp(now))?;
@@ -166,8 +166,8 @@ struct Maker {
     to: Timestamp,
     settings: ArchiveSettings,
     file: PipelineFile,
-    /// Events that are old enough for the archive go there at once; none: the others go to the
-    /// event log.
+    /// Writes events that are old enough straight to the archive. Once this is `None`, the
+    /// remaining events go to the event log.
     writer: Option<EventsWriter>,
     events: u64,
 }
@@ -209,7 +209,7 @@ impl Maker {
         )
     }
 
-    /// Pipelines, runners, an environment and its targets.
+    /// Creates the pipelines, the runners, an environment and its targets.
     async fn begin(&mut self) -> Result<()> {
         let mut actions: Vec<Action> = vec![
             EnvironmentAction::Create {
@@ -273,8 +273,8 @@ impl Maker {
         self.keep(events).await
     }
 
-    /// The builds with these numbers, each from its request to its end, and the events that fall
-    /// between.
+    /// Writes the builds with these numbers, each from its request to its end, and the events
+    /// between them.
     async fn builds(&mut self, numbers: std::ops::Range<u64>) -> Result<()> {
         let (size, before, environment) = (self.size, self.events, ENVIRONMENT.parse()?);
         let wanted = |builds: u64| {
@@ -306,14 +306,15 @@ impl Maker {
         self.keep(events).await
     }
 
-    /// What happens to build `number`. Its own id is not known before it is requested; it stands as
-    /// 0 here.
+    /// The actions in the life of build `number`. The build's id is unknown until it is requested,
+    /// so 0 is a placeholder.
     fn steps(&self, number: u64) -> Result<Vec<Action>> {
         let pipeline = pipeline(random(self.size.seed, number) % PIPELINES)?;
         let commit =
             Digest::of(format!("{} {number}", self.size.seed).as_bytes()).hex()[..40].parse()?;
         let git_ref = "refs/heads/main".to_owned();
-        // Evenly spread: as many builds as releases are asked for make one.
+        // The builds that make a release are spread evenly, and add up to the requested number of
+        // releases.
         let makes_release = (number + 1) * self.size.releases / self.size.builds
             > number * self.size.releases / self.size.builds;
         if makes_release {
@@ -414,8 +415,8 @@ impl Maker {
         Ok(())
     }
 
-    /// Seals what was written, begins the next segment, and returns the events of the command that
-    /// says so.
+    /// Seals the current segment, begins the next, and returns the events of the command that
+    /// records this.
     async fn seal(&mut self, at: Timestamp) -> Result<Vec<Event>> {
         let Some(writer) = self.writer.take() else { return Ok(Vec::new()) };
         let SealedEvents { sealed, up_to, head } = writer.finish()?;
@@ -434,7 +435,8 @@ impl Maker {
         Ok(events)
     }
 
-    /// Archives what is due and merges segments as the leader would have, then closes the folder.
+    /// Archives what is due and merges segments as the leader would have, then closes the data
+    /// directory.
     async fn finish(self) -> Result<()> {
         let Self { folder, content, settings, to, from, .. } = self;
         let (began, events) = (Instant::now(), folder.events());
@@ -464,11 +466,11 @@ impl Maker {
         }
         drop(archiver);
         let folder = source.folder.lock().unwrap_or_else(PoisonError::into_inner).take();
-        Ok(folder.context("the folder is closed already")?.finish().await?)
+        Ok(folder.context("the directory is closed already")?.finish().await?)
     }
 }
 
-/// The folder while the archiver reads and changes it.
+/// The data directory, shared with the archiver while that reads and changes it.
 struct Shared {
     folder: Mutex<Option<BulkFolder>>,
     events: EventStore,
@@ -478,7 +480,8 @@ impl Shared {
     fn apply(&self, command: &Command) -> Result<Outcome, ProposeError> {
         let mut folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
         let stopped = |why: String| ProposeError::Stopped(why);
-        let folder = folder.as_mut().ok_or_else(|| stopped("the folder is closed".to_owned()))?;
+        let folder =
+            folder.as_mut().ok_or_else(|| stopped("the directory is closed".to_owned()))?;
         let (outcome, events) = folder
             .batch(|batch| batch.apply(command))
             .map_err(|error| stopped(error.to_string()))?;
@@ -490,7 +493,7 @@ impl Shared {
 impl ArchiveSource for Shared {
     fn view(&self) -> View {
         let folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
-        // It is taken out only after the archiver has ended.
+        // The value is taken out only after the archiver has finished.
         folder
             .as_ref()
             .map(BulkFolder::view)
@@ -542,7 +545,7 @@ fn one_build(
     Ok(events)
 }
 
-/// Creates a rollout and takes it to its end.
+/// Creates a rollout and runs it to its end.
 fn one_rollout(batch: &mut Batch<'_>, create: Command) -> Result<Vec<Event>, RuleError> {
     let (outcome, mut events) = batch.apply(&create)?;
     let missing = || RuleError::from(Rejection::NotFound(outcome.subject.clone()));
@@ -565,13 +568,13 @@ fn one_rollout(batch: &mut Batch<'_>, create: Command) -> Result<Vec<Event>, Rul
     Ok(events)
 }
 
-/// The same number for the same seed and place.
+/// A pseudorandom number that depends only on `seed` and `place`.
 fn random(seed: u64, place: u64) -> u64 {
     let digest = Digest::of(format!("{seed} {place}").as_bytes());
     digest.0.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// An event of the kind that targets cause all day.
+/// A routine event of the kind that targets report all day.
 fn report(seed: u64, seq: EventSeq, previous: Digest, at: Timestamp) -> Event {
     let number = random(seed, seq.index) % u64::from(TARGETS);
     Event {

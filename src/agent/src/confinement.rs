@@ -1,5 +1,5 @@
-//! Applies the policy to an instance: its user, its data folders, and what it sees and may do.
-//! Blocking. Must not know how the sandbox enforces that.
+//! Applies the target's policy to an instance: its user, its data directories, the paths that it
+//! sees, and its privileges. The sandbox enforces the result. Blocking.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,14 +28,14 @@ use swell_model::{
 use swell_sandbox::shim::{Account, Isolation, ProcessSpec, ServiceImage};
 use swell_system::{files::failed, memory::memory_bytes};
 
-/// The policy of this target, with the places that it is about.
+/// The policy of this target, together with the paths that the policy applies to.
 #[derive(Debug, Clone)]
 pub(super) struct Confinement {
     pub policy: Policy,
     service_data: PathBuf,
-    /// Kept from instances also where they lie in a folder that instances see.
+    /// Paths that are hidden from instances, even if they are inside a visible directory.
     hidden: Vec<PathBuf>,
-    /// `None` where instances are not isolated, and run as the agent.
+    /// The user id claims. `None` if instances are not isolated and run as the agent's user.
     ids: Option<IdClaims>,
 }
 
@@ -62,7 +62,7 @@ impl Confinement {
         Ok(Self { policy, service_data, hidden, ids })
     }
 
-    /// The folder that `${data}` stands for.
+    /// The directory that `${data}` expands to.
     pub fn data_of(&self, pipeline: &PipelineName) -> PathBuf {
         self.service_data.join(pipeline.as_str())
     }
@@ -113,8 +113,8 @@ impl Confinement {
         Err(Refusal::new(format!("the image of service {name} {why}"), hint))
     }
 
-    /// Claims the id and makes the data folders of `instance`. The agent keeps its pipeline in
-    /// `folder` and its files in `release`.
+    /// Claims a user id for `instance` and creates its data directories. `folder` is the agent's
+    /// directory for the pipeline, and `release` is the directory of the unpacked release.
     pub fn prepare(
         &self,
         pipeline: &PipelineName,
@@ -123,7 +123,8 @@ impl Confinement {
         instance: &Instance,
     ) -> Result<Isolation, Refusal> {
         let service = &instance.settings.settings;
-        // Again for each start: a grant may have been withdrawn since the release came.
+        // Check the policy at every start: a grant may have been withdrawn since the release
+        // arrived.
         self.admit(pipeline, &instance.service, service)?;
         let Some(ids) = &self.ids else {
             return self.make_data(pipeline, service, None).map(|_| Isolation::Bare);
@@ -136,7 +137,10 @@ impl Confinement {
                         "failed to claim a user id for {pipeline} in {}: {error}",
                         ids.folder.display()
                     );
-                    Refusal::new(reason, "check that folder, and `policy.ids` in the agent's file")
+                    Refusal::new(
+                        reason,
+                        "check that directory, and `policy.ids` in the agent's file",
+                    )
                 })?;
                 (
                     Account::Dynamic { name: format!("swell-{pipeline}"), id },
@@ -162,7 +166,8 @@ impl Confinement {
         }))
     }
 
-    /// Makes the data folders of `service`; returns the outermost, each with its real path.
+    /// Creates the data directories of `service`. Returns the outermost ones, each with its real
+    /// path.
     fn make_data(
         &self,
         pipeline: &PipelineName,
@@ -175,7 +180,7 @@ impl Confinement {
         let mut made = BTreeMap::new();
         for folder in parents_first {
             let real = data_dirs::make_folder(&folder, owner)?;
-            // Nothing is mounted where the service could put a link.
+            // Do not mount a nested directory, because the service could replace it with a symlink.
             if !made.keys().any(|outer| folder.starts_with(outer)) {
                 made.insert(folder, real);
             }
@@ -183,7 +188,7 @@ impl Confinement {
         Ok(made)
     }
 
-    /// Gives up the id of the pipeline in `folder`, unless it may own data.
+    /// Releases the user id of the pipeline in `folder`, unless the id may own data.
     pub fn release_id(&self, folder: &Path) -> io::Result<()> {
         self.ids.as_ref().map_or(Ok(()), |ids| ids.release(folder))
     }
@@ -200,7 +205,7 @@ fn named_user(name: &str) -> Result<Owner, Refusal> {
     }
 }
 
-/// The absolute form of `path`, without links as far as it exists.
+/// The absolute form of `path`, with symlinks resolved in the part that exists.
 fn real_path(path: &Path) -> io::Result<PathBuf> {
     let path = std::path::absolute(path)?;
     let real = path

@@ -1,4 +1,4 @@
-//! What the session and all pipelines of an agent share. Must not know how they work.
+//! The state that an agent shares between its session and all its pipelines.
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
 
@@ -13,7 +13,7 @@ use swell_model::task::messages::AssignedTask;
 use swell_sandbox::runtime::ShimRuntime;
 use swell_session::Servers;
 
-/// One for each agent.
+/// The shared state of one agent.
 pub(super) struct Context {
     pub identity: Identity,
     pub data_dir: PathBuf,
@@ -23,15 +23,15 @@ pub(super) struct Context {
     pub distributor: Distributor,
     pub layers: Layers,
     pub servers: Servers,
-    /// The base address of the server of the present session.
+    /// The base URL of the server that the current session is connected to.
     pub server: watch::Sender<Option<String>>,
     pub reports: Reports,
     pub ports: PortsInUse,
     pub flags: Arc<Flags>,
-    /// The runs of tasks that the present session lists for this target.
+    /// The task runs that the current session lists for this target.
     pub assigned_tasks: watch::Sender<Vec<AssignedTask>>,
     pub consoles: Consoles,
-    /// The zero of this agent's monotonic milliseconds.
+    /// The instant from which this agent counts monotonic milliseconds.
     pub clock: Instant,
 }
 
@@ -41,7 +41,7 @@ impl Context {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// The servers as a source of bytes, that of the session first.
+    /// The servers to download from and upload to, with the session's server first.
     pub fn origin(&self) -> Origin {
         Origin { client: self.servers.http(), servers: self.servers.urls() }
     }

@@ -1,9 +1,9 @@
-//! The folders that a service keeps across releases: found or made, and then of the service's user.
-//! Blocking. Must not know what they are for.
+//! Finds or creates the data directories that a service keeps across releases. They are owned by
+//! the service's user. Blocking.
 //!
-//! The agent is root, and whoever may write in a folder on the way is not. So the way is gone step
-//! by step with open folders, only root's links are followed, and what is there already is never
-//! taken from its owner.
+//! The agent runs as root, but unprivileged users may have write access to directories along the
+//! path. So the path is walked one component at a time through open file descriptors. Only symlinks
+//! owned by root are followed, and the owner of an existing directory is never changed.
 
 use std::{
     collections::VecDeque,
@@ -24,37 +24,37 @@ use nix::{
 
 use super::refusal::Refusal;
 
-/// Links on one way, as in the kernel (path_resolution(7)).
+/// Maximum number of symlinks followed in one path, as in the kernel (path_resolution(7)).
 const LINKS_MAX: u32 = 40;
-/// How often a step is taken again because another agent made the folder meanwhile, or removed it.
+/// Maximum retries for one path component that another agent creates or removes concurrently.
 const TRIES_MAX: u32 = 8;
 
-/// The user and group that a folder is given to.
+/// The user and group that own a directory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner {
     pub uid: Uid,
     pub gid: Gid,
 }
 
-/// Makes `folder`, which is absolute, unless it is there, and gives what it made to `user`; without
-/// one it stays the agent's. Returns its path without links.
+/// Creates the absolute path `folder` if it is missing, and makes `user` the owner of the new
+/// directory. Without a `user`, the agent stays the owner. Returns the path with symlinks resolved.
 ///
 /// # Errors
-/// Where the way there has a link that is not root's or the agent's; where the folder is there and
-/// belongs to somebody else; where the file system refuses.
+/// When the path contains a symlink that belongs to neither root nor the agent, when the directory
+/// exists with another owner, or when a file system call fails.
 pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf, Refusal> {
     let (found, folder) = (find_or_make(folder, user), folder.display());
-    let hint = "check the folder named in the service's `data`";
+    let hint = "check the directory named in the service's `data`";
     let failed = |reason: String| Refusal {
-        reason: format!("failed to prepare the data folder {folder}: {reason}"),
+        reason: format!("failed to prepare the data directory {folder}: {reason}"),
         hint: hint.to_owned(),
     };
     match found {
         Ok(found) => std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
             .map_err(|error| failed(error.to_string())),
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
-            reason: format!("the data folder {folder} belongs to {owner}, not to {user}"),
-            hint: format!("chown it to {user}, or name another folder in the service's `data`"),
+            reason: format!("the data directory {folder} belongs to {owner}, not to {user}"),
+            hint: format!("chown it to {user}, or name another directory in the service's `data`"),
         }),
         Err(error) => Err(failed(error.to_string())),
     }
@@ -74,7 +74,7 @@ fn system<'a>(what: &'static str, name: &'a OsStr) -> impl FnOnce(Errno) -> Data
     move |errno| DataDirError::System { what, name: name.to_owned(), errno }
 }
 
-/// The steps of a path; those to `/` and `.` are none.
+/// The components of a path, without `/` and `.`.
 fn steps(path: &Path) -> Vec<OsString> {
     let is_step =
         |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::ParentDir);
@@ -112,13 +112,13 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
                 links += 1;
                 let to = link(&at, &name)?
                     .filter(|_| links <= LINKS_MAX)
-                    .ok_or_else(|| system("opening folder", &name)(errno))?;
+                    .ok_or_else(|| system("opening directory", &name)(errno))?;
                 if Path::new(&to).is_absolute() {
                     at = root()?;
                 }
                 steps(Path::new(&to)).into_iter().rev().for_each(|step| ahead.push_front(step));
             }
-            Err(errno) => return Err(system("opening folder", &name)(errno)),
+            Err(errno) => return Err(system("opening directory", &name)(errno)),
         }
     }
     let Some(user) = user else { return Ok(at) };
@@ -129,15 +129,15 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
     Err(DataDirError::Taken { owner: name_of(owner), user: name_of(user.uid.as_raw()) })
 }
 
-/// Where `name` leads, if it is a link that may be followed: it and its folder are root's or the
-/// agent's, so nobody else put it there.
+/// The target of `name`, if it is a symlink that is safe to follow. Both the link and its directory
+/// must belong to root or the agent, so that nobody else can have placed it.
 fn link(at: &OwnedFd, name: &OsStr) -> Result<Option<OsString>, DataDirError> {
     let found =
         fstatat(at, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(system("looking at", name))?;
     if SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT != SFlag::S_IFLNK {
         return Ok(None);
     }
-    let folder = fstat(at).map_err(system("looking at the folder of", name))?;
+    let folder = fstat(at).map_err(system("looking at the directory of", name))?;
     let is_trusted = |uid: u32| uid == 0 || uid == geteuid().as_raw();
     match [folder.st_uid, found.st_uid].into_iter().find(|uid| !is_trusted(*uid)) {
         Some(owner) => Err(DataDirError::Link { name: name.to_owned(), owner: name_of(owner) }),
@@ -145,8 +145,9 @@ fn link(at: &OwnedFd, name: &OsStr) -> Result<Option<OsString>, DataDirError> {
     }
 }
 
-/// Makes `name` in `at` for `user`: under another name first, so that what a crash leaves is never
-/// found half given away. It may be there after all.
+/// Creates the directory `name` in `at`, owned by `user`. The directory is prepared under a
+/// temporary name, so that a crash never leaves it with the wrong owner or mode. It is not an error
+/// if `name` has appeared in the meantime.
 fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError> {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let beside = OsString::from(format!(
@@ -163,7 +164,7 @@ fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError>
     if named.is_err()
         && let Err(errno) = unlinkat(at, beside.as_os_str(), UnlinkatFlags::RemoveDir)
     {
-        tracing::warn!(%errno, folder = %beside.display(), "failed to remove an unused folder");
+        tracing::warn!(%errno, folder = %beside.display(), "failed to remove an unused directory");
     }
     match named {
         Ok(()) | Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => Ok(()),
@@ -171,8 +172,8 @@ fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError>
     }
 }
 
-/// Gives away a folder that was just made. Whoever may write around it could have put another in
-/// its place meanwhile: what is not the agent's own and empty is refused.
+/// Changes the owner of a directory that was just created. Anyone with write access to the parent
+/// could have swapped it for another, so it is refused unless it is empty and owned by the agent.
 fn give(made: impl AsFd + Copy, user: Owner) -> nix::Result<()> {
     let mut folder = Dir::openat(
         made,
@@ -207,7 +208,8 @@ mod tests {
 
     use super::*;
 
-    /// Every machine has this user; 0 where only root could give folders away.
+    /// The id of the user `nobody`, which every machine has. Returns 0 without root, because only
+    /// root can change owners.
     fn nobody() -> u32 {
         if geteuid().is_root() {
             return User::from_name("nobody").unwrap().unwrap().uid.as_raw();
@@ -216,7 +218,7 @@ mod tests {
             std::env::var_os("CI").is_none(),
             "these tests need root, and in CI nothing is skipped"
         );
-        eprintln!("SKIPPED: giving folders away needs root");
+        eprintln!("SKIPPED: giving directories away needs root");
         0
     }
 
@@ -250,7 +252,7 @@ mod tests {
         make_folder(&folder, Some(user(nobody))).unwrap();
         assert_eq!(fs::read_to_string(folder.join("kept")).unwrap(), "x");
         assert_eq!(fs::read_dir(root.path().join("large/of")).unwrap().count(), 1);
-        // Who is to run as the agent takes what is there.
+        // A service that runs as the agent's user accepts an existing directory of any owner.
         make_folder(&folder, None).unwrap();
         make_folder(&root.path().join("own"), None).unwrap();
         assert_eq!(owner(&root.path().join("own")), 0);
@@ -268,16 +270,16 @@ mod tests {
         let refusal = make_folder(&folder, Some(user(nobody))).unwrap_err();
         assert_eq!(
             refusal.reason,
-            format!("the data folder {} belongs to root, not to nobody", folder.display())
+            format!("the data directory {} belongs to root, not to nobody", folder.display())
         );
         assert_eq!(
             refusal.hint,
-            "chown it to nobody, or name another folder in the service's `data`"
+            "chown it to nobody, or name another directory in the service's `data`"
         );
         assert_eq!(owner(&folder), 0);
         fs::write(root.path().join("file"), "").unwrap();
         let refusal = make_folder(&root.path().join("file/x"), Some(user(nobody))).unwrap_err();
-        assert!(refusal.reason.contains("opening folder `file`: Not a directory"), "{refusal}");
+        assert!(refusal.reason.contains("opening directory `file`: Not a directory"), "{refusal}");
     }
 
     #[test]
@@ -299,18 +301,18 @@ mod tests {
                 refusal.reason.contains("`data` on the way there is a link of nobody"),
                 "{refusal}"
             );
-            // Root's own link, moved to where somebody else may write, is no better.
+            // A symlink owned by root is refused too if another user can write to its directory.
             fs::remove_file(&link).unwrap();
             symlink(&victim, &link).unwrap();
             assert!(make_folder(&folder, Some(user(nobody))).is_err());
             fs::remove_file(&link).unwrap();
         }
         assert_eq!((owner(&victim), fs::read_dir(&victim).unwrap().count()), (0, 0));
-        // Nor is one given away that it put in place of the one that was just made.
+        // A directory that the service swapped in for the newly created one keeps its owner.
         fs::write(victim.join("shadow"), "").unwrap();
         assert_eq!(give(fs::File::open(&victim).unwrap().as_fd(), user(nobody)), Err(Errno::EPERM));
         assert_eq!(owner(&victim), 0);
-        // Nor does a folder of its own that it handed to another come back by itself.
+        // If the service gave its directory to another user, the agent does not take it back.
         chown(&own, Some(1), None).unwrap();
         assert!(make_folder(&own, Some(user(nobody))).is_err());
     }

@@ -1,5 +1,5 @@
-//! The agent's data folder: its lock, who the agent is, and what the target should run as it was
-//! sent last. Blocking. Must not know what pipelines keep in it.
+//! The agent's data directory: its lock, the agent's identity, and the last desired state that a
+//! server sent. Blocking.
 
 use std::{
     collections::BTreeSet,
@@ -30,36 +30,36 @@ use swell_system::{
     files::{FileError, failed},
 };
 
-/// What the agent's own files begin with.
+/// The magic bytes at the start of the agent's own files.
 pub(super) const MAGIC: &Magic = b"SWELLAG1";
 
-/// The folder with an empty file for each pipeline that has left, until state has the report that
-/// says so.
+/// The directory with an empty marker file for each pipeline that has left this target. A marker
+/// stays until the servers have acknowledged the report that the pipeline stopped.
 pub(super) const STOPPED: &str = "stopped";
 
-/// Who an agent is to its servers.
+/// The identity that an agent presents to its servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
-    /// Stays as long as the data folder.
+    /// Stays the same for the lifetime of the data directory.
     pub id: AgentId,
-    /// Orders the agent's starts: when it started in milliseconds since 1970, or one more than the
-    /// last where the clock says no more. A machine that was put back to an older snapshot has
-    /// forgotten its last starts, and begins after them all the same.
+    /// Orders the agent's starts. It is the start time in milliseconds since 1970, or the previous
+    /// incarnation plus one if that is greater. A machine restored from an older snapshot has
+    /// forgotten its latest starts, but the clock still gives it a higher number.
     pub incarnation: u64,
 }
 
-/// A data folder that no other agent uses while this lives.
+/// A data directory that is locked against other agents until this value is dropped.
 pub(super) struct DataFolder {
-    /// Absolute, since links and shims name it whatever the working directory is later.
+    /// The absolute path, so that symlinks and shims do not depend on the working directory.
     pub path: PathBuf,
     _lock: Flock<File>,
 }
 
 impl DataFolder {
-    /// Makes the folder where it is missing, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
-    /// When it cannot be made or another agent has it.
+    /// When the directory cannot be created or another agent holds its lock.
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         let path = path.canonicalize().map_err(failed("resolve", path))?;
@@ -83,14 +83,14 @@ impl DataFolder {
         Ok(Self { path, _lock: lock })
     }
 
-    /// A few characters that stand for the folder.
+    /// A short hash of the directory's path.
     pub fn tag(&self) -> String {
         Digest::of(self.path.as_os_str().as_bytes()).short()
     }
 
-    /// Begins another incarnation, which is on disk when this returns. An identity that cannot be
-    /// read or written is replaced by a new one: the number of an incarnation is never used twice
-    /// with one id.
+    /// Begins a new incarnation, which is on disk when this returns. An identity that cannot be
+    /// read or written is replaced by a new one, so that one id never uses an incarnation number
+    /// twice.
     ///
     /// # Errors
     /// When the system has no random bytes.
@@ -106,8 +106,8 @@ impl DataFolder {
         };
         match checksummed_file::save(&path, MAGIC, &identity) {
             Ok(()) => Ok(identity),
-            // A full disk must not keep an agent away; servers take it for another one until it can
-            // be saved.
+            // A full disk must not keep the agent from starting. Servers treat it as a different
+            // agent until its identity can be saved.
             Err(error) => {
                 tracing::warn!(%error, "failed to save the agent's identity, using one for this run alone");
                 new_identity()
@@ -115,11 +115,11 @@ impl DataFolder {
         }
     }
 
-    /// What the target should run, as it was sent last; `None` when nothing was, or when that is
-    /// damaged.
+    /// Loads the last desired state that a server sent. Returns `None` if there is none or the file
+    /// is damaged.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the file cannot be read.
     pub fn load_desired(&self) -> Result<Option<DesiredTarget>, AgentError> {
         match checksummed_file::load(&self.path.join("desired"), MAGIC) {
             Ok(desired) => Ok(desired),
@@ -131,10 +131,10 @@ impl DataFolder {
         }
     }
 
-    /// The pipelines of which something is recorded.
+    /// The pipelines that have a directory or a stop marker.
     ///
     /// # Errors
-    /// When the folder cannot be read.
+    /// When the data directory cannot be read.
     pub fn pipelines(&self) -> Result<BTreeSet<PipelineName>, AgentError> {
         let mut pipelines = BTreeSet::new();
         for folder in ["pipelines", STOPPED] {
@@ -146,15 +146,15 @@ impl DataFolder {
     }
 }
 
-/// Saves what the target should run in the data folder `path`.
+/// Saves the desired state in the data directory `path`.
 ///
 /// # Errors
-/// When it cannot be written.
+/// When the file cannot be written.
 pub(super) fn save_desired(path: &Path, desired: &DesiredTarget) -> Result<(), Error> {
     checksummed_file::save(&path.join("desired"), MAGIC, desired)
 }
 
-/// Names of what is in `folder`; none where it is missing.
+/// The names of the entries in `folder`. A missing directory counts as empty.
 pub(super) fn names_in(folder: &Path) -> Result<Vec<String>, FileError> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -169,7 +169,8 @@ fn new_identity() -> Result<Identity, AgentError> {
     Ok(Identity { id: AgentId(hex::encode(bytes)), incarnation: unix_ms() })
 }
 
-/// A folder through which other programs, such as a web server, reach releases, whatever the umask.
+/// Creates a world-readable directory, regardless of the umask, so that other programs such as a
+/// web server can reach releases through it.
 pub(super) fn make_open_folder(path: &Path) -> std::io::Result<()> {
     fs::create_dir_all(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))
@@ -205,7 +206,7 @@ mod tests {
         let forgotten =
             [begin(root.path()), begin(root.path())].map(|identity| identity.incarnation);
         fs::write(&identity, snapshot).unwrap();
-        // The starts of a machine are further apart than these.
+        // Wait for the clock to catch up. Real starts are further apart than those in this test.
         while unix_ms() <= forgotten[1] {
             std::thread::yield_now();
         }
@@ -235,7 +236,7 @@ mod tests {
     fn identity_that_cannot_be_saved_is_never_used_twice() {
         let root = tempfile::tempdir().unwrap();
         let first = begin(root.path());
-        // In place of the file that is written first stands a folder.
+        // A directory in place of the temporary file makes saving fail.
         fs::create_dir(root.path().join("incarnation.tmp")).unwrap();
         let (second, third) = (begin(root.path()), begin(root.path()));
         assert!(first.id != second.id && second.id != third.id);

@@ -1,23 +1,23 @@
-//! The rules of converging: what is desired, recorded and observed gives the next step, and how far
-//! things have come. Pure: no clock, no I/O. Must not know how steps are taken.
+//! The convergence rules. From the desired, recorded and observed state they derive the next step
+//! and the pipeline's progress. Pure: no clock, no I/O.
 //!
-//! One step at a time: whoever takes it asks again afterwards. The order in which the rules stand
-//! is their priority.
+//! The rules return one step at a time, and the caller asks again after taking it. Rules that come
+//! earlier in the code have priority.
 //!
-//! A release starts as a whole. Its services that start beside come first, then, when all of those
-//! are proven, those that start in place; when every service is proven one switch makes the new
-//! instances current and the others leave. Should a new instance fail before that, those that
-//! started beside leave again and what was current stays.
+//! A release starts as a whole. The services that start beside their old instances come first. Once
+//! all of them are proven healthy, the services that start in place follow. When every service is
+//! proven, a single switch makes the new instances current, and the others leave. If a new instance
+//! fails before the switch, the new instances that started beside leave, and the current ones stay.
 //!
-//! The switch keeps the old instances warm that the release names as running beside it. When their
-//! release is desired again they count as its new instances, except that they are proven already,
-//! take traffic at once, and stay when a sibling fails.
+//! The switch keeps old instances warm if the release asks for them to run beside it. When their
+//! release is desired again, they count as its new instances, with three differences: they are
+//! already proven, they take traffic at once, and they stay when a sibling fails.
 //!
-//! - `view`: what a decision depends on
-//! - `step`: what it may be
+//! - `view`: the inputs of a decision
+//! - `step`: the possible decisions
 //! - `departure`: how instances leave
-//! - `warm`: what becomes of instances that run beside their successors
-//! - `status`: whether instances are proven, and what is reported of them
+//! - `warm`: the rules for instances that run beside their successors
+//! - `status`: whether instances are proven, and which state is reported for them
 
 mod departure;
 mod status;
@@ -51,8 +51,8 @@ use swell_model::{
     rollout::assignment::{DesiredRelease, DesiredService},
 };
 
-/// So often in a row a step must have failed until that is reported, and others no longer count on
-/// the end of its instance.
+/// Consecutive failures after which a step is reported as stuck. From then on, other services no
+/// longer expect the step's instance to exit.
 pub(super) const STUCK_AFTER_FAILED_STEPS: u32 = 3;
 
 /// Decides what to do next.
@@ -76,9 +76,9 @@ pub(super) fn next(view: &View<'_>) -> Next {
     step.map_or(Next::Wait(alarm.at), Next::Do)
 }
 
-/// Whether `step` may have the last space of a full disk: it leads back to a release that has
-/// served here, or to none. A new release, or one that is started again, may be what fills the
-/// disk.
+/// Whether `step` may use the ballast's space on a full disk. That is allowed when the target
+/// returns to a release that has served here, or stops the pipeline. It is not allowed for a new
+/// release or a restart, which may be the cause of the full disk.
 pub(super) fn may_use_ballast(view: &View<'_>, step: &Step) -> bool {
     let has_served = |release: &DesiredRelease| view.journal.activated.contains(&release.artifact);
     !matches!(step, Step::Restart(_)) && view.desired.release().is_none_or(has_served)
@@ -94,7 +94,8 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if let Some(step) = kept_instances(view, release, alarm) {
         return Some(step);
     }
-    // Of a release that is desired no more. In place the next one takes its place.
+    // New instances of a release that is no longer desired leave. Those that started in place stay
+    // until their successor replaces them.
     let stale = |instance: &&Instance| {
         instance.role == Role::New && !is_desired(instance) && starts_beside(&instance.settings)
     };
@@ -113,13 +114,14 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             {
                 return Some(Step::Fail { id: instance.id, fault });
             }
-            // In place or taken back, and reported already: stopped, so that it is started again.
+            // The failure is already reported, and the instance stays because it started in place
+            // or was taken back. Stop it, so that it is restarted.
             if let Process::Up { stopping: false, .. } = view.process(instance) {
                 return Some(Step::Stop(instance.id));
             }
         }
     }
-    // Also where its instances exist: they need them to start again.
+    // Fetch secrets even if the instances exist, because a restart needs them.
     if view.lacks_secrets && !view.is_refused && !view.fetching && alarm.is_due(view.hold_until) {
         return Some(Step::Fetch);
     }
@@ -133,7 +135,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         release.services.keys().filter(|service| ready(service)).collect();
     let is_complete = !release.services.is_empty() || view.has_files(release);
     if ready.len() == release.services.len() && is_complete {
-        // The secrets may show that an instance which was taken back is outdated.
+        // Wait for the secrets: they may show that an instance which was taken back is outdated.
         if view.lacks_secrets
             && !view.is_refused
             && view.staying().any(|instance| instance.is_kept() && is_desired(instance))
@@ -152,7 +154,8 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         .services
         .iter()
         .all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
-    // A failure in place sends those away that started beside, after they were proven.
+    // When an in-place instance fails, the instances that started beside leave, although they were
+    // already proven.
     let has_failed_in_place = view
         .journal
         .attempt
@@ -169,7 +172,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if (missing().next().is_none() && is_complete) || !alarm.is_due(view.hold_until) {
         return None;
     }
-    // Before anything is fetched, or stopped to make room.
+    // Check the policy before anything is fetched, or stopped to make room.
     if view.is_refused {
         return Some(Step::Refuse);
     }
@@ -186,7 +189,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             Ok(Some(ports)) if !must_wait => {
                 return Some(Step::Start { service: service.clone(), ports });
             }
-            // Those that leave have the ports, or one that is warm.
+            // The ports are held by leaving instances or by a warm one.
             Ok(ports) => {
                 if let Some(leave) = give_way(view, service).filter(|_| ports.is_none()) {
                     return Some(leave);
@@ -220,8 +223,9 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     None
 }
 
-/// Starts a service in place that has nothing in its way. No failure holds that back, since nothing
-/// serves in its place. It happens once: the instance stays when it fails, and `restarts` paces it.
+/// Starts an in-place service that has no instance in its way. The backoff after a failure does not
+/// delay this, because nothing serves in the meantime. It happens only once: a failed instance
+/// stays in the journal, and `restarts` paces its restarts.
 fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
     if view.is_refused || view.lacks_secrets || !view.has_files(release) {
         return None;
@@ -241,9 +245,12 @@ fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
     })
 }
 
-/// Whether `instance` must be gone before `service` of `release` starts. In place that is each of
-/// the service, and each of another release that has one of its fixed ports. Beside it is only the
-/// latter, and only if it started in place under another name: others may share the port.
+/// Whether `instance` must be gone before `service` of `release` starts.
+///
+/// An in-place service waits for all its own instances, and for instances of other releases that
+/// hold one of its fixed ports. A service that starts beside waits only for the second kind, and
+/// only if that instance belongs to a different service that starts in place. Other instances may
+/// share the port.
 fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &ServiceName) -> bool {
     let Some(settings) = release.services.get(service) else { return false };
     let has_fixed_port = settings
@@ -259,8 +266,8 @@ fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &Servic
     }
 }
 
-/// Says that the service waits for instances none of which could be cleared away. Otherwise it need
-/// not wait for long.
+/// Reports the service as blocked if all leaving instances that it waits for are stuck. Returns
+/// `None` otherwise, because the wait will be short.
 fn blocked(
     view: &View<'_>,
     service: &ServiceName,
@@ -273,11 +280,11 @@ fn blocked(
     is_blocked.then(|| Step::Blocked { service: service.clone(), by })
 }
 
-/// A free number for each port; `None` while instances of the service have all of one. See
-/// [`free_port`].
+/// Picks a free number for each port of the service. Returns `None` while the service's instances
+/// hold all numbers of some port. See [`free_port`].
 ///
 /// # Errors
-/// The port that has no number at all on this target.
+/// The name of a port that has no number at all on this target.
 fn free_ports(
     view: &View<'_>,
     service: &ServiceName,
@@ -293,7 +300,7 @@ fn free_ports(
             instances.filter_map(|instance| instance.ports.get(port)).copied().collect();
         let free = match numbers[..] {
             [] => return Err(port.clone()),
-            // A fixed port: a program that starts beside itself shares it.
+            // A fixed port. A service that starts beside its old instance shares the port with it.
             [number] => (starts_beside(settings) || !own.contains(&number)).then_some(number),
             _ => free_port(numbers, &own, &taken, view.port_range),
         };
@@ -304,7 +311,7 @@ fn free_ports(
     Ok(Some(ports))
 }
 
-/// Starts what should run and does not.
+/// Restarts an instance that should be running but is down.
 fn restarts(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
     let due = |instance: &&Instance| {
         let observed = view.observed(instance);
@@ -318,7 +325,7 @@ fn restarts(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
     view.staying().chain(unconfirmed).find(due).map(|instance| Step::Restart(instance.id))
 }
 
-/// Removes a release that is not desired, not run and not among the last ones.
+/// Removes a release that is not desired, has no instances, and was not recently active.
 fn removals(view: &View<'_>) -> Option<Step> {
     if matches!(view.desired, Desired::Unknown) || view.fetching {
         return None;
@@ -332,19 +339,19 @@ fn removals(view: &View<'_>) -> Option<Step> {
     view.on_disk.iter().find(|digest| !is_needed(digest)).map(|digest| Step::Remove(*digest))
 }
 
-/// So often in a row an instance may be killed until that counts as its own fault: a program may
-/// have itself killed, by its watchdog, say.
+/// Consecutive kills that are not blamed on the instance. Further kills count as its own fault,
+/// because a program can get itself killed, for example by its watchdog.
 const KILLS_EXCUSED: u32 = 3;
 
-/// Whether the end of a process, which nobody asked for, tells against its release. `was_killed`:
-/// somebody else killed it, or its shim. `deaths`: how often in a row it ended before it was
-/// stable, this time included.
+/// Whether an unexpected exit counts against the process's release. `was_killed` is true if someone
+/// else killed the process or its shim. `deaths` counts the consecutive exits before the process
+/// was stable, including this one.
 pub(super) fn is_own_fault(was_killed: bool, deaths: u32) -> bool {
     !was_killed || deaths > KILLS_EXCUSED
 }
 
-/// Deaths in a row after a process that lived for `lived_ms` ended, and when the instance may start
-/// again.
+/// Returns the new count of consecutive deaths and the earliest restart time, after the exit of a
+/// process that lived for `lived_ms`.
 pub(super) fn after_end(deaths: u32, lived_ms: u64, now: u64, timing: &Timing) -> (u32, u64) {
     let deaths = if lived_ms >= timing.stable_after.0 { 1 } else { deaths.saturating_add(1) };
     (deaths, now.saturating_add(backoff_ms(deaths, timing.restart_first, timing.restart_most)))

@@ -1,5 +1,4 @@
-//! Brings a release to the disk: obtains its archive and unpacks it. Must not know where the
-//! archive comes from, nor what happens with the release afterwards.
+//! Delivers a release to the disk: obtains its archive from the distributor and unpacks it.
 
 use std::{
     fs::{self, File},
@@ -23,11 +22,11 @@ use swell_system::error_chain::chain;
 /// How long an upload of output may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The servers, as a source of bytes.
+/// The servers to download from and upload to.
 #[derive(Clone)]
 pub(super) struct Origin {
     pub client: reqwest::Client,
-    /// Base addresses, the likeliest first.
+    /// Base URLs, starting with the server most likely to answer.
     pub servers: Vec<String>,
 }
 
@@ -37,7 +36,8 @@ pub(super) struct Origin {
 pub(super) struct DeliverError {
     pub reason: String,
     pub hint: String,
-    /// Whether it may succeed by itself: then the release has not failed yet.
+    /// Whether a retry may succeed without intervention. If so, the release does not count as
+    /// failed yet.
     pub retryable: bool,
 }
 
@@ -54,13 +54,13 @@ const DAMAGED: &str =
 const DISK_FULL: &str = "free some space on this target, or give it a larger disk";
 const DISK_BROKEN: &str = "check the disk of this target";
 
-/// The folder into which `pipeline` unpacks `artifact`.
+/// The directory into which `pipeline` unpacks `artifact`.
 pub(super) fn release_dir(data_dir: &Path, pipeline: &PipelineName, artifact: Digest) -> PathBuf {
     data_dir.join("pipelines").join(pipeline.as_str()).join("releases").join(artifact.hex())
 }
 
-/// Fetches and unpacks what this target lacks of `release`: the layers of its images, and its
-/// artifact into `folder`. `stop` ends the fetching.
+/// Fetches and unpacks the missing parts of `release`: the layers of its images, and its artifact,
+/// which goes into `folder`. `stop` cancels the fetch.
 pub(super) async fn deliver(
     distributor: &Distributor,
     layers: &Layers,
@@ -111,7 +111,7 @@ async fn run_blocking(
 }
 
 fn not_unpacked(error: &io::Error) -> DeliverError {
-    let otherwise = "make the image again and import it; the agent's data folder must be on a file system that can hold an overlay";
+    let otherwise = "make the image again and import it; the agent's data directory must be on a file system that can hold an overlay";
     let hint = if error.kind() == io::ErrorKind::StorageFull { DISK_FULL } else { otherwise };
     DeliverError::new(format!("failed to unpack a layer of the image: {error}"), hint, false)
 }
@@ -142,7 +142,7 @@ fn lay_out(archive: &Obtained, folder: &Path) -> Result<(), DeliverError> {
         .and_then(|()| File::open(archive.path()));
     let file = opened.map_err(|error| DeliverError::new(error.to_string(), DISK_BROKEN, false))?;
     match unpack(file, folder, &Limits::of(&archive.manifest)) {
-        // By an attempt that was interrupted just afterwards.
+        // If the directory exists, an earlier attempt was interrupted just after unpacking.
         Ok(_) | Err(UnpackError::Exists(_)) => {}
         Err(error) => {
             let hint = match error {
@@ -157,7 +157,7 @@ fn lay_out(archive: &Obtained, folder: &Path) -> Result<(), DeliverError> {
     Ok(())
 }
 
-/// Puts output into the content store, if a server takes it. Best effort.
+/// Uploads output to the content store of the first server that accepts it. Best effort.
 pub(super) async fn upload(origin: &Origin, bytes: Vec<u8>) -> Option<Digest> {
     let digest = Digest::of(&bytes);
     for server in &origin.servers {

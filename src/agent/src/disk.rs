@@ -1,4 +1,4 @@
-//! Small helpers for work on the disk. Must not know what the files mean.
+//! Small helpers for file system work.
 
 use std::{fs, io, path::Path};
 
@@ -18,14 +18,14 @@ where
     Ok(tokio::task::spawn_blocking(work).await.map_err(|_| StepError::Stopping)??)
 }
 
-/// Ends whatever runs under the shim in `dir` and removes the folder.
+/// Kills all processes under the shim in `dir` and removes the directory.
 pub(super) async fn remove_shim(dir: &Path) -> Result<(), StepError> {
     runtime::clear(dir).await?;
     let dir = dir.to_owned();
     blocking(move || ignore_missing(fs::remove_dir_all(&dir)).map_err(failed("remove", &dir))).await
 }
 
-/// Takes a file that is not there for one that was removed.
+/// Treats a "not found" error as a successful removal.
 pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -1,6 +1,6 @@
-//! An agent that drains its own target. It asks the servers, and then converges on what they desire
-//! as always: only they know when no gateway sends requests any more. Must not know how instances
-//! stop.
+//! Lets an agent drain its own target. The agent asks the servers for the drain and then converges
+//! on their desired state as usual, because only the servers know when gateways have stopped
+//! sending requests.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use tokio::time::{sleep, timeout};
 
 use super::{context::Context, data_folder::names_in, options::AgentError};
 
-/// Time for opening a session and for the answer of its server.
+/// Timeout for opening a session and getting the server's answer.
 const ASKED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Time for all instances to drain and stop.
+/// Timeout for all instances to drain and stop.
 const STOPPED_WITHIN: Duration = Duration::from_secs(3600);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Ends when nothing is left of any pipeline and the servers know it.
+/// Requests the drain. Returns when all pipelines are gone and the servers have acknowledged that.
 pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
     let asked = timeout(ASKED_WITHIN, ask(context))
         .await
@@ -41,7 +41,8 @@ pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
     Ok(())
 }
 
-/// Asks the server of the session, once there is one: only then is the target sure to exist.
+/// Waits for a session and asks its server for the drain. Without a session, the servers may not
+/// know the target yet.
 async fn ask(context: &Context) -> Result<(), String> {
     let mut servers = context.server.subscribe();
     let server = servers

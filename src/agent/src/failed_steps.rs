@@ -1,5 +1,4 @@
-//! Steps that fail: when they are taken again, and what is reported of those that keep failing.
-//! Must not know what a step does.
+//! Handles failed steps: when they are retried, and how repeated failures are reported.
 
 use super::{
     decide::{Observed, STUCK_AFTER_FAILED_STEPS},
@@ -12,7 +11,7 @@ use swell_model::fleet::observation::TargetFailure;
 use swell_system::error_chain::chain;
 
 impl Pipeline {
-    /// Counts a failed step against the instance that alone is to blame, or else against the
+    /// Counts a failed step against the instance that is solely to blame, or else against the
     /// pipeline.
     pub(super) fn on_failed_step(&mut self, error: &StepError, of_one: Option<u64>) {
         self.log_failed_step(error);
@@ -23,8 +22,8 @@ impl Pipeline {
         }
     }
 
-    /// Holds back steps of one instance after one failed, ever longer; the others do not wait for
-    /// it.
+    /// Delays the next step of an instance after a failed one, with growing backoff. Other
+    /// instances are not delayed.
     fn postpone(&mut self, id: u64) {
         let (now, timing) = (self.context.now(), self.context.timing);
         let observed = self.observed.entry(id).or_insert(Observed::down(now));
@@ -33,10 +32,10 @@ impl Pipeline {
         observed.retry_at = now + wait_ms.max(FAILED_STEP_PAUSE.as_millis() as u64);
     }
 
-    /// The failure to report while a step keeps failing. It says nothing of the release, and the
-    /// journal may be what cannot be written.
+    /// The failure to report while a step keeps failing. It is not recorded in the journal, because
+    /// the release is not at fault and the journal may be unwritable.
     pub(super) fn step_failure(&self) -> Option<TargetFailure> {
-        // A warm instance that cannot be restarted holds nothing up, and is reported as unhealthy.
+        // A warm instance that cannot be restarted blocks nothing, and is reported as unhealthy.
         let is_warm =
             |id: u64| self.journal.instance(id).is_some_and(|instance| instance.role == Role::Warm);
         let others = self.observed.iter().filter(|(id, _)| !is_warm(**id));

@@ -1,5 +1,5 @@
-//! What is kept of a failure, for `swell why`: how the process ended, what the last probe answered,
-//! the end of its output. Blocking where it reads. Must not know what follows from a failure.
+//! The details of a failure that are kept for `swell why`: how the process exited, the result of
+//! the last probe, and the tail of the output. Functions that read files block.
 
 use std::path::Path;
 
@@ -14,34 +14,34 @@ use swell_sandbox::{
     spool::SpoolReader,
 };
 
-/// Most bytes of output in a report.
+/// Maximum bytes of output in a report.
 pub(super) const OUTPUT_SHORT_BYTES: usize = 4 << 10;
-/// Most bytes of output in the content store.
+/// Maximum bytes of output that are uploaded to the content store.
 pub(super) const OUTPUT_LONG_BYTES: usize = 64 << 10;
-/// A release that fails again and again has its output sent to the content store so often at most:
-/// it keeps what it gets.
+/// Minimum interval between uploads of output for a release that keeps failing, because the content
+/// store retains every upload.
 const OUTPUT_EVERY: Millis = Millis::from_secs(600);
-/// Most bytes of one text of a report.
+/// Maximum length of each text in a report, in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-/// What was last seen of an instance.
+/// The last observations of an instance, from which a failure is explained.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSeen {
-    /// The end of its process; `None` while it runs.
+    /// How the process exited. `None` while it runs.
     pub exit: Option<ExitRecord>,
-    /// What the last probe that failed answered.
+    /// The result of the last failed probe.
     pub probe: Option<String>,
-    /// Whether the disk was full when it ended without a word.
+    /// Whether the disk was full when the process vanished without an exit record.
     pub disk_full: bool,
-    /// Why it was not even started.
+    /// The reason why the instance was never started.
     pub refusal: Option<Refusal>,
-    /// The end of its output.
+    /// The tail of the instance's output.
     pub output: Vec<u8>,
 }
 
 impl LastSeen {
-    /// Whether something outside killed the instance or its shim, as far as can be told: neither a
-    /// limit nor a full disk explains its end.
+    /// Whether the instance or its shim appears to have been killed from outside, meaning that
+    /// neither a limit nor a full disk explains the exit.
     pub fn was_killed(&self) -> bool {
         match &self.exit {
             _ if self.refusal.is_some() => false,
@@ -55,7 +55,7 @@ impl LastSeen {
     }
 }
 
-/// The last [`OUTPUT_LONG_BYTES`] of what the shim in `dir` kept.
+/// The last [`OUTPUT_LONG_BYTES`] of the output that the shim in `dir` spooled.
 pub(super) fn output_tail(dir: &Path) -> Vec<u8> {
     let mut bytes = Vec::new();
     let reader = SpoolReader::open_tail(dir, OUTPUT_LONG_BYTES as u64);
@@ -72,24 +72,25 @@ pub(super) fn output_tail(dir: &Path) -> Vec<u8> {
     bytes
 }
 
-/// Output in the content store. It stands for all failures of its release until [`OUTPUT_EVERY`] is
-/// over, so that a release which crashes on and on, also between moments of health, fills no store.
+/// Output that was uploaded to the content store. All failures of the release refer to it until
+/// [`OUTPUT_EVERY`] has passed. This keeps a crash loop from filling the store, even if the release
+/// is briefly healthy between crashes.
 #[derive(Debug, Clone)]
 pub(super) struct UploadedOutput {
     pub release: ReleaseId,
     pub digest: Digest,
-    /// Monotonic, in milliseconds.
+    /// The time of the upload, in monotonic milliseconds.
     pub at: u64,
 }
 
 impl UploadedOutput {
-    /// Whether failures of `release` name it, instead of having their own output uploaded.
+    /// Whether failures of `release` refer to this upload instead of uploading their own output.
     pub fn stands_for(&self, release: &ReleaseId, now: u64) -> bool {
         self.release == *release && now.saturating_sub(self.at) <= OUTPUT_EVERY.0
     }
 }
 
-/// Whether a failure's output is longer than a report takes.
+/// Whether a failure's output is too long for a report.
 pub(super) fn is_long(output: &[u8]) -> bool {
     output.len() > OUTPUT_SHORT_BYTES
 }
@@ -109,7 +110,7 @@ pub(super) fn exit_text(record: &ExitRecord) -> String {
     }
 }
 
-/// What is reported of a fault.
+/// Builds the failure to report for an instance's fault.
 pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> TargetFailure {
     let (reason, hint) = explain(instance, fault, seen);
     TargetFailure {
@@ -123,7 +124,7 @@ pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
     }
 }
 
-/// A failure that is no instance's.
+/// Builds a failure that does not belong to any instance.
 pub(super) fn failure_without_instance(reason: String, hint: String) -> TargetFailure {
     let (reason, hint) = (cut(reason), cut(hint));
     TargetFailure {
@@ -251,7 +252,7 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
     image.filter(|_| needs_root).map(|_| hint.to_owned())
 }
 
-/// The hint for a probe that never passed, by its last answer.
+/// The hint for a probe that never passed, chosen from its last result.
 fn hint_of_answer(answer: &str) -> &'static str {
     match answer.split_once(" answered ").and_then(|(_, status)| status.get(..3)) {
         Some("400" | "403" | "421") => {
@@ -273,7 +274,7 @@ fn hint_of_answer(answer: &str) -> &'static str {
 fn short(output: &[u8]) -> String {
     let from = output.len().saturating_sub(OUTPUT_SHORT_BYTES);
     let mut text = String::from_utf8_lossy(&output[from..]).into_owned();
-    // What is not UTF-8 grew: three bytes for one.
+    // Trim again, because each invalid UTF-8 byte became a three-byte replacement character.
     text.drain(..text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_SHORT_BYTES)));
     text
 }

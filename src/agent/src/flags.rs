@@ -1,5 +1,5 @@
-//! The feature flags of this target, kept on its disk so that they outlast the servers and the
-//! agent. Must not know how services ask.
+//! The feature flags of this target. They are stored on disk, so that they survive server outages
+//! and agent restarts.
 
 use std::{
     collections::BTreeMap,
@@ -21,8 +21,8 @@ use swell_model::{
 use swell_security::hook_signatures::hmac_sha256;
 use swell_system::{checksummed_file, files::failed};
 
-/// Where services reach this agent. Running instances have it in their environment, so it stays the
-/// same across restarts.
+/// The address at which services read their flags from this agent. Running instances have it in
+/// their environment, so it stays the same across agent restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FlagAddress {
     port: u16,
@@ -49,7 +49,7 @@ impl FlagAddress {
     pub fn deployment_of(&self, token: &str) -> Option<(EnvironmentName, PipelineName)> {
         let mut parts = token.split('~');
         let (environment, pipeline) = (parts.next()?, parts.next()?);
-        // Hashes are compared, so that the time taken says nothing about the right token.
+        // Compare hashes, so that the timing reveals nothing about the correct token.
         let hash =
             |text: &str| hex::encode(hmac_sha256(&self.secret, &[b"compare", text.as_bytes()]));
         (hash(token) == hash(&self.token(environment, pipeline)))
@@ -70,7 +70,7 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    /// Reads the flags in the data folder, and opens the port on which services read them.
+    /// Loads the flags from the data directory, and opens the port on which services read them.
     /// Blocking.
     pub fn open(data_dir: &Path) -> Result<(Self, TcpListener), AgentError> {
         let path = data_dir.join("flags");
@@ -88,7 +88,7 @@ impl Flags {
         let (port, listener) =
             listener.and_then(with_port).map_err(failed("open a port for", &path))?;
         if port != before {
-            // Whoever has the old port may have been sent tokens.
+            // Change the key: the program that now holds the old port may have received tokens.
             getrandom::fill(&mut saved.address.secret).map_err(AgentError::Random)?;
             saved.address.port = port;
             save(&path, &saved);
@@ -105,7 +105,7 @@ impl Flags {
         self.saved.borrow().sets.get(deployment).map(|(_, values)| Arc::clone(values))
     }
 
-    /// Takes what a server sent, unless that server is behind the one that spoke last.
+    /// Stores the values that a server sent, unless the stored values have a newer state version.
     pub fn update(&self, version: StateVersion, values: Arc<FlagValues>) {
         self.saved.send_if_modified(|saved| {
             let place = (values.environment.clone(), values.pipeline.clone());

@@ -1,5 +1,5 @@
-//! The agent itself: one for each data folder, with its session and a task for each pipeline. Must
-//! not know how a pipeline converges.
+//! The agent's top level. There is one agent for each data directory, with one session and a task
+//! for each pipeline.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,7 +48,7 @@ use swell_system::files::failed;
 
 /// The pause before the task of a pipeline that panicked is started again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
-/// What isolation needs to run instances, as `sandbox::isolation` names it.
+/// The isolation checks that must pass to run instances, by their names in `sandbox::isolation`.
 const NEEDED: [&str; 5] =
     ["root", "control groups", "resource limits", "seccomp", "read-only mounts"];
 
@@ -67,12 +67,12 @@ struct Task {
 }
 
 impl Agent {
-    /// Takes the data folder, begins another incarnation, and reads what was desired last. Blocks
-    /// for some ten milliseconds: it looks at what this machine allows.
+    /// Locks the data directory, begins a new incarnation, and loads the last desired state. Blocks
+    /// for tens of milliseconds while it probes the machine's isolation features.
     ///
     /// # Errors
-    /// When the options are wrong, the folder cannot be used or another agent has it, or instances
-    /// would not be isolated.
+    /// When the options are invalid, the directory is unusable or locked by another agent, or
+    /// instances would not be isolated.
     pub fn open(mut options: AgentOptions, servers: Servers) -> Result<Self, AgentError> {
         options.info.agent_version = env!("CARGO_PKG_VERSION").to_owned();
         let folder = DataFolder::open(&options.data_dir)?;
@@ -106,10 +106,10 @@ impl Agent {
         Ok(Self { context: Arc::new(context), folder, desired, flag_port })
     }
 
-    /// Converges until `stop`. What runs goes on afterwards.
+    /// Converges until `stop` is canceled. Instances keep running afterward.
     ///
     /// # Errors
-    /// When the data folder cannot be read.
+    /// When the data directory cannot be read.
     pub async fn run(mut self, stop: CancellationToken) -> Result<(), AgentError> {
         let mut tasks = BTreeMap::new();
         let recorded = self.folder.pipelines()?;
@@ -133,7 +133,7 @@ impl Agent {
             )
         }));
         let following = watch::Sender::new(self.following());
-        // One waits at most: the session reads no further meanwhile.
+        // At most one desired state is queued. The session stops reading while the queue is full.
         let (offers, mut offered) = mpsc::channel(1);
         let session = tokio::spawn(session::keep(
             self.context.clone(),
@@ -162,11 +162,11 @@ impl Agent {
         Ok(())
     }
 
-    /// Has the servers drain this target, and converges until nothing runs any more, or until
-    /// `stop`.
+    /// Asks the servers to drain this target, and converges until nothing runs or `stop` is
+    /// canceled.
     ///
     /// # Errors
-    /// When it ends before that.
+    /// When the drain does not complete.
     pub async fn drain(self, stop: CancellationToken) -> Result<(), AgentError> {
         let (context, done) = (Arc::clone(&self.context), stop.child_token());
         let drained = async {
@@ -182,7 +182,8 @@ impl Agent {
         self.desired.clone().map(|desired| Following { hash: desired.hash(), desired })
     }
 
-    /// Follows `desired`, saved before, unless it is older than what is followed or the same.
+    /// Saves `desired` and then follows it, unless it is older than the current desired state or
+    /// equal to it. Returns whether the desired state changed.
     async fn follow(&mut self, desired: DesiredTarget) -> bool {
         let offered = desired.state_version;
         if desired.target != self.context.host.info.name {
@@ -205,8 +206,8 @@ impl Agent {
         .await;
         let Ok((saved, desired)) = saved else { return false };
         if let Err(error) = saved {
-            // A full disk must not keep a rollback away: followed all the same, and sent again
-            // after a restart.
+            // A full disk must not block a rollback, so follow the state anyway. The server sends
+            // it again after an agent restart.
             tracing::error!(%error, "failed to save desired state, following it unsaved");
         }
         swell_system::crash::point("agent::desired_saved");
@@ -214,8 +215,8 @@ impl Agent {
         true
     }
 
-    /// Tells each pipeline's task what is desired of it; `known` are those that need a task
-    /// although nothing is desired.
+    /// Sends each pipeline's task its assignment. `known` lists pipelines that need a task even if
+    /// nothing is desired for them.
     fn spread(
         &self,
         known: BTreeSet<PipelineName>,
@@ -246,7 +247,7 @@ impl Agent {
                 }
             }
         };
-        // A rollout that assigned nothing to run waits for an answer too.
+        // A rollout that assigned nothing to run still waits for a report.
         let assigned = self
             .desired
             .iter()
@@ -274,7 +275,7 @@ impl Agent {
     }
 }
 
-/// Runs the task of a pipeline and starts it again when it panics: the target keeps its agent.
+/// Runs the task of a pipeline and restarts it after a panic, so that the agent keeps working.
 async fn keep_running(
     context: Arc<Context>,
     name: PipelineName,
@@ -334,12 +335,12 @@ fn open_distributor(
     }))
 }
 
-/// The ports that instances had when the last agent ended, known before any pipeline starts another
-/// one. Also keeps their `layers`.
+/// Loads the ports that instances held when the previous agent exited, so that they are known
+/// before any pipeline starts an instance. Also marks those instances' layers as kept in `layers`.
 fn recorded_ports(folder: &DataFolder, layers: &Layers) -> Result<PortsInUse, AgentError> {
     let ports = PortsInUse::default();
     for name in folder.pipelines()? {
-        // Where it cannot be read, the task of the pipeline says so and tries again.
+        // If the journal is unreadable, the pipeline's task logs the error and retries.
         if let Ok(journal) = load_journal(&folder.path.join("pipelines").join(name.as_str())) {
             ports.record(&name, &journal);
             layers.keep(&name, journal.layers());

@@ -1,8 +1,9 @@
-//! The ids under which the services of pipelines run. Blocking. Must not know what runs under them.
+//! Allocates the user ids under which the services of each pipeline run. Blocking.
 //!
-//! The agents of a machine share one folder of claims. A claim is a link, named after the id, to
-//! the folder in which an agent keeps the pipeline: the kernel lets only one of them make it, so
-//! there is no lock. `ID.data` beside it says that the id may own data.
+//! All agents on a machine share one directory of claims. A claim is a symlink that is named after
+//! the id and points to the agent's directory for the pipeline. Only one agent can succeed in
+//! creating the symlink, so no lock is needed. A file `ID.data` next to the claim marks an id that
+//! may own data.
 
 use std::{
     fs::{self, File},
@@ -16,10 +17,10 @@ use nix::unistd::{Group, User};
 use super::policy::IdRange;
 use swell_model::digest::Digest;
 
-/// How many ids are tried until the range counts as used up.
+/// Number of ids that are tried before the range counts as exhausted.
 const TRIES_MAX: usize = 65_536;
 
-/// The folder of claims, and the range that this agent takes new ids from.
+/// The directory of claims, and the range from which this agent takes new ids.
 #[derive(Debug, Clone)]
 pub(super) struct IdClaims {
     pub folder: PathBuf,
@@ -27,11 +28,12 @@ pub(super) struct IdClaims {
 }
 
 impl IdClaims {
-    /// The id of the pipeline in the folder `owner`, claimed now unless it has one. With `has_data`
-    /// it is never given to another.
+    /// Returns the id of the pipeline in the directory `owner`, and claims one if it has none. With
+    /// `has_data`, the id is never given to another pipeline.
     pub fn claim(&self, owner: &Path, has_data: bool) -> io::Result<u32> {
         let id = self.find(owner)?.map_or_else(|| self.claim_free(owner), Ok)?;
-        // A claim without data need not survive a power cut: nothing else of the id does.
+        // A claim without data need not survive a power loss, because nothing else with that id
+        // does.
         if has_data {
             File::create(self.data_mark(id))?;
             File::open(&self.folder)?.sync_all()?;
@@ -39,7 +41,7 @@ impl IdClaims {
         Ok(id)
     }
 
-    /// Gives up the id of a pipeline of which nothing runs any more, unless it may own data.
+    /// Releases the id of a pipeline that no longer runs anything, unless the id may own data.
     pub fn release(&self, owner: &Path) -> io::Result<()> {
         match self.find(owner)? {
             Some(id) if !self.data_mark(id).try_exists()? => {
@@ -67,7 +69,8 @@ impl IdClaims {
     fn claim_free(&self, owner: &Path) -> io::Result<u32> {
         fs::create_dir_all(&self.folder)?;
         let IdRange { first, last } = self.range;
-        // By a hash, so that data which is restored on a like machine finds its owner.
+        // Derive the id from a hash of the path, so that data restored on an identically configured
+        // machine gets the same owner.
         let hash = u32::from_str_radix(&Digest::of(owner.as_os_str().as_bytes()).hex()[..8], 16)
             .map_err(io::Error::other)?;
         let preferred = first + hash % (last - first + 1);

@@ -1,5 +1,5 @@
-//! What is recorded of one pipeline on this target: enough to go on after a crash at any moment.
-//! Plain data; knows nothing of processes.
+//! The journal: the durable state of one pipeline on this target. It holds enough to continue after
+//! a crash at any point. Plain data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,32 +14,32 @@ use swell_model::{
     rollout::assignment::{DesiredRelease, DesiredService},
 };
 
-/// How many activated releases stay on the disk: to these one can go back without moving a byte.
+/// Number of activated releases that stay on disk. A rollback to one of them needs no download.
 pub(super) const RELEASES_KEPT: usize = 3;
 
 /// The record of one pipeline on this target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Journal {
-    /// The highest number given to an instance or a run of one.
+    /// The highest number assigned so far as an instance id or a run number.
     pub last_number: u64,
-    /// The instances that run or should, or leave.
+    /// The instances that are running, should be running, or are leaving.
     pub instances: Vec<Instance>,
-    /// The release that was switched to last.
+    /// The release of the most recent switch.
     pub active: Option<Active>,
-    /// The artifacts of the releases that were switched to, the latest first, each once.
+    /// The artifacts of the activated releases, newest first and without duplicates.
     pub activated: Vec<Digest>,
-    /// The layers of the releases that were switched to, likewise.
+    /// The layers of the activated releases, newest first and without duplicates.
     pub activated_layers: Vec<BTreeSet<String>>,
-    /// How the desired release failed.
+    /// The failures of the desired release, if any.
     pub attempt: Option<Attempt>,
-    /// The step that was followed last, which `attempt` answers.
+    /// The rollout step that was followed last. `attempt` belongs to this step.
     #[serde(default)]
     pub assigned_by: Option<AssignedBy>,
-    /// Number of the last restart that a person asked for and that was begun here.
+    /// The number of the last user-requested restart that this target began.
     pub restart: Option<u64>,
 }
 
-/// The release that was switched to last.
+/// The release of the most recent switch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Active {
     pub release: ReleaseId,
@@ -48,7 +48,7 @@ pub(super) struct Active {
     pub services: BTreeSet<ServiceName>,
 }
 
-/// How the attempts at one release went.
+/// The outcome of the attempts to run one release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Attempt {
     pub release: ReleaseId,
@@ -56,12 +56,12 @@ pub(super) struct Attempt {
     pub artifact: Digest,
     /// Failed attempts in a row.
     pub failures: u32,
-    /// The run that `failure` is of; `None` when none was started.
+    /// The run that `failure` belongs to. `None` if no process was started.
     pub run: Option<u64>,
-    /// The runs whose failures were reported: one for each instance at most.
+    /// The runs whose failures were reported, at most one for each instance.
     #[serde(default)]
     pub reported_runs: BTreeSet<u64>,
-    /// Whether the release failed; otherwise the failure is only what happened last.
+    /// Whether the release counts as failed. If not, `failure` only describes the latest problem.
     pub failed: bool,
     pub failure: TargetFailure,
 }
@@ -69,59 +69,61 @@ pub(super) struct Attempt {
 /// One instance of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Instance {
-    /// Its number, which stays when it is started again.
+    /// The instance's id, which stays the same across restarts.
     pub id: u64,
-    /// The number of its present process: another one after each start.
+    /// The number of the current process, which changes with each start.
     pub run: u64,
     pub service: ServiceName,
     pub release: ReleaseId,
     pub environment: EnvironmentName,
     pub artifact: Digest,
     pub settings: DesiredService,
-    /// The numbers that it has of those it may have.
+    /// The port numbers that were chosen for this instance from those available to its service.
     pub ports: BTreeMap<PortName, u16>,
     pub role: Role,
-    /// What its departure waits for; of a meaning while it is leaving.
+    /// The confirmation that the instance waits for. Meaningful only while it is leaving.
     pub departure: Departure,
-    /// Whether it was ever reported as serving: then its departure is confirmed and it drains
-    /// before it stops.
+    /// Whether the instance was ever reported as serving. If so, its departure must be confirmed,
+    /// and it drains before it stops.
     pub served: bool,
-    /// How often it was started again.
+    /// Number of times that the instance was restarted.
     pub restarts: u32,
-    /// Whether it is to be replaced as one of another release is: a restart was asked for, or it
-    /// returned with secrets that have changed.
+    /// Whether the instance must be replaced as if it belonged to another release. This is set when
+    /// a restart is requested, or when the instance is taken back and its secrets have changed.
     pub is_outdated: bool,
 }
 
-/// Part that an instance plays.
+/// The role of an instance in its pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Role {
-    /// Of the release that is to be switched to.
+    /// Belongs to the desired release and waits for the switch.
     New,
-    /// Of the release that was switched to.
+    /// Belongs to the active release.
     Current,
-    /// Of an earlier release, and kept running beside the current instance.
+    /// Belongs to an earlier release, and keeps running beside the current instance.
     Warm,
     /// Drains, stops and is forgotten.
     Leaving,
 }
 
-/// What must be confirmed before an instance that leaves may drain. Recorded, so that it is waited
-/// for anew after a restart: servers confirm reports of the agent's present incarnation alone.
+/// The confirmation that a leaving instance needs before it may drain. It is recorded so that a
+/// restarted agent waits for it again, because servers only confirm reports of the agent's current
+/// incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Departure {
-    /// Nothing: it was never reported as serving.
+    /// No confirmation is needed, because the instance was never reported as serving.
     Immediate,
-    /// That a report which shows it leaving is in the state that servers share.
+    /// A report that shows the instance leaving must be applied to the replicated state.
     Acknowledged,
-    /// That every connected gateway obeys such a report.
+    /// Every connected gateway must have applied routes that reflect the departure.
     Routed,
-    /// Nothing any more: it drains.
+    /// The departure is confirmed, and the instance drains.
     Confirmed,
 }
 
-/// Whether a record names `desired`: not another release that had its number before the cluster was
-/// restored from a backup, and not the same one with the settings of another environment.
+/// Whether a record refers to `desired`. The artifact is compared because release numbers can be
+/// reused after the cluster is restored from a backup. The environment is compared because settings
+/// differ between environments.
 fn is_release(
     release: &ReleaseId,
     environment: &EnvironmentName,
@@ -165,14 +167,14 @@ impl Instance {
             && release.services.contains_key(&self.service)
     }
 
-    /// Whether it was current before and runs beside its successor: it is warm, or was taken back
-    /// and waits for the switch. Gateways may send it all of the traffic.
+    /// Whether the instance was current before and now runs beside its successor. It is either
+    /// warm, or was taken back and waits for the switch. Gateways may send it all of the traffic.
     pub fn is_kept(&self) -> bool {
         matches!(self.role, Role::Warm | Role::New) && self.served && self.starts_beside()
     }
 
-    /// Whether it leaves when an instance of its release fails before the switch: it takes no
-    /// traffic, and its predecessor still runs.
+    /// Whether the instance leaves when any instance of its release fails before the switch. That
+    /// is the case if it takes no traffic and its predecessor still runs.
     pub fn leaves_on_failure(&self) -> bool {
         self.role == Role::New && self.starts_beside() && !self.served
     }
@@ -181,7 +183,7 @@ impl Instance {
         self.settings.settings.start == Start::Beside
     }
 
-    /// The name of its present process on this target, below its pipeline.
+    /// The name of the instance's current process, unique within its pipeline on this target.
     pub fn name(&self) -> String {
         format!("{}-{}", self.service, self.run)
     }
@@ -196,7 +198,7 @@ impl Journal {
         self.instances.iter_mut().find(|instance| instance.id == id)
     }
 
-    /// The layers that its instances run in, or that a rollback may need.
+    /// The layers that the instances use, or that a rollback may need.
     pub fn layers(&self) -> BTreeSet<String> {
         let running = self
             .instances
@@ -242,8 +244,8 @@ impl Journal {
         self.last_number
     }
 
-    /// Follows the step `by`, and forgets an attempt that does not answer it: one at another
-    /// release than `desired`, or for an earlier step.
+    /// Records `by` as the rollout step to follow. Forgets the recorded attempt if it was for a
+    /// release other than `desired`, or for an earlier step.
     pub fn follow(&mut self, desired: Option<&DesiredRelease>, by: Option<AssignedBy>) {
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
         self.attempt.take_if(|attempt| {
@@ -252,13 +254,13 @@ impl Journal {
         self.assigned_by = by;
     }
 
-    /// Begins the restart `number`, which outdates the instances that it `replaces`.
+    /// Begins the restart `number`, and marks the instances that `replaces` selects as outdated.
     pub fn begin_restart(&mut self, number: u64, replaces: impl Fn(&Instance) -> bool) {
         (self.restart, self.attempt) = (Some(number), None);
         self.instances.iter_mut().for_each(|instance| instance.is_outdated |= replaces(instance));
     }
 
-    /// Gives an instance a new run.
+    /// Gives an instance a new run number and counts the restart.
     pub fn rerun(&mut self, id: u64) {
         self.last_number += 1;
         let number = self.last_number;
@@ -268,8 +270,8 @@ impl Journal {
         }
     }
 
-    /// Records a failure of the desired release. Output that was kept of an earlier one stays until
-    /// there is other.
+    /// Records a failure of the desired release. The uploaded output of an earlier failure is kept
+    /// until new output replaces it.
     pub fn failed(
         &mut self,
         release: &DesiredRelease,
@@ -299,8 +301,8 @@ impl Journal {
         });
     }
 
-    /// Lets an instance leave once `departure` is confirmed. One that leaves already keeps what it
-    /// waits for.
+    /// Marks an instance as leaving. It may drain once `departure` is confirmed. An instance that
+    /// is already leaving keeps its existing `departure`.
     pub fn leave(&mut self, id: u64, departure: Departure) {
         if let Some(instance) = self.instance_mut(id)
             && instance.role != Role::Leaving
@@ -309,15 +311,15 @@ impl Journal {
         }
     }
 
-    /// Gives an instance another role than leaving, for which there is [`Self::leave`].
+    /// Sets the role of an instance. Use [`Self::leave`] to make it leave.
     pub fn set_role(&mut self, id: u64, role: Role) {
         if let Some(instance) = self.instance_mut(id) {
             instance.role = role;
         }
     }
 
-    /// Makes a kept instance current again. The current instance of its service leaves, after what
-    /// `departure_of` says.
+    /// Makes a kept instance current again. The current instance of its service leaves, after the
+    /// confirmation that `departure_of` returns.
     pub fn reinstate(&mut self, id: u64, departure_of: impl Fn(&Instance) -> Departure) {
         let Some(kept) = self.instance(id) else { return };
         let current = self
@@ -329,8 +331,8 @@ impl Journal {
         self.set_role(id, Role::Current);
     }
 
-    /// Makes the instances of `release` current, and those that it keeps warm; everything else
-    /// leaves, after what `departure_of` says.
+    /// Makes the instances of `release` current. The instances that `release` keeps beside it
+    /// become warm. All others leave, after the confirmation that `departure_of` returns.
     pub fn switch(
         &mut self,
         release: &DesiredRelease,

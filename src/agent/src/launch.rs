@@ -1,5 +1,4 @@
-//! What an instance is started with: command, environment, folder and limits. Must not know why it
-//! is started.
+//! Builds the launch parameters of an instance: command, environment, working directory and limits.
 
 use std::{
     collections::BTreeMap,
@@ -19,14 +18,15 @@ use swell_sandbox::{
     spool::OutputPolicy,
 };
 
-/// Two files of so many bytes are kept of an instance's output.
+/// Size of each of the two files that hold an instance's output, in bytes.
 const OUTPUT_FILE_BYTES: u64 = 4 << 20;
 
-/// What all instances on this target are started with.
+/// The launch parameters that all instances on this target share.
 #[derive(Debug, Clone)]
 pub(super) struct HostInfo {
     pub info: TargetInfo,
-    /// Tells this agent's control groups from those of another of the same name on this machine.
+    /// Distinguishes this agent's control groups from those of another agent with the same name on
+    /// this machine.
     pub tag: String,
     pub confinement: Confinement,
     pub flags: FlagAddress,
@@ -36,7 +36,7 @@ pub(super) struct HostInfo {
 #[derive(Debug, Clone)]
 pub(super) struct Launch {
     command: Vec<String>,
-    /// The command that probes it, if one does.
+    /// The health probe command, or empty if the instance has none.
     pub probe: Vec<String>,
     env: BTreeMap<String, String>,
     folder: PathBuf,
@@ -46,7 +46,8 @@ pub(super) struct Launch {
 }
 
 impl Launch {
-    /// Of the present run of `instance`, whose release is unpacked in `folder`.
+    /// Builds the parameters for the current run of `instance`, whose release is unpacked in
+    /// `folder`.
     pub fn of(
         pipeline: &PipelineName,
         instance: &Instance,
@@ -72,8 +73,8 @@ impl Launch {
                 env.insert(variable.clone(), format!("{SECRETS_FOLDER}/{name}"));
             }
         }
-        // An entry point expects the image's own working directory, and so does a command that has
-        // no files of a build.
+        // Use the image's own working directory for its entry point, and for a command whose
+        // release has no build output.
         let own_folder =
             image.filter(|_| service.command.is_empty() || folder.join(IMAGES_ONLY_FILE).exists());
         let folder = &own_folder
@@ -105,7 +106,7 @@ impl Launch {
         })
     }
 
-    /// What the shim is asked to run.
+    /// Builds the specification for the instance's shim.
     pub fn spec(&self, kind: Isolation) -> ShimSpec {
         ShimSpec {
             command: self.command.clone(),
@@ -152,7 +153,7 @@ fn variable_of(
     })
 }
 
-/// Variables by which every instance knows itself.
+/// The environment variables that tell an instance its identity.
 fn own_env(
     pipeline: &PipelineName,
     instance: &Instance,
@@ -169,7 +170,7 @@ fn own_env(
         ("SWELL_ZONE", info.zone.clone()),
         ("SWELL_INSTANCE", id.to_owned()),
     ];
-    // Most frameworks listen on this one.
+    // Most frameworks listen on the port in `PORT`.
     let port = instance
         .settings
         .settings
@@ -179,7 +180,7 @@ fn own_env(
     own.into_iter().chain(port).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// A program with a slash in its name is in the release, unless it is absolute.
+/// Resolves the program against `folder` if it is a relative path that contains a slash.
 fn in_folder(mut command: Vec<String>, folder: &Path) -> Vec<String> {
     if let Some(program) =
         command.first_mut().filter(|program| program.contains('/') && !program.starts_with('/'))

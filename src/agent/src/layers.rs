@@ -1,5 +1,4 @@
-//! The unpacked layers of images, which all pipelines of a target share. Must not know where layers
-//! come from, nor how they are mounted.
+//! The store of unpacked image layers, which all pipelines of a target share.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,8 +16,8 @@ use swell_system::removal::remove_tree;
 
 const SCRATCH: &str = "scratch";
 
-/// The names of the folders of an image's layers, from the bottom up. A folder holds the changes to
-/// the layers below, so its name has the chain id besides the layer's own digest.
+/// The directory names of an image's layers, from the bottom up. A directory holds changes relative
+/// to the layers below, so its name includes the chain id as well as the layer's own digest.
 pub(super) fn names(image: &Image) -> Vec<String> {
     image
         .layers
@@ -32,19 +31,21 @@ pub(super) fn names(image: &Image) -> Vec<String> {
 #[derive(Debug, Clone)]
 pub(super) struct Layers {
     folder: PathBuf,
-    /// The layers that each pipeline runs, should run, or can go back to, and those of each task.
+    /// The layers that each pipeline or task keeps. A pipeline keeps those that it runs, should
+    /// run, or can roll back to.
     kept: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
-    /// Held while the scratch folder is used.
+    /// Held while the scratch directory is in use.
     turn: Arc<Mutex<()>>,
 }
 
 impl Layers {
-    /// Names the layers in the agent's data folder; creates nothing.
+    /// Returns the layer store in the agent's data directory, without creating anything.
     pub fn new(data_dir: &Path) -> Self {
         Self { folder: data_dir.join("layers"), kept: Arc::default(), turn: Arc::default() }
     }
 
-    /// Keeps `names` for `owner`, present or to come. Returns whether that gives up any.
+    /// Sets the layers that `owner` keeps, whether or not they are unpacked yet. Returns whether
+    /// the owner gave up any layer.
     pub fn keep(&self, owner: &impl ToString, names: BTreeSet<String>) -> bool {
         let mut kept = lock(&self.kept);
         let before = if names.is_empty() {
@@ -59,17 +60,18 @@ impl Layers {
         self.folder.join(name).is_dir()
     }
 
-    /// Whether a layer with these bytes is unpacked. Blocking.
+    /// Whether a layer with this digest is unpacked. Blocking.
     pub fn has_content(&self, digest: Digest) -> bool {
         self.list().any(|name| name.starts_with(&digest.hex()))
     }
 
-    /// The folders of `names` as an overlay takes them, the topmost first.
+    /// The directories of `names` in overlay order, topmost first.
     pub fn stack(&self, names: &[String]) -> Vec<PathBuf> {
         names.iter().rev().map(|name| self.folder.join(name)).collect()
     }
 
-    /// Unpacks `archive` as the layer `index` of `image`, whose lower layers are there. Blocking.
+    /// Unpacks `archive` as layer `index` of `image`. The lower layers must already be unpacked.
+    /// Blocking.
     pub fn unpack(&self, image: &Image, index: usize, archive: &Path) -> io::Result<()> {
         let (_turn, names, scratch) = (lock(&self.turn), names(image), self.folder.join(SCRATCH));
         if self.has(&names[index]) {
@@ -81,7 +83,8 @@ impl Layers {
             LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?,
             File::open(archive)?,
         );
-        // A hard link to a file of a lower layer copies that file.
+        // The limit covers all layers, because a hard link to a file of a lower layer copies that
+        // file.
         let bytes_max = image.layers.iter().map(|layer| layer.unpacked_size).sum();
         let layer = scratch.join("layer");
         let written = write_layer(&self.stack(&names[..index]), &layer, &scratch, move || {
@@ -101,7 +104,8 @@ impl Layers {
             if !kept.values().any(|names| names.contains(&name)) {
                 fs::rename(self.folder.join(name), &scratch)?;
                 drop(kept);
-                // Else a power cut could leave half a layer under its name.
+                // Without this sync, a power loss could leave a half-removed layer under its real
+                // name.
                 File::open(&self.folder)?.sync_all()?;
                 remove_tree(&scratch)?;
             }

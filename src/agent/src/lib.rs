@@ -1,64 +1,67 @@
-//! How a server of the fleet converges on what it should run, and keeps it running with no server
-//! at all. Must not know of Raft, HTTP handlers or how desired state is computed.
+//! The agent, which converges a target on its desired state and keeps instances running even when
+//! no server is reachable. This crate does not depend on Raft, the HTTP handlers, or how desired
+//! state is computed.
 //!
 //! - `options`: options of an agent
-//! - `host`: the agent itself: one for each data folder, its session and a task for each pipeline
-//! - `drain`: an agent that drains its own target
-//! - `context`: what those tasks share
-//! - `data_folder`: its lock, who the agent is, and what was desired last
-//! - `session`, `session_error`: the one connection to one server, and finding another
-//! - `reports`: the newest report on each pipeline, and who confirmed it
-//! - `journal`: what is recorded of one pipeline
-//! - `decide`: the rules, pure: what is desired, recorded and observed gives the next step
+//! - `host`: the top level, with one session and a task for each pipeline
+//! - `drain`: lets an agent drain its own target
+//! - `context`: the state that the session and the pipelines share
+//! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
+//! - `session`, `session_error`: the connection to one server, and failover to another
+//! - `reports`: the newest report on each pipeline, and its confirmations
+//! - `journal`: the durable state of one pipeline
+//! - `decide`: pure rules that derive the next step from desired, recorded and observed state
 //! - `pipeline`: takes the steps of one pipeline, one after the other
-//! - `steps`, `start`, `recover`, `disk`: what each step does to the disk and to processes
-//! - `failed_steps`: when they are taken again, and what is reported of them
-//! - `ballast`: space that is given back when the disk is full
-//! - `deliver`: brings a release to the disk
+//! - `steps`, `start`, `recover`, `disk`: the effects of each step on the disk and on processes
+//! - `failed_steps`: retries and reports failed steps
+//! - `ballast`: reserved space that is freed when the disk is full
+//! - `deliver`: fetches and unpacks a release
 //! - `layers`: the unpacked layers of images
-//! - `secrets`: fetches the secrets of a release, and keeps them sealed
-//! - `launch`: what an instance is started with: command, environment, limits
-//! - `policy`: what the operator lets services do
-//! - `confinement`: the user, folders and rights of one instance
-//! - `id_claims`: the ids of pipelines, among all agents of a machine
-//! - `data_dirs`: the folders that a service keeps across releases
+//! - `secrets`: fetches the secrets of a release, and stores them sealed
+//! - `launch`: the command, environment and limits of an instance
+//! - `policy`: what the operator allows services to do
+//! - `confinement`: the user, directories and privileges of one instance
+//! - `id_claims`: allocates user ids to pipelines, across all agents of a machine
+//! - `data_dirs`: the directories that a service keeps across releases
 //! - `ports_in_use`: the ports of all instances on this target
-//! - `port_conflicts`: which other program has a port
-//! - `refusal`: why an instance is not started
-//! - `watch`: the task beside each running instance: probes it and waits for its end
-//! - `probe`: asks an instance whether it works
-//! - `logs`, `log_answers`: the output of services as lines, and sending it to a server that asks
+//! - `port_conflicts`: finds the other program that holds a port
+//! - `refusal`: the reason why an instance is not started
+//! - `watch`: the task that probes a running instance and waits for its exit
+//! - `probe`: runs one health probe
+//! - `logs`, `log_answers`: read the output of services as lines, and send it to a server on
+//!   request
 //! - `tasks`: commands of a release that run once
 //! - `flags`, `ofrep`: feature flags, and the port on which services read them
-//! - `failure_details`: what is kept of a failure
+//! - `failure_details`: the details that are kept of a failure
 //!
-//! The data folder:
+//! The data directory:
 //!
 //! | path | meaning |
 //! |---|---|
-//! | `lock` | held by the agent as long as it lives |
-//! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, the key of its secrets, and its key toward other agents |
-//! | `incarnation` | the agent's id and how often it was started |
+//! | `lock` | held by the agent while it runs |
+//! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, the key that seals its secrets, and its peer key |
+//! | `incarnation` | the agent's id and the number of its latest start |
 //! | `desired` | the last desired state, with its state version |
 //! | `flags` | the feature flags, and the port and the key with which services read them |
-//! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its end |
-//! | `ballast` | 1 MiB that is removed before a step back to an earlier release on a full disk, and made again before any step with space |
+//! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its result |
+//! | `ballast` | 1 MiB that is removed for a rollback on a full disk, and recreated before the next step once there is space |
 //! | `archives/HEX` | compressed artifacts, from their first piece until they are unpacked and their rollout has ended |
 //! | `cache/HEX` | the store of a regional cache |
 //! | `layers/HEX-HEX` | layers of images, by their digest and their chain id |
-//! | `current/PIPELINE` | link to the folder of the release that is active |
-//! | `pipelines/PIPELINE/journal` | which instances there are and why |
-//! | `pipelines/PIPELINE/secrets` | sealed values of the releases that run or should |
+//! | `current/PIPELINE` | symlink to the directory of the active release |
+//! | `pipelines/PIPELINE/journal` | the pipeline's instances and their roles |
+//! | `pipelines/PIPELINE/secrets` | sealed secrets of the releases that are running or desired |
 //! | `pipelines/PIPELINE/releases/HEX` | releases by the digest of their artifact |
-//! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that ended |
-//! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the folders of the shims |
-//! | `stopped/PIPELINE` | an empty file for a pipeline that has left, until state has that |
+//! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that exited |
+//! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the directories of the shims |
+//! | `stopped/PIPELINE` | an empty marker for a pipeline that has left, until the servers acknowledge that |
 //!
-//! Crash points, each passed after what it is called: `agent::desired_saved`, `agent::fetched`,
-//! `agent::unpacked`, `agent::start_recorded`, `agent::started`, `agent::failure_recorded`,
-//! `agent::switch_recorded`, `agent::linked`, `agent::leave_recorded`, `agent::drain_recorded`,
-//! `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`, `agent::left`,
-//! `agent::task_prepared`, `agent::task_committed`, `agent::task_started`, `agent::task_ended`.
+//! Crash points, each placed just after the event that it names: `agent::desired_saved`,
+//! `agent::fetched`, `agent::unpacked`, `agent::start_recorded`, `agent::started`,
+//! `agent::failure_recorded`, `agent::switch_recorded`, `agent::linked`, `agent::leave_recorded`,
+//! `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`,
+//! `agent::removed`, `agent::left`, `agent::task_prepared`, `agent::task_committed`,
+//! `agent::task_started`, `agent::task_ended`.
 
 mod ballast;
 mod confinement;

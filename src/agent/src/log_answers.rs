@@ -1,5 +1,5 @@
-//! Answers a server's requests for the output of services, one at a time and beside the session, so
-//! that reports never wait for logs. Must not know how output is kept.
+//! Answers a server's requests for the output of services. Requests are handled one at a time and
+//! outside the session, so that reports never wait for logs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use swell_model::{
 };
 use swell_system::clock::unix_ms;
 
-/// The most requests that wait; further ones are dropped, and their readers are told that the
+/// Maximum number of queued requests. Further requests are dropped, and their readers see that the
 /// target did not answer.
 const WAITING_MAX: usize = 32;
 
@@ -35,7 +35,8 @@ impl LogAnswers {
                     answer(&context, &server, request).await;
                     continue;
                 }
-                // A reader of a task waits for output, and must not keep its own input waiting.
+                // Task requests run concurrently: a read waits for output, and must not block input
+                // to the same task.
                 while exchanges.try_join_next().is_some() {}
                 if exchanges.len() < WAITING_MAX {
                     let (context, server) = (Arc::clone(&context), server.clone());
@@ -70,7 +71,8 @@ async fn answer(
             .await
         }
     };
-    // Fails only when the agent stops: a struct of plain fields always serializes.
+    // This fails only when the agent is stopping, because a struct of plain fields always
+    // serializes.
     let Ok(Ok(page)) = page.map(|page| rmp_serde::to_vec_named(&page)) else { return };
     let request = context.servers.http().post(format!("{server}/v1/agents/logs/{ticket}"));
     if let Err(error) = request

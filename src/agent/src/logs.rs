@@ -1,5 +1,6 @@
-//! The output of a pipeline's processes on this target as one sequence of lines, also of the last
-//! ones that ended: they say why. Blocking where it reads. Must not know who asks.
+//! Reads the output of a pipeline's processes on this target as one sequence of lines. The last
+//! processes that exited are included, because their output shows why. Functions that read files
+//! block.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,21 +19,21 @@ use swell_model::{
 };
 use swell_sandbox::spool::{Frame, ROTATED_FILE, SPOOL_FILE, SpoolReader, Stream};
 
-/// Folder below a pipeline's with the output of processes that ended.
+/// The subdirectory of a pipeline's directory that holds the output of exited processes.
 const ENDED_FOLDER: &str = "logs";
 
 /// Number of ended processes of a pipeline whose output is kept, up to 8 MiB each.
 const ENDED_MAX: usize = 4;
 
-/// A line that has not ended is shown as it is after so long.
+/// Delay after which an unterminated line is shown as it is.
 const PARTIAL_LINE_AFTER: Millis = Millis(500);
 
-/// The most lines that are looked at to find the last ones, since a service may print as fast as
+/// Maximum number of lines that are scanned to find the tail. A service may print lines as fast as
 /// they are read.
 const SCANNED_LINES_MAX: usize = 4 << 20;
 
-/// Keeps the output of the process `name`, whose shim is about to be removed. A failure loses that
-/// output and stops nothing.
+/// Preserves the output of the process `name`, whose shim is about to be removed. If that fails,
+/// the output is lost and the caller continues.
 pub(super) async fn keep(pipeline: &Path, name: String) {
     let (shim, ended) = (pipeline.join("instances").join(&name), pipeline.join(ENDED_FOLDER));
     if let Ok(Err(error)) =
@@ -47,7 +48,7 @@ fn link_output(shim: &Path, ended: &Path, name: &str) -> io::Result<()> {
         fs::remove_dir_all(dir)?;
     }
     let kept = ended.join(name);
-    // The older file first, so that a reader in between misses nothing.
+    // Link the older file first, so that a concurrent reader misses nothing.
     for file in [ROTATED_FILE, SPOOL_FILE]
         .into_iter()
         .filter(|file| shim.join(file).exists() && !kept.join(file).exists())
@@ -58,7 +59,7 @@ fn link_output(shim: &Path, ended: &Path, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The folders `SERVICE-RUN` in `folder`, by run.
+/// The directories named `SERVICE-RUN` in `folder`, by run number.
 fn runs_in(folder: &Path) -> BTreeMap<u64, (ServiceName, PathBuf)> {
     let run = |entry: fs::DirEntry| {
         let name = entry.file_name();
@@ -68,14 +69,14 @@ fn runs_in(folder: &Path) -> BTreeMap<u64, (ServiceName, PathBuf)> {
     fs::read_dir(folder).into_iter().flatten().flatten().filter_map(run).collect()
 }
 
-/// Reads a page of the output in the folder of a pipeline.
+/// Reads a page of output from the directory of a pipeline.
 pub(super) fn read_page(
     pipeline: &Path,
     service: Option<&ServiceName>,
     start: LogStart,
     now: Timestamp,
 ) -> LogPage {
-    // In this order, so that a process which ends meanwhile is in one of them.
+    // List the running processes first, so that one that exits in between is not missed.
     let mut runs = runs_in(&pipeline.join("instances"));
     runs.extend(runs_in(&pipeline.join(ENDED_FOLDER)));
     runs.retain(|_, (of, _)| service.is_none_or(|service| service == of));
@@ -110,7 +111,7 @@ pub(super) fn read_page(
     LogPage { lines, next, has_more: false, task: None }
 }
 
-/// The cursor before the last `count` of the lines from `since` on.
+/// The cursor just before the last `count` lines, ignoring lines older than `since`.
 fn before_tail(
     lines: impl Iterator<Item = (ServiceLine, LogPosition)>,
     count: usize,
@@ -141,10 +142,10 @@ struct RunLines {
     reader: SpoolReader,
     service: ServiceName,
     run: u64,
-    /// The frame that `position` is in, once it was read.
+    /// The frame that contains `position`, if it has been read.
     frame: Option<Frame>,
     position: LogPosition,
-    /// Whether output before `position` was read, so that a gap after it is news.
+    /// Whether the reader has seen the output before `position`. Only then is a gap reported.
     is_resumed: bool,
     now: Timestamp,
 }
@@ -251,7 +252,7 @@ mod tests {
         move |at, bytes| writer.append(Timestamp(at), Stream::Stdout, bytes)
     }
 
-    /// The lines of all pages from `start` on, which is then after them.
+    /// Reads the lines of all pages from `start` on, and advances `start` past them.
     fn read(pipeline: &Path, start: &mut LogStart, now: u64) -> Vec<String> {
         let mut texts = Vec::new();
         loop {

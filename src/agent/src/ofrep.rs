@@ -25,10 +25,11 @@ use swell_model::{
     ids::FlagName,
 };
 
-/// Beyond so many connections the oldest is closed, so that no service can keep the others out.
+/// Maximum number of connections. Beyond it the oldest is closed, so that no service can lock the
+/// others out.
 const CONNECTIONS_MAX: usize = 512;
 const BODY_BYTES_MAX: usize = 64 << 10;
-/// The longest wait for a request, and for its body.
+/// Timeout for a request's headers, and for its body.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Serves `listener` until the future is dropped.

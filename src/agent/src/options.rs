@@ -1,4 +1,4 @@
-//! Options of an agent, and why it may refuse to start. Must not know what it will run.
+//! The options of an agent, and the errors that keep it from starting.
 
 use std::path::PathBuf;
 
@@ -16,41 +16,41 @@ use swell_system::{checksummed_file, files::FileError};
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentOptions {
-    /// The target that it serves. [`super::Agent::open`] fills in the agent's version and its peer
-    /// key.
+    /// The target that the agent manages. [`super::Agent::open`] fills in the agent's version and
+    /// its peer key.
     pub info: TargetInfo,
-    /// Where everything is kept, for this agent alone.
+    /// The data directory, which no other agent may use.
     pub data_dir: PathBuf,
     /// Bytes that stay free on the disk of `data_dir`, beyond what `system::disk_space` reserves
     /// anyway.
     #[serde(default)]
     pub reserve: ByteSize,
-    /// The port on which it serves pieces of artifacts to other agents. 0 turns that off.
+    /// The port on which the agent serves pieces of artifacts to other agents. 0 turns that off.
     #[serde(default)]
     pub peer_port: u16,
-    /// The most bytes a second that it sends to other agents. None for the default of a target or
-    /// of a cache.
+    /// Maximum bytes per second that the agent sends to other agents. `None` selects the default,
+    /// which differs between targets and caches.
     #[serde(default)]
     pub upload_rate: Option<ByteSize>,
-    /// The size of its store, if it is a regional cache.
+    /// The size of the store, if this agent is a regional cache.
     #[serde(default)]
     pub cache: Option<ByteSize>,
-    /// Runs instances without control groups where this machine forbids them. For development.
+    /// Runs instances without isolation if this machine cannot provide it. For development.
     #[serde(default)]
     pub allow_unisolated: bool,
-    /// Holds a folder for the data of each pipeline; apart from `data_dir`.
+    /// The directory that holds a data directory for each pipeline. It must not overlap `data_dir`.
     pub service_data: PathBuf,
-    /// The folder in which all agents of this machine claim the ids of pipelines.
+    /// The directory in which all agents of this machine claim user ids for pipelines.
     pub id_claims: PathBuf,
-    /// Files and folders with secrets, which instances must not see whatever their modes.
+    /// Files and directories with secrets. Instances must not see them, whatever their permissions.
     #[serde(default)]
     pub private_paths: Vec<PathBuf>,
     #[serde(default)]
     pub policy: Policy,
-    /// The program that is run as `PROGRAM shim DIR`; this very one by default.
+    /// The program that is run as `PROGRAM shim DIR`. The default is the agent's own executable.
     #[serde(default)]
     pub shim: Option<PathBuf>,
-    /// Waits between attempts.
+    /// The delays between retries.
     #[serde(default)]
     pub timing: Timing,
 }
@@ -76,28 +76,28 @@ impl AgentOptions {
     }
 }
 
-/// Waits between attempts. Each doubles from its first to its longest.
+/// The delays between retries. Each delay doubles from its initial value up to its maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timing {
-    /// First wait before an instance that died is started again.
+    /// Initial delay before an instance that died is restarted.
     pub restart_first: Millis,
-    /// Longest wait before that.
+    /// Maximum delay before an instance that died is restarted.
     pub restart_most: Millis,
-    /// An instance that lives for so long is stable: its waits begin anew.
+    /// Uptime after which an instance counts as stable, which resets its restart delay.
     pub stable_after: Millis,
-    /// First wait before a release that failed to start is tried again.
+    /// Initial delay before a release that failed to start is retried.
     pub retry_first: Millis,
-    /// Longest wait before that.
+    /// Maximum delay before a release that failed to start is retried.
     pub retry_most: Millis,
-    /// First wait before an archive that did not arrive is fetched again.
+    /// Initial delay before a failed fetch is retried.
     pub fetch_first: Millis,
-    /// Longest wait before that.
+    /// Maximum delay before a failed fetch is retried.
     pub fetch_most: Millis,
-    /// First wait before another session is tried; the wait itself is random, up to this.
+    /// Initial upper bound of the random delay before the agent reconnects.
     pub session_first: Millis,
-    /// Longest wait before that: a target whose agent is away for longer than `TARGET_GRACE` counts
-    /// as lost.
+    /// Maximum delay before the agent reconnects. A target whose agent is disconnected for longer
+    /// than `TARGET_GRACE` counts as lost.
     pub session_most: Millis,
 }
 
@@ -117,7 +117,8 @@ impl Default for Timing {
     }
 }
 
-/// The wait after so many failures in a row (at least one): doubled from `first` to `most`.
+/// The delay after `failures` consecutive failures (at least one). It doubles from `first` up to
+/// `most`.
 pub(super) fn backoff_ms(failures: u32, first: Millis, most: Millis) -> u64 {
     first.0.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most.0)
 }
@@ -125,16 +126,16 @@ pub(super) fn backoff_ms(failures: u32, first: Millis, most: Millis) -> u64 {
 /// Why an agent cannot work at all.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// Another agent has the data folder.
-    #[error("another agent is using {}; stop it, or name another folder with --data", .0.display())]
+    /// Another agent has locked the data directory.
+    #[error("another agent is using {}; stop it, or name another directory with --data", .0.display())]
     Locked(PathBuf),
-    /// The data folder cannot be used.
-    #[error("{0}; check the owner, mode and free space of the agent's data folder")]
+    /// The data directory cannot be used.
+    #[error("{0}; check the owner, mode and free space of the agent's data directory")]
     File(#[from] FileError),
-    /// A record in the data folder cannot be read.
+    /// A record in the data directory cannot be read.
     #[error(transparent)]
     Record(#[from] checksummed_file::Error),
-    /// The policy cannot be followed.
+    /// The policy is invalid.
     #[error("failed to apply `[policy]` and `service_data`")]
     Policy(#[from] PolicyError),
     /// Instances would not be isolated.
@@ -142,12 +143,12 @@ pub enum AgentError {
         "instances cannot be isolated here ({0}); run the agent as root; `swell doctor` shows what is missing"
     )]
     NotIsolated(String),
-    /// The target was not drained, or not to the end.
+    /// The drain did not start or did not complete.
     #[error(
         "failed to drain this target: {0}; what has not stopped keeps running, so see the log above and try again"
     )]
     Drain(String),
-    /// The key toward other agents cannot be made.
+    /// The peer key, which identifies this agent to other agents, cannot be created.
     #[error("failed to make the agent's peer key")]
     PeerKey(#[from] swell_security::IdentityError),
     /// The system gives no random bytes.

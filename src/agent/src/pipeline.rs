@@ -1,5 +1,5 @@
-//! One pipeline on this target: a task that asks the rules for the next step, takes it, and
-//! otherwise sleeps until something happens. Must not know of sessions, nor how a step is taken.
+//! The task of one pipeline on this target. It asks the rules for the next step and takes it, or
+//! sleeps until something happens.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,12 +39,12 @@ use swell_sandbox::{
 };
 use swell_system::{checksummed_file, error_chain::chain, files::FileError};
 
-/// How many probe_events of instances may wait.
+/// Capacity of each of the task's event queues.
 const EVENTS_MAX: usize = 64;
 /// The pause after a step that failed, such as on a full disk.
 pub(super) const FAILED_STEP_PAUSE: Duration = Duration::from_secs(1);
-/// After so many steps without a pause something is wrong with the rules: slow down rather than
-/// spin.
+/// Maximum steps without a pause. More would indicate a bug in the rules, so the task slows down
+/// instead of spinning.
 const STEPS_MAX: u32 = 200;
 
 /// An error of a step; the step is repeated after a pause.
@@ -54,18 +54,19 @@ pub(super) enum StepError {
     Record(#[from] checksummed_file::Error),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
-    #[error("{0}; check the owner, mode and free space of the agent's data folder")]
+    #[error("{0}; check the owner, mode and free space of the agent's data directory")]
     File(#[from] FileError),
     #[error("the agent is stopping")]
     Stopping,
 }
 
-/// What tasks beside this one report.
+/// The results that background tasks send to the pipeline's task.
 #[derive(Debug)]
 pub(super) enum Event {
     Fetched(Digest, Result<(), DeliverError>),
     SecretsFetched(Box<DesiredRelease>, Result<Delivery, DeliverError>),
-    /// The output of a release's failure is in the content store; `None` where no server took it.
+    /// The upload of a failed release's output has finished. The digest is `None` if no server
+    /// accepted it.
     Uploaded(ReleaseId, Option<Digest>),
 }
 
@@ -73,7 +74,7 @@ pub(super) enum Event {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Assignment {
     pub desired: Desired,
-    /// Step of a rollout that assigned it. Reports of the task answer that step.
+    /// The rollout step that made this assignment. The task's reports refer to that step.
     pub by: Option<AssignedBy>,
     /// Whether a restart in `by` replaces only the instances that do not serve.
     pub is_healing: bool,
@@ -86,7 +87,7 @@ pub(super) struct Pipeline {
     pub(super) folder: PathBuf,
     /// Whether `folder` was removed because nothing is desired.
     pub(super) has_left: bool,
-    /// Whether the marker that says so is still to be removed.
+    /// Whether the stop marker file still has to be removed.
     pub(super) has_stop_marker: bool,
     pub(super) desired: Desired,
     pub(super) assigned_by: Option<AssignedBy>,
@@ -100,32 +101,33 @@ pub(super) struct Pipeline {
     /// Details of failures, by the ids of instances.
     pub(super) last: BTreeMap<u64, LastSeen>,
     pub(super) watchers: BTreeMap<u64, Watcher>,
-    /// Instances that were found running and whose first probe has no answer yet. Until then
-    /// nothing is reported.
+    /// Adopted instances whose first probe has not finished. Nothing is reported until this is
+    /// empty.
     pub(super) unprobed: BTreeSet<u64>,
-    /// Of instances whose departure is to be confirmed: the first version of the report that shows
-    /// it.
+    /// For each instance that waits for confirmation, the first report version that shows its
+    /// departure.
     pub(super) departures: BTreeMap<u64, u64>,
-    /// `None` before the first report.
+    /// The confirmations of this pipeline's reports. `None` before the first report.
     confirmed: Option<watch::Receiver<Confirmed>>,
-    /// The release that is being fetched, and what stops that.
+    /// The artifact that is being fetched, and the token that cancels the fetch.
     pub(super) fetching: Option<(Digest, CancellationToken)>,
     pub(super) fetch_failures: u32,
     pub(super) hold_until: u64,
-    /// Steps that failed in a row and that no single instance is to blame for.
+    /// Consecutive failed steps that no single instance is to blame for.
     pub(super) failed_steps: u32,
     pub(super) last_step_error: String,
     /// Ports of the instances of other pipelines when the present step was decided.
     pub(super) ports_elsewhere: BTreeSet<u16>,
     /// Whether output is being sent to the content store.
     pub(super) uploads_output: bool,
-    /// The last output that the content store took.
+    /// The last output that was uploaded to the content store.
     pub(super) uploaded_output: Option<UploadedOutput>,
     pub(super) probe_events: mpsc::Sender<((u64, u64), ProbeEvent)>,
     pub(super) events: mpsc::Sender<Event>,
 }
 
-/// Converges `name` on whatever `wants` says, until `stop`. Instances keep running when it ends.
+/// Converges the pipeline `name` on the assignment in `wants`, until `stop` is canceled. Instances
+/// keep running afterward.
 pub(super) async fn run(
     context: Arc<Context>,
     name: PipelineName,
@@ -194,7 +196,7 @@ pub(super) async fn run(
     }
 }
 
-/// Waits until more is confirmed; for ever before there is a report.
+/// Waits for a new confirmation. Never returns if there has been no report yet.
 async fn changed(confirmed: &mut Option<watch::Receiver<Confirmed>>) {
     let is_open = match confirmed {
         Some(confirmed) => confirmed.changed().await.is_ok(),
@@ -226,11 +228,12 @@ impl Pipeline {
         }
     }
 
-    /// Takes steps until there is none; returns when there may be one again.
+    /// Takes steps until none is due. Returns the time at which the next one may be due.
     async fn reconcile(&mut self, stop: &CancellationToken) -> Option<u64> {
         let soon =
             |pipeline: &Self| Some(pipeline.context.now() + FAILED_STEP_PAUSE.as_millis() as u64);
-        // Before any report answers it: the present instances must not pass for new ones.
+        // Begin the restart before any report refers to it, so that the existing instances are not
+        // mistaken for restarted ones.
         if let Some(AssignedBy::Restart(number)) = self.assigned_by
             && self.journal.restart != Some(number)
         {
@@ -245,7 +248,8 @@ impl Pipeline {
         for _ in 0..STEPS_MAX {
             self.keep_layers();
             self.save_secrets().await;
-            // Before the report: whoever hears that the pipeline has stopped finds nothing of it.
+            // Clean up before reporting, so that nothing of a pipeline is left once it is reported
+            // as stopped.
             let folder = self.reconcile_folder().await;
             let wake_at = self.report();
             if let Err(error) = folder.and(self.remove_stop_marker().await) {
@@ -257,7 +261,7 @@ impl Pipeline {
             }
             self.ports_elsewhere = self.context.ports.elsewhere(&self.name);
             match decide::next(&self.view()) {
-                // The step that failed is needed no more, which the next report says.
+                // The failed step is no longer needed. The next report clears its failure.
                 Next::Wait(_) if self.failed_steps > 0 => self.failed_steps = 0,
                 Next::Wait(at) => return [at, wake_at].into_iter().flatten().min(),
                 Next::Do(step) => {
@@ -279,8 +283,8 @@ impl Pipeline {
         soon(self)
     }
 
-    /// Keeps the layers that this pipeline needs, has those removed that it gave up, and notes
-    /// whether any is missing.
+    /// Marks the layers that this pipeline needs as kept, starts removing those that it gave up,
+    /// and notes whether any is missing.
     fn keep_layers(&mut self) {
         let desired: Vec<String> = self
             .desired
@@ -303,11 +307,11 @@ impl Pipeline {
     }
 
     fn assign(&mut self, Assignment { desired, by, is_healing }: Assignment) {
-        // A release that is deployed once more is tried once more, also where it failed before.
+        // Deploying a release again retries it, even if it failed here before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
         (self.assigned_by, self.is_healing) = (by, is_healing);
-        // On disk that goes with the next change; after a restart before that, `recover` does the
-        // same.
+        // This reaches the disk with the next commit. If the agent restarts before that, `recover`
+        // makes the same change.
         self.journal.follow(desired.release(), by);
         if self.desired.is_same_release(&desired) && !is_new_attempt {
             self.desired = desired;
@@ -321,7 +325,7 @@ impl Pipeline {
         }
         let name = desired.release().map(|release| release.release.to_string());
         tracing::info!(pipeline = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
-        // Whatever failed so far failed with something else.
+        // Reset the backoff, because earlier failures belong to another assignment.
         (self.hold_until, self.fetch_failures, self.desired) = (0, 0, desired);
     }
 
@@ -350,7 +354,7 @@ impl Pipeline {
         }
     }
 
-    /// The process of an instance is gone: keeps why, and when it may start again.
+    /// Handles the exit of an instance's process: notes the cause and the earliest restart time.
     pub(super) async fn ended(&mut self, id: u64, record: Option<ExitRecord>) {
         self.watchers.remove(&id);
         self.unprobed.remove(&id);
@@ -402,7 +406,8 @@ impl Pipeline {
                         self.on_disk.insert(digest);
                         self.on_fetched();
                     }
-                    // It may be desired again by now: then it is fetched again.
+                    // A canceled fetch is not a failure. If the release is desired again by now, it
+                    // is fetched again.
                     Err(_) if was_stopped => {}
                     Err(error)
                         if self
@@ -437,7 +442,7 @@ impl Pipeline {
         }
     }
 
-    /// Forgets what went wrong on the way, which is no news any more.
+    /// Forgets earlier fetch failures after a successful fetch.
     pub(super) fn on_fetched(&mut self) {
         self.fetch_failures = 0;
         self.journal.attempt.take_if(|attempt| attempt.run.is_none());
@@ -451,7 +456,7 @@ impl Pipeline {
         } else {
             backoff_ms(self.fetch_failures, timing.retry_first, timing.retry_most)
         };
-        // Half of it is spread, so that those who failed together do not return together.
+        // Randomize half of the delay, so that targets that failed together do not retry together.
         let wait_ms = wait_ms / 2 + (fastrand::f64() * wait_ms as f64 / 2.0) as u64;
         tracing::warn!(pipeline = %self.name, %error, retry_in_ms = wait_ms, "failed to fetch the release");
         self.hold_until = self.context.now() + wait_ms;
@@ -478,8 +483,8 @@ impl Pipeline {
         self.commit_best_effort(journal).await;
     }
 
-    /// Records, or where that fails goes on with it in memory: what is only reported must not stop
-    /// anything.
+    /// Commits the journal, or keeps it in memory if the write fails. A change that only matters
+    /// for reports must not block the pipeline.
     pub(super) async fn commit_best_effort(&mut self, journal: Journal) {
         if let Err(error) = self.commit(journal.clone()).await {
             self.log_failed_step(&error);
@@ -487,7 +492,7 @@ impl Pipeline {
         }
     }
 
-    /// Puts the journal on the disk; only then it counts.
+    /// Writes the journal to disk. It takes effect only if the write succeeds.
     pub(super) async fn commit(&mut self, journal: Journal) -> Result<(), StepError> {
         let path = self.folder.join("journal");
         let written = tokio::task::spawn_blocking(move || {
@@ -502,9 +507,11 @@ impl Pipeline {
         tracing::error!(pipeline = %self.name, error = chain(error), "step failed, trying again");
     }
 
-    /// Reports how things stand; returns when that changes by time alone.
+    /// Publishes the pipeline's report. Returns the time at which it changes without any other
+    /// event.
     fn report(&mut self) -> Option<u64> {
-        // An instance that was found again may hang: the report before holds until it was probed.
+        // An adopted instance may be hung, so the previous report stays valid until it has been
+        // probed.
         if self.desired == Desired::Unknown || !self.unprobed.is_empty() {
             return None;
         }
@@ -544,7 +551,7 @@ impl Pipeline {
         wake_at
     }
 
-    /// Notes whose departure servers or gateways have confirmed.
+    /// Marks the instances whose departure servers or gateways have confirmed.
     fn confirm_departures(&mut self) {
         if self.confirmed.is_none() {
             self.confirmed = self.context.reports.confirmed(&self.name);

@@ -1,5 +1,5 @@
-//! `[policy]` of the agent's file: what the operator of this target lets services do. Pure. Nothing
-//! that a server sends changes it. Must not know how it is enforced.
+//! The `[policy]` section of the agent's configuration file, in which the target's operator limits
+//! what services may do. Servers cannot change it. Pure.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ use swell_model::{
 };
 use swell_sandbox::shim::{is_capability, is_system_call};
 
-/// Root runs or believes what is in these, so no data of services may lie in or around them.
+/// Root executes or trusts the files in these directories, so service data must not overlap them.
 const SYSTEM_FOLDERS: [&str; 11] = [
     "/bin",
     "/boot",
@@ -31,16 +31,16 @@ const SYSTEM_FOLDERS: [&str; 11] = [
     "/usr",
 ];
 
-/// Bounds for all services on a target, and grants to those of single pipelines.
+/// Limits for all services on a target, and extra grants for individual pipelines.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Policy {
     /// The range from which each pipeline gets the id of its user and group.
     pub(super) ids: IdRange,
-    /// The most memory of one instance, also of one that sets no limit. Never more than the machine
-    /// has.
+    /// Maximum memory of one instance, which also applies if it sets no limit. Capped at the
+    /// machine's memory.
     pub(super) memory_max: Option<ByteSize>,
-    /// The most processes and threads of one instance, also of one that sets no limit.
+    /// Maximum processes and threads of one instance, which also applies if it sets no limit.
     pub(super) pids_max: u64,
     /// Whether people may run commands here with `swell run`.
     pub(super) allow_run: bool,
@@ -49,14 +49,14 @@ pub struct Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        // Above the ids of people, of /etc/subuid and of systemd's containers, and below those that
-        // some programs take for negative.
+        // This range is above the ids of login users, /etc/subuid and systemd's containers. It is
+        // below the ids that some programs treat as negative.
         let ids = IdRange { first: 0x7000_0000, last: 0x70ff_ffff };
         Self { ids, memory_max: None, pids_max: 8192, allow_run: true, grant: BTreeMap::new() }
     }
 }
 
-/// Ids of users and groups, both ends included.
+/// An inclusive range of user and group ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct IdRange {
@@ -78,7 +78,7 @@ impl TryFrom<String> for IdRange {
     }
 }
 
-/// Rights of the services of one pipeline beyond those of all; config/agent.toml explains each.
+/// Extra privileges for the services of one pipeline. config/agent.toml explains each field.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Grant {
@@ -91,14 +91,14 @@ pub(super) struct Grant {
     pub syscalls: Vec<String>,
 }
 
-/// A setting that would open more than it seems to, or means nothing.
+/// A policy setting that is invalid, or that would allow more than it appears to.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// A path is relative, is the root, or leads upwards.
+    /// A path is relative, is the root, or contains `..`.
     #[error("`{}` is not a plain absolute path; write one such as \"/srv/shop\"", .0.display())]
     Path(PathBuf),
-    /// Services could own what others trust.
-    #[error("data of services cannot be kept in {}, which overlaps {}; name another folder", .0.display(), .1.display())]
+    /// A data directory overlaps a trusted path, so services could own trusted files.
+    #[error("data of services cannot be kept in {}, which overlaps {}; name another directory", .0.display(), .1.display())]
     Overlap(PathBuf, PathBuf),
     /// No capability has that name.
     #[error("`{0}` is not a capability; write one such as \"CAP_NET_BIND_SERVICE\"")]
@@ -109,8 +109,8 @@ pub enum PolicyError {
 }
 
 impl Policy {
-    /// Checks the grants. `service_data` holds a folder for each pipeline; `private` are the
-    /// agent's own files and folders.
+    /// Validates the grants. `service_data` holds a directory for each pipeline. `private` lists
+    /// the agent's own files and directories.
     pub(super) fn check(
         &self,
         service_data: &Path,
@@ -143,13 +143,13 @@ impl Policy {
         self.grant.get(pipeline).cloned().unwrap_or_default()
     }
 
-    /// The folders that are granted to any pipeline for its data.
+    /// The data directories that are granted to any pipeline.
     pub(super) fn data_roots(&self) -> impl Iterator<Item = &PathBuf> {
         self.grant.values().flat_map(|grant| &grant.data_roots)
     }
 
-    /// Refuses a service that asks for more than its pipeline may have. `own_data` is the
-    /// pipeline's folder for data.
+    /// Refuses a service that asks for more than its pipeline is allowed. `own_data` is the
+    /// pipeline's data directory.
     pub(super) fn admit(
         &self,
         pipeline: &PipelineName,
@@ -190,9 +190,9 @@ impl Policy {
             let is_inside = path.starts_with(own_data)
                 || grant.data_roots.iter().any(|root| path.starts_with(root));
             if !is_inside || !is_plain(&path) {
-                let instead = "name a folder such as \"state\", which is `${data}/state`,";
+                let instead = "name a directory such as \"state\", which is `${data}/state`,";
                 return refuse(
-                    format!("the data folder {folder}"),
+                    format!("the data directory {folder}"),
                     instead,
                     granted("data_roots".to_owned()),
                 );

@@ -1,5 +1,5 @@
-//! Whether another program has a port, and which. Looks at /proc; blocking. Knows nothing of
-//! services.
+//! Detects whether another program holds a port, and identifies that program through /proc.
+//! Blocking.
 
 use std::{
     fs,
@@ -8,23 +8,25 @@ use std::{
 
 use socket2::{Domain, Socket, Type};
 
-/// Who has `port`, such as `another program (nginx, pid 812)`; `None` where it is free.
+/// Describes the holder of `port`, such as `another program (nginx, pid 812)`. `None` if the port
+/// is free.
 pub(super) fn port_holder(port: u16) -> Option<String> {
     is_taken(port).then(|| holder(port).unwrap_or_else(|| "another program".to_owned()))
 }
 
-/// Whether any program has `port`.
+/// Whether any program holds `port`.
 pub(super) fn is_taken(port: u16) -> bool {
     let addresses = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
     addresses.iter().any(|ip| !can_bind(SocketAddr::new(*ip, port)))
 }
 
-/// Binds without listening, so that nobody can connect by mistake. An address family that is
-/// missing takes nothing.
+/// Binds without listening, so that nobody can connect by mistake. If the address family is
+/// unavailable, the port counts as free.
 fn can_bind(address: SocketAddr) -> bool {
     let domain = Domain::for_address(address);
     let Ok(socket) = Socket::new(domain, Type::STREAM, None) else { return true };
-    // As nearly every server does; without it connections of the past, in TIME_WAIT, would count.
+    // Set SO_REUSEADDR as nearly every server does. Otherwise old connections in TIME_WAIT would
+    // make the port look taken.
     if socket.set_reuse_address(true).is_err()
         || (domain == Domain::IPV6 && socket.set_only_v6(true).is_err())
     {
@@ -55,8 +57,8 @@ fn holder(port: u16) -> Option<String> {
     None
 }
 
-/// Of a line of /proc/net/tcp (proc(5)): the inode when it is a socket that listens (state 0A) on
-/// `port`.
+/// Parses a line of /proc/net/tcp (proc(5)). Returns the inode if the line describes a socket that
+/// listens (state 0A) on `port`.
 fn listening_inode(line: &str, port: u16) -> Option<u64> {
     let mut fields = line.split_whitespace();
     let local = fields.nth(1)?;

@@ -1,5 +1,5 @@
-//! The ports of all instances on this target, so that no pipeline starts one where another has its
-//! own. Bounded: one set for each pipeline. Must not know why an instance has a port.
+//! Tracks the ports of all instances on this target, so that two pipelines never choose the same
+//! one. Memory is bounded to one set for each pipeline.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,9 +23,9 @@ impl PortsInUse {
         self.lock().insert(pipeline.clone(), ports);
     }
 
-    /// Adds `ports` to those of `pipeline`, until its journal records them. Returns false, and
-    /// changes nothing, if another pipeline took one of them since `known` was read: whoever asks
-    /// must choose again.
+    /// Reserves `ports` for `pipeline` until its journal records them. If another pipeline has
+    /// taken one of them since `known` was read, this returns false and changes nothing, and the
+    /// caller must choose again.
     pub fn claim(
         &self,
         pipeline: &PipelineName,

@@ -1,5 +1,4 @@
-//! Asks an instance once whether it works: over HTTP, over TCP, or by a command. Must not know how
-//! often, nor what follows.
+//! Runs a single health probe against an instance: an HTTP request, a TCP connection, or a command.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -27,28 +26,29 @@ use super::{journal::Instance, launch::Launch};
 use swell_model::{pipeline_file::Probe, routing::table::ServiceKey};
 use swell_sandbox::runtime::ShimRuntime;
 
-/// Most bytes of an answer's body, or of a command's output, that are kept.
+/// Maximum bytes that are kept of a response body or of a command's output.
 const ANSWER_BYTES_MAX: usize = 200;
 const REDIRECTS_MAX: usize = 5;
 
-/// How long the output of a command that has ended is still read.
+/// How long the output of a command is still read after it has exited.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
-/// What one instance is asked.
+/// The health probe of one instance.
 #[derive(Debug, Clone)]
 pub(super) enum Question {
-    /// Nothing: it works while it runs.
+    /// No probe: the instance is healthy while it runs.
     Alive,
-    /// Whether it takes a connection.
+    /// Checks that the instance accepts a TCP connection.
     Tcp(SocketAddr),
-    /// What it answers to a visitor's GET.
+    /// Checks the response to a GET request like one from a visitor.
     Http { address: SocketAddr, host: String, path: String },
-    /// Whether a command exits with 0, beside the instance whose shim is in `dir`.
+    /// Checks that a command exits with status 0. It runs beside the instance whose shim is in
+    /// `dir`.
     Command { runtime: ShimRuntime, dir: PathBuf, command: Vec<String> },
 }
 
 impl Question {
-    /// What `instance` is to be asked at `address`.
+    /// Builds the probe for `instance` at `address`.
     pub fn of(
         instance: &Instance,
         address: IpAddr,
@@ -82,7 +82,7 @@ impl Question {
         }
     }
 
-    /// Asks. The error says what was answered in its place.
+    /// Runs the probe with the timeout `limit`. The error describes why it failed.
     pub async fn ask(&self, limit: Duration) -> Result<(), String> {
         match self {
             Question::Alive => Ok(()),
@@ -107,8 +107,8 @@ impl Question {
     }
 }
 
-/// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone shows
-/// little: middleware sends it before the application is asked.
+/// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone proves
+/// little, because middleware can send it without calling the application.
 async fn visit(address: SocketAddr, host: &str, path: &str) -> Result<(), String> {
     let invalid = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
     let mut url = Url::parse(&format!("http://{host}{path}")).map_err(|error| invalid(&error))?;
@@ -122,7 +122,7 @@ async fn visit(address: SocketAddr, host: &str, path: &str) -> Result<(), String
     Err(invalid(&format!("redirects more than {REDIRECTS_MAX} times, at last to {url}")))
 }
 
-/// Makes one request. Returns the place that it is redirected to, if any.
+/// Makes one request. Returns the redirect location, if any.
 async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String>, String> {
     let path = &format!(
         "{}{}",
@@ -166,13 +166,13 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
         answer = &mut answer => answer,
-        // The connection may be done before the answer was read from it.
+        // The connection may finish before the response has been read.
         _ = &mut connection => answer.await,
     }
 }
 
-/// Runs a probe's command for `limit` at most. What leaves its process group ends with the
-/// instance.
+/// Runs a probe's command with the timeout `limit`. Processes that leave its process group are
+/// killed only when the instance ends.
 async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(), String> {
     command.process_group(0).kill_on_drop(true);
     let child = command.spawn().map_err(|error| format!("{program}: {error}"))?;
@@ -187,19 +187,20 @@ async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(),
     }
 }
 
-/// Kills what the command left, when it is dropped.
+/// Kills the command's process group when dropped.
 struct Group(Option<u32>);
 
 impl Drop for Group {
     fn drop(&mut self) {
         if let Some(id) = self.0.and_then(|id| i32::try_from(id).ok()) {
-            // Gone already, most of the time.
+            // The group is usually gone already.
             killpg(Pid::from_raw(id), Signal::SIGKILL).ok();
         }
     }
 }
 
-/// Waits for the end; reads on past what is kept, so that the command does not block.
+/// Waits for the command to exit. Excess output is read and discarded, so that the command does not
+/// block.
 async fn output_of(mut child: Child) -> std::io::Result<(std::process::ExitStatus, Vec<u8>)> {
     let (mut stdout, mut stderr) = (child.stdout.take(), child.stderr.take());
     let (mut kept, mut errors) = (Vec::new(), Vec::new());
@@ -212,12 +213,12 @@ async fn output_of(mut child: Child) -> std::io::Result<(std::process::ExitStatu
     }
     let reading =
         async { tokio::join!(drain(stdout.take(), &mut kept), drain(stderr.take(), &mut errors)) };
-    // What it started may hold the pipes open: only the command itself is waited for.
+    // Wait only for the command itself, because its children may hold the pipes open.
     let status = {
         let mut reading = std::pin::pin!(reading);
         tokio::select! {
             status = child.wait() => {
-                // What it printed last may still be in the pipes.
+                // The command's last output may still be in the pipes.
                 timeout(LAST_WORDS, &mut reading).await.ok();
                 status?
             }

@@ -1,5 +1,5 @@
-//! Taking up a pipeline again after whatever happened, and clearing it away when it has left. Must
-//! not decide what follows.
+//! Recovers a pipeline after an agent restart or a crash, and cleans up after a pipeline that has
+//! left this target.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ use swell_system::{
 };
 
 impl Pipeline {
-    /// Loads the journal, ends processes that it does not know and adopts those that it knows.
+    /// Loads the journal, adopts the processes that it records, and kills all others.
     pub(super) async fn recover(&mut self) -> Result<(), StepError> {
         let (data, folder) = (self.context.data_dir.clone(), self.folder.clone());
         (self.journal, self.on_disk, self.secrets) = blocking(move || {
@@ -62,8 +62,8 @@ impl Pipeline {
         .await?;
         for stranger in strangers {
             if let Err(error) = remove_shim(&stranger).await {
-                // Tried again when the agent starts next: a process that does not die must not keep
-                // all others waiting.
+                // The next agent start retries this. An unkillable process must not block the other
+                // instances.
                 self.log_failed_step(&error);
             }
         }
@@ -92,8 +92,8 @@ impl Pipeline {
         self.link(active).await
     }
 
-    /// Removes the folder and the id of a pipeline that has left this target, and makes the folder
-    /// again when it returns.
+    /// Removes the directory and releases the user id of a pipeline that has left this target.
+    /// Recreates the directory when the pipeline returns.
     pub(super) async fn reconcile_folder(&mut self) -> Result<(), StepError> {
         let Journal { instances, active, attempt, .. } = &self.journal;
         let is_idle = instances.is_empty()
@@ -106,11 +106,12 @@ impl Pipeline {
         }
         let (context, folder) = (self.context.clone(), self.folder.clone());
         if has_left {
-            // One by one, so that a crash leaves none half removed under its name.
+            // Remove the releases one by one, so that a crash leaves none half removed under its
+            // real name.
             for digest in self.on_disk.clone() {
                 self.take(Step::Remove(digest)).await?;
             }
-            // Processes that the journal does not know still have the id.
+            // Processes that are not in the journal may still run under the pipeline's user id.
             let shims = folder.join("instances");
             for name in blocking(move || names_in(&shims)).await? {
                 remove_shim(&folder.join("instances").join(name)).await?;
@@ -135,8 +136,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Forgets a pipeline that has left, once state says that it has stopped. Until then the next
-    /// agent reports on it.
+    /// Removes the stop marker of a pipeline that has left, once the servers have acknowledged that
+    /// it stopped. Until then, the marker makes a restarted agent report on the pipeline.
     pub(super) async fn remove_stop_marker(&mut self) -> Result<(), StepError> {
         if !self.has_stop_marker || !self.context.reports.is_stopped(&self.name) {
             return Ok(());
@@ -157,9 +158,9 @@ impl Pipeline {
     fn adopt(&mut self, instance: &Instance, handle: ShimHandle) {
         let now = self.context.now();
         tracing::info!(pipeline = %self.name, instance = instance.name(), "adopted a running instance");
-        // What was current has proven itself; it need not do so again only because the agent was
-        // started again. But whether it still answers only a probe says, and one that fails is
-        // believed.
+        // An instance that was current is already proven, and an agent restart does not change
+        // that. Only a probe can show whether it still answers, so its first failed probe makes it
+        // unhealthy.
         let proven = instance.role == Role::Current || instance.served;
         match Launch::of(
             &self.name,
@@ -196,7 +197,7 @@ impl Pipeline {
             observed.process = process;
         }
         self.ended(instance.id, Some(record)).await;
-        // It waited while there was no agent.
+        // Restart at once: the instance has already waited while no agent was running.
         if let Some(Observed { process: Process::Down { restart_at, .. }, .. }) =
             self.observed.get_mut(&instance.id)
         {
@@ -217,7 +218,8 @@ fn make_folders(folder: &Path) -> Result<(), StepError> {
     Ok(())
 }
 
-/// The journal of the pipeline in `folder`. Sets a damaged one aside.
+/// Loads the journal of the pipeline in `folder`. A damaged journal is renamed, and an empty one is
+/// returned.
 pub(super) fn load_journal(folder: &Path) -> Result<Journal, StepError> {
     let path = folder.join("journal");
     match checksummed_file::load(&path, MAGIC) {
@@ -232,7 +234,7 @@ pub(super) fn load_journal(folder: &Path) -> Result<Journal, StepError> {
     }
 }
 
-/// The releases that are whole; removes what is left of others.
+/// Lists the completely unpacked releases, and removes the remains of all others.
 fn releases_in(folder: &Path) -> Result<BTreeSet<Digest>, StepError> {
     let mut found = BTreeSet::new();
     for name in names_in(folder)? {

@@ -1,6 +1,6 @@
-//! Why an instance is not started. Must not know who finds out.
+//! The error for an instance that cannot be started.
 
-/// What is in the way, and what to do about it.
+/// The reason why an instance cannot start, with a hint on how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub(super) struct Refusal {

@@ -1,11 +1,10 @@
-//! The newest report on each pipeline, and which of them servers and gateways are known to have
-//! taken into account. Bounded: one report a pipeline and a few messages under way. Must not know
-//! how messages travel.
+//! Holds the newest report on each pipeline, and tracks which reports servers and gateways have
+//! confirmed. Memory is bounded to one report for each pipeline and a few messages in flight.
 //!
-//! A report has a version, which grows with every change on the target. A message has a sequence
-//! number of the agent's incarnation and carries reports. A message that was not acknowledged is
-//! sent again in the next session under its number, without what is outdated; never with something
-//! newer, because the server before may still deliver the first one.
+//! A report has a version, which grows with every change on the target. A message carries reports,
+//! and has a sequence number within the agent's incarnation. An unacknowledged message is resent in
+//! the next session under the same number, without its outdated reports. It never gains newer
+//! reports, because the previous server may still deliver the original message.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -19,21 +18,22 @@ use swell_model::{
     ids::PipelineName,
 };
 
-/// Most reports in one message: with their texts they stay well below the bound of a frame.
+/// Maximum reports in one message. With their texts, they stay well below the frame size limit.
 const REPORTS_MAX: usize = 200;
-/// Most messages that wait for their acknowledgement; while so many do, changes are gathered.
+/// Maximum number of unacknowledged messages. At this limit, changes are batched until one is
+/// acknowledged.
 const IN_FLIGHT_MAX: usize = 32;
 
-/// Up to which version the reports on a pipeline count.
+/// The highest confirmed versions of a pipeline's report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Confirmed {
-    /// Applied to the state that servers share.
+    /// The highest version that is applied to the replicated state.
     pub acknowledged: u64,
-    /// Obeyed by every gateway that is connected to a server.
+    /// The highest version that every connected gateway has applied to its routes.
     pub routed: u64,
 }
 
-/// Written by the pipelines, read by the session.
+/// The reports, which the pipelines write and the session reads.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     state: Mutex<State>,
@@ -43,19 +43,20 @@ pub(super) struct Reports {
 #[derive(Debug, Default)]
 struct State {
     pipelines: BTreeMap<PipelineName, Entry>,
-    /// Of all newest reports.
+    /// The combined hash of the newest reports.
     hash: ReportsHash,
-    /// The last version given.
+    /// The last report version that was assigned.
     version: u64,
-    /// The last sequence number given.
+    /// The last sequence number that was assigned.
     sequence: u64,
-    /// Whose newest report is in no message of this session.
+    /// Pipelines whose newest report has not been sent in this session.
     unsent: BTreeSet<PipelineName>,
-    /// Messages that were not acknowledged: the versions that they carry.
+    /// The unacknowledged messages by sequence number, each with the report versions that it
+    /// carries.
     in_flight: BTreeMap<u64, BTreeMap<PipelineName, u64>>,
-    /// Of those, the ones that are to be sent again.
+    /// The unacknowledged messages that must be resent.
     again: VecDeque<u64>,
-    /// The last version that the present session's hello stands for.
+    /// The last version that the current session's hello covers.
     said_hello_at: u64,
 }
 
@@ -63,16 +64,16 @@ struct State {
 struct Entry {
     report: Report,
     version: u64,
-    /// Messages whose routing is awaited, as (sequence, version): the earliest and the latest.
-    /// Those between are covered by the latest.
+    /// The earliest and the latest message that await a routing confirmation, as (sequence,
+    /// version). The latest covers all messages in between.
     earliest: Option<(u64, u64)>,
     latest: Option<(u64, u64)>,
     confirmed: watch::Sender<Confirmed>,
 }
 
 impl Reports {
-    /// Keeps a report in place of the one before and wakes the session, unless both say the same.
-    /// Returns its version.
+    /// Replaces the pipeline's report and wakes the session, unless the report is unchanged.
+    /// Returns the report's version.
     pub fn put(&self, report: Report) -> u64 {
         let mut state = self.lock();
         let name = report.pipeline.clone();
@@ -103,17 +104,17 @@ impl Reports {
         version
     }
 
-    /// What is confirmed of the reports on `pipeline`; `None` before its first report.
+    /// Subscribes to the confirmations for `pipeline`. `None` before its first report.
     pub fn confirmed(&self, pipeline: &PipelineName) -> Option<watch::Receiver<Confirmed>> {
         self.lock().pipelines.get(pipeline).map(|entry| entry.confirmed.subscribe())
     }
 
-    /// Whether every pipeline is stopped, and state has the reports that say so.
+    /// Whether every pipeline is stopped, and the servers have acknowledged that.
     pub fn are_stopped(&self) -> bool {
         self.lock().pipelines.values().all(Entry::is_stopped)
     }
 
-    /// The same of one pipeline.
+    /// Whether `pipeline` is stopped, and the servers have acknowledged that.
     pub fn is_stopped(&self, pipeline: &PipelineName) -> bool {
         self.lock().pipelines.get(pipeline).is_some_and(Entry::is_stopped)
     }
@@ -125,13 +126,15 @@ impl Reports {
         state.hash
     }
 
-    /// Sequence number of the next new message. Where nothing is known, it carries everything.
+    /// The sequence number of the next new message. That message carries all reports if the servers
+    /// do not know them.
     pub fn next_sequence(&self) -> u64 {
         self.lock().sequence + 1
     }
 
-    /// Decides what this session sends: where state has the reports that the hello stood for, only
-    /// what nobody routed yet or what changed since; else what is under way, and everything anew.
+    /// Decides what this session sends. If the servers know the reports that the hello covered, it
+    /// sends only the reports that are not routed yet or have changed since. Otherwise it resends
+    /// the messages in flight, and then all reports.
     pub fn welcomed(&self, reports_known: bool) {
         let mut state = self.lock();
         let state = &mut *state;
@@ -148,14 +151,14 @@ impl Reports {
             if !is_known || entry.confirmed.borrow().routed < entry.version {
                 state.unsent.insert(name.clone());
             }
-            // What the server before routed of older messages says nothing about the gateways of
-            // this one.
+            // Routing confirmations for messages to the previous server say nothing about this
+            // server's gateways.
             (entry.earliest, entry.latest) = (None, None);
         }
         self.changed.notify_one();
     }
 
-    /// Waits until there is something to send; takes it as a sequence number and its reports.
+    /// Waits for the next message to send. Returns its sequence number and its reports.
     pub async fn take(&self) -> (u64, Vec<Report>) {
         loop {
             if let Some(taken) = self.take_now() {
@@ -169,7 +172,7 @@ impl Reports {
         let mut state = self.lock();
         let state = &mut *state;
         while let Some(sequence) = state.again.pop_front() {
-            // Acknowledged meanwhile.
+            // Skip a message that was acknowledged in the meantime.
             let Some(carried) = state.in_flight.get_mut(&sequence) else { continue };
             carried.retain(|name, version| {
                 state.pipelines.get(name).is_some_and(|entry| entry.version == *version)
@@ -193,7 +196,7 @@ impl Reports {
         Some((state.sequence, reports))
     }
 
-    /// Everything up to `sequence` is in the state that servers share.
+    /// Notes that all messages up to `sequence` are applied to the replicated state.
     pub fn acknowledged(&self, sequence: u64) {
         let mut state = self.lock();
         let state = &mut *state;
@@ -210,7 +213,7 @@ impl Reports {
         self.changed.notify_one();
     }
 
-    /// Every connected gateway obeys everything up to `sequence`.
+    /// Notes that every connected gateway has applied the routes for all messages up to `sequence`.
     pub fn routed(&self, sequence: u64) {
         for entry in self.lock().pipelines.values_mut() {
             let covered = |sent: Option<(u64, u64)>| sent.filter(|(number, _)| *number <= sequence);
@@ -247,7 +250,7 @@ impl Entry {
         self.report.clone()
     }
 
-    /// Wakes the pipeline only where that says something new.
+    /// Applies `change`, and wakes the pipeline only if the confirmed versions changed.
     fn confirm(&self, change: impl FnOnce(&mut Confirmed)) {
         self.confirmed.send_if_modified(|confirmed| {
             let before = *confirmed;

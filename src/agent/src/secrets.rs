@@ -1,5 +1,5 @@
-//! The secrets of one pipeline on this target: fetched for each assignment, and kept sealed so that
-//! instances start without servers. Must not know how instances get them.
+//! The secrets of one pipeline on this target. They are fetched for each assignment and stored
+//! sealed, so that instances can start without servers.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -26,20 +26,21 @@ use swell_system::{
     files::{self, Survives, failed},
 };
 
-/// Name of the file in the pipeline's folder, and the purpose that it is sealed for.
+/// The name of the file in the pipeline's directory. It also serves as the seal's purpose label.
 const FILE: &str = "secrets";
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// The longest answer for each secret, in bytes: MessagePack takes up to two for one.
+/// Maximum response size for each secret, in bytes. MessagePack needs up to two bytes to encode
+/// one.
 const ANSWER_BYTES_EACH: usize = 2 * VALUE_BYTES_MAX + 128;
 
-/// The values of one release.
+/// The secret values of one release.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Delivery {
     release: ReleaseId,
     environment: EnvironmentName,
     artifact: Digest,
-    /// The step for which they were fetched. For another they are fetched anew: a version may have
-    /// been revoked since.
+    /// The rollout step for which the values were fetched. A new step fetches them again, because a
+    /// version may have been revoked since.
     assigned_by: Option<AssignedBy>,
     values: AttemptSecrets,
 }
@@ -65,7 +66,8 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Reads the file in a pipeline's `folder`. What cannot be read is fetched again. Blocking.
+    /// Loads the secrets file from a pipeline's `folder`. Unreadable secrets are fetched again
+    /// later. Blocking.
     pub fn load(data: &Path, folder: &Path) -> Self {
         let path = folder.join(FILE);
         let open =
@@ -99,7 +101,7 @@ impl Secrets {
             && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
     }
 
-    /// Whether `delivery` has other values for `instance` than those that it was started with: a
+    /// Whether `delivery` changes a value that `instance` was started with, which means that a
     /// version was revoked since.
     pub fn is_changed_by(&self, delivery: &Delivery, instance: &Instance) -> bool {
         let known = self.deliveries.iter().find(|known| known.is_for(instance));
@@ -116,7 +118,7 @@ impl Secrets {
         self.is_unsaved = true;
     }
 
-    /// Forgets the values of all other releases.
+    /// Forgets the values of releases that are not desired and have no instances.
     pub fn retain(&mut self, desired: Option<&DesiredRelease>, instances: &[Instance]) {
         let before = self.deliveries.len();
         self.deliveries.retain(|delivery| {
@@ -137,7 +139,8 @@ impl Secrets {
         )
     }
 
-    /// Masks the values in the answer to a probe, which is reported and passes no shim.
+    /// Masks secret values in a probe's result. The result is reported without passing through a
+    /// shim, which would mask them.
     pub fn mask(&self, answer: String) -> String {
         if self.deliveries.is_empty() {
             return answer;
@@ -148,7 +151,7 @@ impl Secrets {
                 .flat_map(|delivery| delivery.values.values())
                 .map(|value| value.0.as_slice())
         };
-        // The answer may have been cut within a value, and there within a character.
+        // The result may have been truncated in the middle of a value, or even of a character.
         let answer = answer.trim_end_matches(char::REPLACEMENT_CHARACTER);
         let is_beginning =
             |place: &usize| values().any(|value| value.starts_with(&answer.as_bytes()[*place..]));
@@ -161,7 +164,7 @@ impl Secrets {
     }
 }
 
-/// Those of `values` that the service of `instance` names.
+/// Selects the secrets in `values` that the service of `instance` uses.
 pub(super) fn for_shim(
     instance: &Instance,
     values: Option<&AttemptSecrets>,
@@ -193,7 +196,7 @@ fn count(desired: &DesiredRelease) -> usize {
     desired.services.values().map(|service| service.settings.secrets.len()).sum()
 }
 
-/// Asks one server after the other, until one gives the values or refuses them for good.
+/// Asks the servers in turn, until one returns the values or refuses them permanently.
 pub(super) async fn fetch(
     origin: &Origin,
     desired: &DesiredRelease,
@@ -256,7 +259,7 @@ async fn ask(
             retryable: status != reqwest::StatusCode::CONFLICT,
         });
     }
-    // Without the parser's message, which may quote a value.
+    // Drop the parser's message, because it may quote a secret.
     rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
         .map_err(|_| away("its answer is damaged".to_owned()))
 }

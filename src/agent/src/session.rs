@@ -1,5 +1,5 @@
-//! The one connection to one server: desired state arrives, reports leave. When it breaks another
-//! server is tried, and instances keep running. Must not know what is done with a desired state.
+//! The agent's session with one server, which receives desired state and sends reports. When the
+//! connection breaks, the agent tries another server, and instances keep running.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -19,17 +19,18 @@ use swell_model::{
 };
 use swell_session::{Backoff, Client, SessionError};
 
-/// Reports that follow each other sooner go together.
+/// Minimum interval between report messages. Changes within it are sent together.
 const REPORT_PAUSE: Duration = Duration::from_millis(20);
 
-/// The same for news about fetches, which nothing waits for.
+/// Minimum interval between messages about fetches. It is longer, because nothing waits for them.
 const FETCH_REPORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The desired state that the agent follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Following {
     pub desired: DesiredTarget,
-    /// [`DesiredTarget::hash`] of it, by which a server knows what it need not send.
+    /// The [`DesiredTarget::hash`] of `desired`, which lets a server skip sending an unchanged
+    /// state.
     pub hash: Digest,
 }
 
@@ -67,7 +68,7 @@ pub(super) async fn keep(
     }
 }
 
-/// How long to wait after a session or a try that ended like this, without a session for `away`.
+/// The delay before reconnecting after `error`. `away` is the time without a session so far, and
 /// `random` is in 0..1.
 fn wait_after(error: &SessionEnd, away: Duration, timing: &Timing, random: f64) -> Duration {
     let backoff = Backoff { first: timing.session_first, most: timing.session_most };
@@ -80,8 +81,8 @@ fn wait_after(error: &SessionEnd, away: Duration, timing: &Timing, random: f64) 
     }
 }
 
-/// A session from connecting to its end, which is always an error. `welcomed` is set when the
-/// server opened it.
+/// Connects and runs one session until it ends, which is always with an error. Sets `welcomed` once
+/// the server accepts the session.
 async fn one_session(
     context: &Arc<Context>,
     following: &watch::Receiver<Option<Following>>,
@@ -108,7 +109,7 @@ async fn one_session(
             }
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
-                message => apply_routes(message, server, context, offers, &logs, welcomed, &mut desired).await?,
+                message => handle_message(message, server, context, offers, &logs, welcomed, &mut desired).await?,
             },
         }
     }
@@ -129,8 +130,9 @@ fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
     }
 }
 
-/// `desired` is the last desired state of the session; at first the one that the hello named.
-async fn apply_routes(
+/// Handles one message from the server. `desired` is the session's latest desired state, initially
+/// the one that the hello named.
+async fn handle_message(
     message: ServerToAgent,
     server: &str,
     context: &Context,
@@ -145,7 +147,7 @@ async fn apply_routes(
             *welcomed = true;
             context.server.send_replace(Some(server.to_owned()));
             context.reports.welcomed(reports_known);
-            // A session lists tasks only if there are some.
+            // The server sends a task list only if there are tasks, so clear the old list.
             context.assigned_tasks.send_replace(Vec::new());
         }
         ServerToAgent::Refused(refusal) => {
@@ -163,7 +165,7 @@ async fn apply_routes(
         ServerToAgent::Desired(whole) => offer(whole, offers, desired).await?,
         ServerToAgent::DesiredChange(change) => {
             let whole = desired.as_ref().and_then(|before| change.complete(before));
-            // The next session begins with all of it.
+            // An unknown base state ends the session. The next session begins with the full state.
             let unknown = || {
                 SessionError::message(
                     server,

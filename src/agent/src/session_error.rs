@@ -1,9 +1,9 @@
-//! Why a session of an agent ended, with the way out. Must not know how sessions are kept.
+//! The reasons why an agent's session ends, with hints on how to fix them.
 
 use swell_model::{fleet::TargetInfo, wire::Refusal};
 use swell_session::{SessionError, refusal_text};
 
-/// Every session ends with one.
+/// The reason why a session ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionEnd {
     #[error(transparent)]
@@ -25,7 +25,7 @@ impl SessionEnd {
     }
 }
 
-/// What the server objects to, and what to do about it.
+/// Describes the server's refusal and how to resolve it.
 fn render(refusal: &Refusal, info: &TargetInfo) -> String {
     let (name, address) = (&info.name, info.address);
     match refusal {

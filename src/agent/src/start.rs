@@ -1,5 +1,5 @@
-//! Starting instances, and why they are not. Every step may be taken again after it was interrupted
-//! anywhere. Must not decide which step is next.
+//! The steps that start instances or record why they cannot start. Every step is safe to repeat
+//! after an interruption at any point.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +62,7 @@ impl Pipeline {
         self.launch(id).await
     }
 
-    /// Starts the process of a recorded instance. A start that fails counts as its end.
+    /// Starts the process of a recorded instance. A failed start is handled like an exit.
     async fn launch(&mut self, id: u64) -> Result<(), StepError> {
         let Some(instance) = self.journal.instance(id).cloned() else { return Ok(()) };
         self.last.insert(id, LastSeen::default());
@@ -90,7 +90,7 @@ impl Pipeline {
         let started = self.context.runtime.start_with_secrets(&dir, &spec, &secrets).await;
         let handle = match started {
             Ok(handle) => handle,
-            // As if that had happened a moment later.
+            // The shim was killed during the start. Handle that like a kill just after the start.
             Err(RuntimeError::Killed(_)) => {
                 self.ended(instance.id, None).await;
                 return Ok(());
@@ -130,9 +130,10 @@ impl Pipeline {
         prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
     }
 
-    /// Moves each `auto` port of an instance that another program has to the highest free one of
-    /// the range: leases begin with the lowest. Gateways learn it from the report. Where none is
-    /// free the port stays, and the start says who has it.
+    /// Moves each `auto` port of an instance to a spare number if another program holds it. The
+    /// highest free number of the range is used, because leases start at the lowest. Gateways learn
+    /// the new port from the report. If no number is free, the port stays, and the start fails with
+    /// an error that names the holder.
     async fn avoid_taken_ports(&self, mut journal: Journal, id: u64) -> Result<Journal, StepError> {
         let (context, pipeline) = (self.context.clone(), self.name.clone());
         blocking(move || {
@@ -155,7 +156,8 @@ impl Pipeline {
         .await
     }
 
-    /// Refuses ports that another program has. A sibling may share a fixed one.
+    /// Refuses the start if another program holds one of the instance's ports. Instances of the
+    /// same service may share a fixed port.
     async fn check_ports(&self, instance: &Instance) -> Result<(), Refusal> {
         let is_shared = |port: &u16| {
             let siblings = self

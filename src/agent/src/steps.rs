@@ -1,5 +1,5 @@
-//! What each step does to the disk and to processes. Every one may be taken again after it was
-//! interrupted anywhere. Must not decide which step is next.
+//! Carries out each step on the disk and on processes. Every step is safe to repeat after an
+//! interruption at any point.
 
 use std::{
     fs,
@@ -63,7 +63,7 @@ impl Pipeline {
             Step::Retire => {
                 let mut journal = self.journal.clone();
                 (journal.active, journal.attempt) = (None, None);
-                // No rollback leads back here: the releases are removed next.
+                // Forget the rollback candidates, because the releases are removed next.
                 journal.activated.clear();
                 journal.activated_layers.clear();
                 self.link(None).await?;
@@ -92,7 +92,7 @@ impl Pipeline {
             let result =
                 deliver::deliver(&context.distributor, &context.layers, &release, folder, &stop)
                     .await;
-            // Nobody receives it once the pipeline's task has ended: the next one fetches on.
+            // Sending fails if the pipeline's task has ended. The next task resumes the fetch.
             events.send(Event::Fetched(release.artifact, result)).await.ok();
         });
     }
@@ -106,7 +106,8 @@ impl Pipeline {
         match result {
             _ if !self.desired.is_release(release) => {}
             Ok(delivery) => {
-                // Before the former values are gone, so that a crash in between forgets nothing.
+                // Do this before the old values are replaced, so that a crash in between does not
+                // hide the change.
                 self.outdate_kept_instances(&delivery).await;
                 self.secrets.insert(release, delivery);
                 self.on_fetched();
@@ -115,8 +116,8 @@ impl Pipeline {
         }
     }
 
-    /// A rollback must not bring a revoked secret back: kept instances that have one serve only
-    /// until they are replaced.
+    /// Marks kept instances as outdated if their secrets have changed. A rollback must not bring
+    /// back a revoked secret, so these instances serve only until they are replaced.
     async fn outdate_kept_instances(&mut self, delivery: &Delivery) {
         let mut journal = self.journal.clone();
         for instance in journal.instances.iter_mut().filter(|instance| instance.is_kept()) {
@@ -127,8 +128,8 @@ impl Pipeline {
         }
     }
 
-    /// Forgets the secrets that nothing needs, and saves the others if they changed. A full disk
-    /// must not keep a rollback away.
+    /// Forgets unused secrets, and saves the rest if they changed. A failed write is only logged,
+    /// because a full disk must not block a rollback.
     pub(super) async fn save_secrets(&mut self) {
         self.secrets.retain(self.desired.release(), &self.journal.instances);
         if !self.secrets.is_unsaved || self.has_left {
@@ -194,7 +195,7 @@ impl Pipeline {
         .await;
     }
 
-    /// The output in the content store that stands for failures of `release`.
+    /// The recently uploaded output that failures of `release` refer to.
     pub(super) fn uploaded_output_of(&self, release: &ReleaseId) -> Option<Digest> {
         let now = self.context.now();
         self.uploaded_output
@@ -203,8 +204,8 @@ impl Pipeline {
             .map(|uploaded| uploaded.digest)
     }
 
-    /// Sends the output of a failure of `release`, the desired one, to the content store where a
-    /// report does not take it.
+    /// Uploads the output of a failure of the desired `release` to the content store, if it is too
+    /// long for a report.
     pub(super) fn upload_output(&mut self, release: ReleaseId, output: Vec<u8>) {
         if self.uploads_output
             || !failure_details::is_long(&output)
@@ -216,13 +217,13 @@ impl Pipeline {
         let (origin, events) = (self.context.origin(), self.events.clone());
         tokio::spawn(async move {
             let digest = deliver::upload(&origin, output).await;
-            // Nobody receives it once the pipeline's task has ended.
+            // Sending fails if the pipeline's task has ended.
             events.send(Event::Uploaded(release, digest)).await.ok();
         });
     }
 
-    /// Records that the desired release failed, with what follows from that, and holds the next
-    /// attempt back.
+    /// Records that the desired release failed, applies `change` to the journal, and delays the
+    /// next attempt.
     pub(super) async fn failed(
         &mut self,
         run: Option<u64>,
@@ -261,7 +262,8 @@ impl Pipeline {
         );
         let mut journal = self.journal.clone();
         if let Some(instance) = journal.instance_mut(id) {
-            // In place there is no switch before which nobody knew of it.
+            // An in-place instance is reported as serving as soon as it answers, even before the
+            // switch.
             instance.served |= answered && instance.settings.settings.start == Start::InPlace;
             let departure = decide::departure_of(instance, &self.desired);
             journal.leave(id, departure);
@@ -330,8 +332,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Points the link `current/PIPELINE` to the release. Atomic; does nothing where it does
-    /// already.
+    /// Atomically points the symlink `current/PIPELINE` at the release. Does nothing if it already
+    /// points there.
     pub(super) async fn link(&self, artifact: Option<Digest>) -> Result<(), StepError> {
         let folder = self.context.data_dir.join("current");
         let link = folder.join(self.name.as_str());
@@ -365,15 +367,14 @@ impl Pipeline {
     }
 }
 
-/// Removes the folder of a release. Calls `forget` once the folder may no longer be whole, so that
-/// nothing is started from it, also where the rest cannot be removed: that is tried again when the
-/// agent starts next.
+/// Removes the directory of a release. Calls `forget` before deleting any file, so that nothing
+/// starts from an incomplete release. If the deletion fails, the next agent start retries it.
 async fn remove_release(release: PathBuf, forget: impl FnOnce()) -> Result<(), StepError> {
     let aside = release.with_extension("removed");
     let remove = |path: &Path| remove_tree(path).map_err(failed("remove", path));
     let renamed = aside.clone();
     blocking(move || {
-        // What an earlier removal left is in the way.
+        // The remains of an earlier removal would block the rename.
         remove(&renamed)?;
         ignore_missing(fs::rename(&release, &renamed)).map_err(failed("remove", &release))
     })

@@ -1,9 +1,9 @@
-//! The runs of tasks on this target: one worker for each attempt that a server lists or that has a
-//! folder. Must not know why a task runs.
+//! Runs tasks on this target. There is one worker for each attempt that a server lists or that has
+//! a directory on disk.
 //!
-//! - `attempt`: takes one attempt from its files to its report
-//! - `client`: its requests to the servers
-//! - `console`: its output and its input, for whoever watches
+//! - `attempt`: runs one attempt, from preparing its files to reporting its result
+//! - `client`: an attempt's requests to the servers
+//! - `console`: an attempt's output and input, for users who watch it
 
 mod attempt;
 mod client;
@@ -17,8 +17,8 @@ use self::attempt::Attempt;
 use super::{context::Context, data_folder::names_in};
 use swell_model::ids::TaskId;
 
-/// Starts the workers, until the future is dropped. Their commands go on then, and the next agent
-/// adopts them.
+/// Starts workers until the future is dropped. Their commands keep running after that, and the next
+/// agent adopts them.
 pub(super) async fn run(context: Arc<Context>) {
     let (mut assigned, mut workers, mut known) =
         (context.assigned_tasks.subscribe(), JoinSet::new(), BTreeSet::new());

@@ -1,5 +1,5 @@
-//! The task beside each running instance: probes it, stops it when asked, and waits for its end.
-//! Must not know what the instance is for.
+//! The task that watches one running instance: it probes the instance, stops it on request, and
+//! waits for its exit.
 
 use std::{
     path::Path,
@@ -19,41 +19,41 @@ use swell_sandbox::{
     shim::ExitRecord,
 };
 
-/// Until the first probe passes, connections are tried at least so often, so that a start is not
-/// slower than the service.
+/// Maximum interval between TCP or HTTP probes until the first one passes, so that probing does not
+/// slow down a fast start.
 const EAGER_INTERVAL: Duration = Duration::from_millis(250);
-/// How long after its time-out a shim may take until it is killed in its turn.
+/// Extra time that a shim gets after the stop timeout before the shim itself is killed.
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
-/// How long a shim may take to say how its command ended, before probes that fail meanwhile count.
+/// Time that a shim gets to report its command's exit before a failed probe counts.
 const END_REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// What happens to a watched instance.
 #[derive(Debug)]
 pub(super) enum ProbeEvent {
-    /// Results of its probes changed.
+    /// The probe results changed.
     Changed(ProbeState),
-    /// Its process has ended and nothing of it is left; none: it did not say how.
+    /// The instance and all its processes have exited. The record is `None` if the shim left none.
     Ended(Option<ExitRecord>),
 }
 
 /// Results of the probes of an instance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ProbeState {
-    /// Since when they pass without one that failed, in monotonic milliseconds.
+    /// The start of the current streak of passing probes, in monotonic milliseconds.
     pub passing_since: Option<u64>,
-    /// How many failed in a row.
+    /// Number of consecutive failed probes.
     pub failures: u32,
-    /// Whether one ever passed.
+    /// Whether any probe has passed.
     pub passed: bool,
-    /// What the last one that failed answered.
+    /// The result of the last failed probe.
     pub answer: Option<String>,
 }
 
 impl ProbeState {
-    /// Before the first probe of a process that is started or adopted at `now`. One without a probe
-    /// passes from the beginning. Of one that `is_proven` already, the first probe that fails is
-    /// believed.
+    /// The state before the first probe of a process that is started or adopted at `now`. An
+    /// instance without a probe passes from the start. If `is_proven` is set, a failure of the
+    /// first probe is enough to make it unhealthy.
     pub fn first(question: &Question, is_proven: bool, now: u64) -> Self {
         match question {
             Question::Alive => Self { passing_since: Some(now), passed: true, ..Self::default() },
@@ -64,7 +64,7 @@ impl ProbeState {
         }
     }
 
-    /// After a probe that began at `at`.
+    /// The state after a probe that began at `at`.
     fn after(&self, at: u64, result: Result<(), String>) -> Self {
         match result {
             Ok(()) => Self {
@@ -74,7 +74,8 @@ impl ProbeState {
                 answer: self.answer.clone(),
             },
             Err(answer) => {
-                // Nobody asks for more than that; a service that stays down is then no news.
+                // Cap the count at the threshold, so that a service that stays down causes no
+                // further events.
                 let failures = (self.failures + 1).min(UNHEALTHY_AFTER_FAILURES);
                 Self { passing_since: None, failures, passed: self.passed, answer: Some(answer) }
             }
@@ -84,26 +85,26 @@ impl ProbeState {
 
 /// One process to watch.
 pub(super) struct Watch {
-    /// The instance and the run.
+    /// The instance id and the run number.
     pub key: (u64, u64),
     pub handle: ShimHandle,
     pub question: Question,
     pub health: Health,
     pub stop_timeout: Millis,
     pub probe_state: ProbeState,
-    /// The zero of this agent's monotonic milliseconds.
+    /// The instant from which this agent counts monotonic milliseconds.
     pub clock: Instant,
     pub probe_events: mpsc::Sender<((u64, u64), ProbeEvent)>,
 }
 
-/// The running task. Dropping it leaves the instance as it is.
+/// A handle to the watching task. Dropping it leaves the instance running.
 pub(super) struct Watcher {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Watcher {
-    /// Asks the instance to end as its service says.
+    /// Asks the instance to exit, according to its service's stop settings.
     pub fn stop(&self) {
         self.stop.cancel();
     }
@@ -116,7 +117,7 @@ impl Drop for Watcher {
 }
 
 impl Watch {
-    /// Begins to watch.
+    /// Starts the watching task.
     pub fn spawn(self) -> Watcher {
         let stop = CancellationToken::new();
         let task = tokio::spawn(self.run(stop.clone()));
@@ -139,17 +140,18 @@ impl Watch {
                 None
             }
         };
-        // Nobody listens any more: the agent stops, or the instance was forgotten.
+        // Sending fails if the agent is stopping or the instance was forgotten.
         probe_events.send((key, ProbeEvent::Ended(record))).await.ok();
     }
 
-    /// Probes on and on; tells what changes.
+    /// Probes the instance repeatedly, and sends an event whenever the results change.
     async fn probe(mut self) {
         let interval = self.health.interval.as_duration();
         let eager = !matches!(self.question, Question::Command { .. });
         loop {
             let began = Instant::now();
-            // A stopped process still lives, and the kernel still accepts connections for it.
+            // A process that was stopped by a signal is still alive, and the kernel still accepts
+            // connections for it.
             let stopped = matches!(self.question, Question::Alive | Question::Tcp(_))
                 .then(|| self.handle.stopped_process());
             let result = match stopped.flatten() {
@@ -157,8 +159,8 @@ impl Watch {
                 None => self.question.ask(self.health.timeout.as_duration()).await,
             };
             if result.is_err() && self.handle.has_command_ended() {
-                // Its shim is about to say how, which ends this task. Until then nobody knows whose
-                // fault the silence is.
+                // The shim is about to report the exit, which ends this task. Until then it is
+                // unknown whether the failed probe is the instance's fault.
                 sleep(END_REPORTED_WITHIN).await;
             }
             let probe_state =
@@ -176,7 +178,7 @@ impl Watch {
             }
             let period = match (self.probe_state.passed, self.probe_state.failures) {
                 (false, _) if eager => interval.min(EAGER_INTERVAL),
-                // A doubt is settled sooner, so that an outage is known within two intervals.
+                // Probe faster after a failure, so that an outage is detected within two intervals.
                 (true, 1..UNHEALTHY_AFTER_FAILURES) => interval / 2,
                 _ => interval,
             };
@@ -185,7 +187,8 @@ impl Watch {
     }
 }
 
-/// Asks it to end and waits; a shim that does not obey is killed with all it started.
+/// Asks the instance to exit and waits. A shim that does not exit in time is killed with all its
+/// processes.
 async fn end(
     handle: &ShimHandle,
     stop_timeout: Millis,

@@ -1,5 +1,4 @@
-//! A map of bounded size that merges in any order with the same result. Knows nothing of what it
-//! holds.
+//! A generic map of bounded size. Merging such maps gives the same result in any order.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +9,8 @@ pub(crate) trait Merge: Copy {
     fn merge(&mut self, other: Self);
 }
 
-/// Keeps the `MAX` lowest keys. A key that was dropped never returns, so every value that is kept
-/// is complete.
+/// Keeps the `MAX` lowest keys. A key that was dropped can never be added again, so every value
+/// that is kept is complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bounded<K, V, const MAX: usize>(BTreeMap<K, V>);
 
@@ -51,7 +50,7 @@ impl<K: Ord + Copy, V: Merge, const MAX: usize> Bounded<K, V, MAX> {
     }
 }
 
-/// Written as a list of pairs, since JSON allows only strings as keys.
+/// Serialized as a list of pairs, since JSON allows only strings as keys.
 impl<K: Serialize, V: Serialize, const MAX: usize> Serialize for Bounded<K, V, MAX> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(&self.0)

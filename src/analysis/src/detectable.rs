@@ -1,4 +1,5 @@
-//! Estimates what the judge can find with a given amount of traffic, before any of it is measured.
+//! Estimates how small a regression the judge can detect with a given amount of traffic, before any
+//! is measured.
 
 use libm::{log, sqrt};
 
@@ -10,15 +11,16 @@ use crate::{
     wide,
 };
 
-/// A normal variable stays above its mean minus so many standard deviations in 90 % of all cases.
+/// The z-score for 90 %. A normal variable exceeds its mean minus this many standard deviations in
+/// 90 % of cases.
 const LIKELY: f64 = 1.28;
 
-/// The least error rate of the new release that the judge finds in about 90 % of first rounds.
+/// The lowest error rate of the new release that the judge detects in about 90 % of first rounds.
 /// Rates are shares from 0 to 1.
 ///
 /// `requests` is all traffic expected during the bake. The estimate assumes that failures hit
-/// different users. It is 1 if no rate is likely to be found, and `None` if the new arm would get
-/// fewer than [`REQUESTS_MIN`] requests.
+/// different users. The result is 1 if no rate is likely to be detected, and `None` if the new arm
+/// would get fewer than [`REQUESTS_MIN`] requests.
 pub fn detectable_error_rate(
     requests: u64,
     old_error_rate: f64,
@@ -53,8 +55,8 @@ pub fn detectable_error_rate(
     Some(found)
 }
 
-/// Whether one alternative of the bet is likely to reach the limit, with these expected numbers of
-/// marks.
+/// Whether any alternative of the bet is likely to reach the evidence threshold. `new` and
+/// `control` are the expected numbers of marks on each side.
 fn fires(new: f64, control: f64, shares: Shares, limits: Limits) -> bool {
     let steps = Bet::on_errors(shares, limits).steps();
     let rules = Rules { shares, limits, round: 1, groups: 1, sequential: true };

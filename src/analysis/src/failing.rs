@@ -1,11 +1,13 @@
-//! Whether a deployment fails its users, also outside a rollout. Compares with no other release.
+//! Decides whether a deployment is failing its users, during or outside a rollout. It uses fixed
+//! thresholds, not a comparison with another release.
 
 use crate::totals::Figures;
 
-/// Judges the figures of the last minute. Failing begins at 10 errors and 5 % of the requests.
+/// Judges the last minute's figures. A deployment starts failing when it reaches both 10 errors and
+/// 5 % of the requests.
 ///
-/// It ends below 3 errors or 2 %. The gap keeps a deployment near the limit from changing its state
-/// every second.
+/// It stops failing below 3 errors or below 2 %. This hysteresis keeps a deployment near the
+/// threshold from changing its state every second.
 pub fn is_failing(figures: Figures, was_failing: bool) -> bool {
     let (errors_min, percent_min) = if was_failing { (3, 2) } else { (10, 5) };
     figures.errors >= errors_min

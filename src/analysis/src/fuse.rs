@@ -1,5 +1,5 @@
-//! A gateway's own defense against a release that fails every request. It needs no server, and
-//! knows nothing of the judge.
+//! The fuse: a gateway's own defense against a release that fails every request. It works without a
+//! server and without the judge.
 
 use std::collections::BTreeSet;
 
@@ -8,21 +8,23 @@ use crate::split::User;
 const FAILURES_MIN: u64 = 20;
 const USERS_MIN: usize = 5;
 
-/// Users whom the old release must have answered during the streak. Counting requests would let one
-/// client make up that number.
+/// Minimum number of distinct users that the old release must have answered during the new
+/// release's streak of failures. If requests were counted instead, one client could reach the
+/// number alone.
 const OLD_USERS_MIN: usize = 10;
 
-/// The old release must have answered so many users for each one that it failed.
+/// The old release must have answered this many users for each user whose request it failed.
 const OLD_USERS_PER_FAILED: usize = 4;
 
-/// The most users that one set holds. So many answered users always suffice.
+/// Maximum size of each set of users. This many users answered by the old release are always
+/// enough.
 const USERS_MAX: usize = 256;
 
-/// Blows after 20 failures in a row of the new release, from at least five users, while the old
+/// Blows after 20 consecutive failures of the new release, from at least five users, while the old
 /// release answers.
 ///
-/// An outage that hits both releases does not blow it. Neither does a flood of requests that fail
-/// in both.
+/// An outage that hits both releases does not blow the fuse. Neither does a flood of requests that
+/// fail in both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fuse {
     is_blown: bool,
@@ -48,8 +50,8 @@ impl Fuse {
         if users.len() < USERS_MAX {
             users.insert(user);
         }
-        // Only a failure blows the fuse. After a shared outage, the old release may just be the
-        // first to be asked again.
+        // Only a failure of the new release blows the fuse. After an outage of both releases, the
+        // old one may simply be the first to get a request again.
         if is_new {
             self.failures += 1;
             let needed =

@@ -1,5 +1,5 @@
-//! Latencies in buckets that grow by 9 %, from a microsecond to over an hour. Knows nothing of arms
-//! or errors.
+//! A histogram of latencies. Each bucket is 9 % wider than the previous one, and the range goes
+//! from a microsecond to over an hour.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,8 +11,8 @@ const PER_DOUBLING: f64 = 8.0;
 /// 256 × 2^(k/8) for k from 1 to 7: where the buckets within one doubling begin.
 const STARTS: [u64; 7] = [279, 304, 332, 362, 395, 431, 470];
 
-/// The bucket of a latency. Its number is a logarithm, so the mean of such numbers gives the
-/// geometric mean.
+/// The bucket of a latency. Bucket numbers are logarithms, so their mean gives the geometric mean
+/// of the latencies.
 pub(crate) fn bucket_of(latency_us: u64) -> u8 {
     let latency_us = latency_us.clamp(1, u32::MAX.into());
     let doublings = latency_us.ilog2();
@@ -82,7 +82,8 @@ impl Histogram {
         Some(latency_of(bucket.into()))
     }
 
-    /// The mean of the bucket numbers and its standard error. Both are NaN without any latency.
+    /// The mean of the bucket numbers and its standard error. Both are NaN if the histogram is
+    /// empty.
     pub(crate) fn mean_bucket(&self) -> (f64, f64) {
         let total = self.count() as f64;
         let mean_of = |value: &dyn Fn(f64) -> f64| {

@@ -1,5 +1,5 @@
-//! Turns a report into a finding. Keeps no state, and does not know what a rollout does with the
-//! finding.
+//! Turns a report into a finding. The judge keeps no state, and the rollout decides what to do with
+//! the finding.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::{
     wide,
 };
 
-/// From this value of E on, a test is worth waiting for.
+/// The e-value at which a sequential test has enough evidence that it is worth waiting for more.
 const LEANING: f64 = 3.0;
 
 /// The way in which a release is worse.
@@ -23,14 +23,14 @@ pub enum Symptom {
     Latency,
 }
 
-/// The judge's opinion of the new release. The gravest finding that applies is given, and it sorts
-/// first.
+/// The judge's opinion of the new release. The most severe finding that applies is returned. More
+/// severe findings sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Finding {
-    /// The release is worse. It is safe to act on this at any second.
+    /// The release is worse. It is safe to act on this at any time.
     Worse(Symptom),
-    /// The plain rule holds. Act on this only at the end of a bake: before that, it comes and goes
-    /// by chance.
+    /// The plain rule finds the release worse. Act on this only at the end of a bake. Before that,
+    /// this finding comes and goes by chance.
     Suspect(Symptom),
     /// One side has fewer than [`REQUESTS_MIN`] requests.
     TooFewRequests,
@@ -53,7 +53,7 @@ pub struct Assessment {
     pub evidence: u32,
 }
 
-/// The state of one sequential test, as logarithms.
+/// The state of one sequential test: its evidence and its threshold, both as logarithms.
 struct Test {
     symptom: Symptom,
     evidence: f64,

@@ -11,7 +11,7 @@
 //! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`, which
 //!   share `statistics`
 //! - `fuse`, `failing`: simple rules that need no judge
-//! - `detectable`: what the judge can find with a given amount of traffic
+//! - `detectable`: how small a regression the judge can detect with a given amount of traffic
 //! - `kayenta`: comparing two series of a metric
 
 mod bounded;

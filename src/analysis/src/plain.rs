@@ -1,5 +1,5 @@
-//! The plain rule: compares requests instead of users. It also works with few users, but it is
-//! meant for one look at a bake's end.
+//! The plain rule, which compares requests instead of users. It works even with few users, but it
+//! is meant to be applied only once, at the end of a bake.
 
 use crate::{
     limits::{Limits, REQUESTS_MIN, Rules},
@@ -9,13 +9,13 @@ use crate::{
     totals::Totals,
 };
 
-/// Failed or slow requests below which the rule never holds.
+/// Minimum number of failed or slow requests for the rule to fire.
 const EVENTS_MIN: f64 = 5.0;
 
 /// Standard deviations by which a difference must exceed chance.
 const DEVIATIONS_MIN: f64 = 3.0;
 
-/// Whether the new release's error rate is above the limit, even without short bursts and without
+/// Whether the new release's error rate is above the limit, even after discounting short bursts and
 /// one unlucky user.
 pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> bool {
     let old = Rate::of_old(old);
@@ -25,7 +25,8 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
             && new.share() > rules.limits.error_share_max(old.share())
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
-    // Looking for excuses takes far longer than the rule, and a good release rarely needs one.
+    // Test without the discounts first. Computing them takes far longer, and a good release rarely
+    // needs them.
     holds(0)
         && holds(
             in_bursts(report, |second| second.errors)
@@ -33,8 +34,8 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
         )
 }
 
-/// Whether the new release's median or 99th percentile is above the limit, even without short
-/// stalls.
+/// Whether the new release's median or 99th percentile is above the limit, even after discounting
+/// short stalls.
 pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
     let (new, old) = (&report.new.latencies, &old.latencies);
     if new.count().min(old.count()) < REQUESTS_MIN {
@@ -55,18 +56,18 @@ pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
     })
 }
 
-/// The events of the whole bake that bursts explain. A long bake is estimated from the seconds that
-/// the report still has.
+/// The number of events in the whole bake that are due to bursts. For a long bake, this is
+/// extrapolated from the seconds that the report still has.
 fn in_bursts(report: &Report, count: fn(Second) -> u64) -> u64 {
     let covered: f64 = report.seconds.values().map(|second| second.requests as f64).sum();
     (bursts(report.each_second(count)) as f64 * (report.new.requests as f64 / covered.max(1.0)))
         as u64
 }
 
-/// The errors that the new arm's worst user has above the next worst.
+/// How many more errors the new arm's worst user has than its second worst.
 ///
-/// A busy client that fails with every release lands in some arm. It is excused only as far as the
-/// baseline had that many errors.
+/// A busy client that fails with every release has to land in one arm or the other. Its errors are
+/// discounted only up to the number that the baseline's error rate predicts.
 fn of_unlucky_user(report: &Report, shares: Shares) -> u64 {
     if !shares.has_control() {
         return 0;

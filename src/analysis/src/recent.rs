@@ -1,4 +1,4 @@
-//! The totals of the last five minutes. The caller says what time it is.
+//! The totals of the last five minutes. The caller supplies the current time.
 
 use std::collections::VecDeque;
 
@@ -6,24 +6,25 @@ use crate::totals::{Outcome, Totals};
 
 const SLOT_SECONDS: u64 = 5;
 
-/// Full slots that are kept beside the current one.
+/// Number of completed slots that are kept in addition to the current one.
 const SLOTS: u64 = 60;
 
 /// Totals in slots of five seconds. A slot without requests takes no memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recent {
-    /// By the number of the slot, oldest first.
+    /// Slot numbers with their totals, oldest first.
     slots: VecDeque<(u64, Totals)>,
 }
 
 impl Recent {
-    /// Counts a request that ended in `second`. If the clock has jumped back, the history moves
-    /// back with it.
+    /// Counts a request that ended in `second`. If the clock has jumped backward, the history is
+    /// shifted by the same amount.
     pub fn record(&mut self, second: u64, outcome: Outcome) {
         let slot = second / SLOT_SECONDS;
         let newest = self.slots.back().map(|(newest, _)| *newest);
         match newest {
-            // Threads read the clock in any order, so one slot back is no jump.
+            // Threads may record slightly out of order, so going back one slot does not count as a
+            // clock jump.
             Some(newest) if newest > slot + 1 => self.move_back(newest - slot),
             Some(newest) if newest >= slot => {}
             _ => {

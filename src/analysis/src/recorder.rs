@@ -1,5 +1,5 @@
-//! A gateway's measurements of one service at one weight. Runs for every request, and knows nothing
-//! of the verdict.
+//! Records a gateway's measurements of one service at one weight. This code runs for every request,
+//! and does no judging.
 
 use std::cmp::Reverse;
 
@@ -14,10 +14,10 @@ use crate::{
     totals::{Outcome, Totals},
 };
 
-/// Latencies of the old release that give a first estimate of its p99.
+/// Number of latency samples from the old release that are needed for a first estimate of its p99.
 const ESTIMATE_LATENCIES: u64 = 20;
 
-/// Latencies of the old release after which the estimate no longer changes.
+/// Number of latency samples from the old release after which the estimate is fixed.
 const SETTLED_LATENCIES: u64 = 500;
 
 /// Builds a gateway's [`Report`]. A new weight needs a new recorder.
@@ -29,13 +29,15 @@ pub struct Recorder {
     warm_at_ms: u64,
     /// The latest time seen, with `skew_ms` added.
     latest_ms: u64,
-    /// The sum of the clock's jumps backward. Adding it keeps the seconds in order.
+    /// The sum of the clock's backward jumps. Adding it to the time keeps the seconds in order.
     skew_ms: u64,
     /// The latest second, which enters the report when the next one begins.
     current: Second,
-    /// Follows from the old release's p90, which a stall of the old release does not move.
+    /// Threshold for a slow request. It is derived from the old release's p90, which a stall of the
+    /// old release does not move.
     slow_us: u64,
-    /// Follows from its p99. A request that takes longer enters the draw of its second.
+    /// Threshold for a very slow request, derived from the old release's p99. A request above it
+    /// enters the draw of its second.
     very_slow_us: u64,
     are_thresholds_settled: bool,
 }
@@ -84,13 +86,14 @@ impl Recorder {
         }
     }
 
-    /// Turns a request that was recorded as good into a failure, because its body broke off.
+    /// Turns a request that was recorded as successful into a failure, because its response body
+    /// was cut off.
     pub fn record_broken(&mut self, user: User, now_ms: u64) {
         self.advance(now_ms);
         self.record_failure(user);
     }
 
-    /// Forgets the marks and keeps the totals.
+    /// Starts a new round. Clears the marks and draws, and keeps the totals.
     pub fn next_round(&mut self) {
         self.report.marks = Bounded::default();
         self.report.draws = Bounded::default();
@@ -111,7 +114,8 @@ impl Recorder {
 
     fn advance(&mut self, now_ms: u64) {
         let now_ms = now_ms.saturating_add(self.skew_ms);
-        // Threads read the clock in any order, so a small step back is no jump.
+        // Threads may record slightly out of order, so a small step back does not count as a clock
+        // jump.
         if self.latest_ms.saturating_sub(now_ms) > 5000 {
             self.skew_ms = self.skew_ms.saturating_add(self.latest_ms - now_ms);
         }

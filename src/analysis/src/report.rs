@@ -1,4 +1,4 @@
-//! What gateways have measured of one service at one weight. Knows nothing of how it is judged.
+//! The report: what gateways have measured of one service at one weight. It is the judge's input.
 
 use std::cmp::Reverse;
 
@@ -15,15 +15,15 @@ const MARKS_MAX: usize = 4096;
 const DRAWS_MAX: usize = 1024;
 const SECONDS_MAX: usize = 360;
 
-/// Users on each side whose latencies are kept.
+/// Number of users on each side whose latencies are sampled.
 const SAMPLE_MAX: usize = 128;
 
-/// A round lasts at least this long. Heavy traffic fills the marks at once, and the judge needs
-/// several seconds of them.
+/// Minimum duration of a round that ends because the marks are full. Heavy traffic fills them at
+/// once, and the judge needs several seconds of them.
 const ROUND_SECONDS_MIN: u32 = 10;
 
-/// Declares a struct that is written as a list. A report holds thousands of them, and names would
-/// triple its size.
+/// Declares a struct that is serialized as a list. A report holds thousands of such structs, and
+/// field names would triple its size.
 macro_rules! compact {
     ($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* }) => {
         $(#[$meta])*
@@ -74,8 +74,8 @@ impl Merge for Failures {
 }
 
 compact! {
-    /// The one user who represents all very slow requests of a second. The lowest ticket wins, also
-    /// across gateways.
+    /// The one user who is drawn to represent all very slow requests of a second. The lowest ticket
+    /// wins, even across gateways.
     struct Draw {
         ticket: u32,
         user: User,
@@ -100,7 +100,7 @@ compact! {
 }
 
 impl Typical {
-    /// In microseconds; NaN without any latency.
+    /// The mean in microseconds. NaN if no latency was recorded.
     pub(crate) fn latency_us(self) -> f64 {
         latency_of(self.bucket_sum as f64 / self.count as f64)
     }
@@ -114,7 +114,7 @@ impl Merge for Typical {
 }
 
 compact! {
-    /// What happened in one second.
+    /// The measurements of one second.
     #[derive(Default)]
     struct Second {
         /// Requests of the new arm.
@@ -122,9 +122,10 @@ compact! {
         /// Errors of the new arm.
         errors: u64,
         /// Requests of the new arm that were slow compared with the old release's p90. They show
-        /// when it stalled.
+        /// when the new release stalled.
         slow: u64,
-        /// Latencies of two groups of equal size. Without a control, `new` has those of all users.
+        /// Typical latency of the new group. `control` is that of a control group of equal size.
+        /// Without a control group, `new` covers all users.
         new: Typical,
         control: Typical,
     }
@@ -141,18 +142,18 @@ impl Merge for Second {
 }
 
 /// Everything that the judge needs, from one gateway or merged from several. Its size is bounded,
-/// also when it is deserialized.
+/// even when it is deserialized.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
     pub(crate) new: Totals,
     pub(crate) paired: Totals,
     pub(crate) rest: Totals,
-    /// The old release's last minutes before this weight.
+    /// The old release's totals from the last minutes before this weight took effect.
     pub(crate) baseline: Totals,
-    /// Users of the new arm and of the control who had a failure in this round.
+    /// The marks: one for each user of the new arm or the control who had a failure in this round.
     pub(crate) marks: Bounded<User, Failures, MARKS_MAX>,
-    /// By Unix second, for this round.
+    /// The draws of this round, by Unix second.
     pub(crate) draws: Bounded<u32, Draw, DRAWS_MAX>,
     /// The latest seconds that had requests, newest first.
     pub(crate) seconds: Bounded<Reverse<u32>, Second, SECONDS_MAX>,
@@ -175,8 +176,8 @@ impl Report {
         self.control_users.merge(&other.control_users);
     }
 
-    /// Whether the round must end because no more marks fit. Until it ends, the report keeps a fair
-    /// sample of them.
+    /// Whether the round must end because no more marks or draws fit. Until it ends, the report
+    /// keeps an unbiased sample of the marks.
     pub fn is_full(&self) -> bool {
         let seconds = || {
             let first = self.marks.values().map(|mark| mark.first).min().unwrap_or(0);

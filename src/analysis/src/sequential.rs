@@ -1,8 +1,11 @@
-//! The tests that may be looked at every second. Each compares the new arm with the control, and
-//! gives its evidence as log E.
+//! The sequential tests, which may be evaluated every second. Each compares the new arm with the
+//! control, and returns its evidence as log E, where E is an e-value.
 //!
-//! If the new release is no worse, E reaches 1/α with a chance of at most α, however often one
-//! looks (Ville's inequality).
+//! If the new release is no worse, E reaches 1/α with a probability of at most α, however often the
+//! test is evaluated (Ville's inequality).
+//!
+//! The tests count *marks*. A mark is one bad observation, such as a user with a failure, that
+//! belongs either to the new arm or to the control.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,23 +19,23 @@ use crate::{
     statistics::{BURST_SECONDS, bursts, share_of_greater_pairs},
 };
 
-/// The share of the error budget for the test of errors.
+/// The error test's share of the budget of false alarms.
 pub(crate) const ERRORS_BUDGET: f64 = 0.5;
 
-/// The share of the error budget for each of the two tests of latency.
+/// Each latency test's share of the budget of false alarms.
 pub(crate) const LATENCY_BUDGET: f64 = 0.25;
 
-/// The ratios that a bet tries, as multiples of the least ratio that it must find.
+/// The alternative hypotheses of a bet, as multiples of the smallest ratio that it must detect.
 const ALTERNATIVES: [f64; 4] = [1.0, 2.0, 8.0, 128.0];
 
 /// A bet that marks fall into the new arm more often than the split explains.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bet {
-    /// The chance that a mark falls into the new arm if both releases are equally good.
+    /// The probability that a mark falls into the new arm if both releases are equally good.
     chance: f64,
     /// The ratio of the two arms' rates that still counts as no worse.
     margin: f64,
-    /// The least ratio that must be found.
+    /// The smallest ratio that the bet must detect.
     ratio: f64,
 }
 
@@ -46,8 +49,8 @@ impl Bet {
         }
     }
 
-    /// For each alternative, what a mark in the new arm and a mark in the control add to its
-    /// logarithm.
+    /// For each alternative, how much log E changes with a mark in the new arm, and with a mark in
+    /// the control.
     pub(crate) fn steps(self) -> [(f64, f64); ALTERNATIVES.len()] {
         let scale = |ratio: f64| ratio * self.chance + 1.0 - self.chance;
         ALTERNATIVES.map(|multiple| {
@@ -57,7 +60,7 @@ impl Bet {
         })
     }
 
-    /// The logarithm of E after so many marks on each side.
+    /// The logarithm of E, given the number of marks on each side.
     fn evidence(self, marks: Tally) -> f64 {
         let logs = self
             .steps()
@@ -68,7 +71,7 @@ impl Bet {
     }
 }
 
-/// Marks on each side.
+/// The number of marks on each side.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Tally {
     pub(crate) new: u32,
@@ -91,11 +94,12 @@ pub(crate) fn failed_users(report: &Report, shares: Shares) -> Tally {
 
 /// Evidence that more users of the new release have failures.
 ///
-/// One restart fails many users at once, so bursts are left out. A user who fails again later is
-/// not part of a burst, provided that the arm has as many errors outside bursts.
+/// A single restart fails many users at once, so bursts are not counted. A user who fails again
+/// later does count. The number of counted users is capped at the arm's number of errors outside
+/// bursts.
 pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
     let (bet, mut users) = (Bet::on_errors(shares, limits), failed_users(report, shares));
-    // Leaving out bursts takes time, and can only lower the evidence.
+    // Return early if possible. Removing bursts is slow, and can only lower the evidence.
     if bet.evidence(users) <= 0.0 {
         return bet.evidence(users);
     }
@@ -140,8 +144,8 @@ pub(crate) fn typical_latency(report: &Report, limits: Limits) -> f64 {
     seconds.min(deviations * deviations / 2.0)
 }
 
-/// A sign test. Between two groups of equal size, an equally fast release is the slower one in half
-/// of the seconds at most.
+/// A sign test over seconds. With two groups of equal size, an equally fast release is the slower
+/// one in at most half of the seconds.
 fn slower_seconds(report: &Report, limits: Limits) -> f64 {
     let mut marks = Tally::default();
     let (mut new, mut control) = (Typical::default(), Typical::default());
@@ -158,8 +162,8 @@ fn slower_seconds(report: &Report, limits: Limits) -> f64 {
     Bet { chance: 0.5, margin: 1.0, ratio: 2.0 }.evidence(marks)
 }
 
-/// By how many standard deviations the sampled users of the new release rank as slower than those
-/// of the control (Mann-Whitney).
+/// The Mann-Whitney z-score: by how many standard deviations the new release's sampled users rank
+/// as slower than the control's.
 pub(crate) fn slower_users(report: &Report) -> f64 {
     let latency = |user: Typical| (user.count > 0).then(|| user.latency_us());
     let new: Vec<f64> = report.new_users.values().filter_map(latency).collect();

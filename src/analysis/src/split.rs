@@ -1,4 +1,4 @@
-//! Which release serves a user. Knows nothing of requests or their outcomes.
+//! Decides which release serves a user. The decision does not depend on requests or their outcomes.
 
 use std::fmt;
 
@@ -39,8 +39,8 @@ impl Weight {
     }
 }
 
-/// Shows one decimal, or two significant digits below 1 %. Rounds down, so only [`Weight::ALL`]
-/// reads "100%".
+/// Shows one decimal, or two significant digits below 1 %. Rounds down, so only [`Weight::ALL`] is
+/// shown as "100%".
 impl fmt::Display for Weight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millionths = self.millionths();
@@ -63,7 +63,8 @@ impl User {
         Self(SipHasher24::new_with_key(salt).hash(id))
     }
 
-    /// The remainder decides the arm, so keeping the users with the lowest hashes favors no arm.
+    /// The position that determines the user's arm. It is a remainder of the hash, so sampling the
+    /// users with the lowest hashes favors no arm.
     fn position(self) -> u32 {
         (self.0 % u64::from(MILLION)) as u32
     }
@@ -110,7 +111,8 @@ impl Shares {
         paired == 0 || 2 * (paired + 1) < self.weight.millionths()
     }
 
-    /// The share of users in the control group, which begins right above the weight.
+    /// The share of users in the control group. Their positions start directly above the new
+    /// release's weight.
     pub(crate) fn control(self) -> Weight {
         let end = if self.control_includes_rest() { MILLION } else { self.paired.millionths() };
         Weight(end - self.weight.millionths())
@@ -121,7 +123,8 @@ impl Shares {
         self.side_within(user, self.weight.millionths(), self.control().0)
     }
 
-    /// The same for two groups of equal size. A stall is equally likely to show in either of them.
+    /// Like `side`, but with both groups trimmed to the same size. A stall is then equally likely
+    /// to appear in either group.
     pub(crate) fn equal_side(self, user: User) -> Option<Side> {
         let size = self.weight.min(self.control()).0;
         self.side_within(user, size, size)

@@ -1,25 +1,24 @@
-//! Formulas that several tests share. Knows nothing of reports.
+//! Formulas that several statistical tests share.
 
 use libm::{log, sqrt};
 
 use crate::{limits::REQUESTS_MIN, totals::Totals};
 
-/// A stall or restart of up to two seconds touches at most this many seconds of the clock.
+/// A stall or restart of up to two seconds overlaps at most this many clock seconds.
 pub(crate) const BURST_SECONDS: u32 = 3;
 
-/// A second is compared with so many seconds before and after it.
+/// Each second is compared with this many seconds before and after it.
 const NEARBY_SECONDS: u32 = 5;
 
-/// The least share of failures that a release is assumed to have while too few of its requests are
-/// known.
+/// The minimum error rate that is assumed for the old release while it has too few requests.
 const ASSUMED_ERROR_SHARE: f64 = 0.04;
 
-/// The events that short bursts explain. Takes the count of each second, sorted by the second in
-/// either direction.
+/// The number of events that are due to short bursts. `counts` has the count of each second, sorted
+/// by second in either direction.
 ///
-/// A second far above the level around it is cut down to that level. Then the worst seconds that
-/// remain are cut down to the next worst, so events in fewer than four different seconds never
-/// count.
+/// First, a second whose count is far above that of its neighbors is reduced to their level. Then
+/// the highest remaining counts are reduced to the fourth highest. The result is the total that was
+/// removed. Events in fewer than four different seconds are therefore always attributed to bursts.
 pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
     let counts: Vec<(u32, u64)> = counts.filter(|(_, count)| *count > 0).collect();
     let flatten = |(at, &(second, count)): (usize, &(u32, u64))| {
@@ -44,7 +43,8 @@ pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// The highest count that more seconds reach than one burst can touch.
+/// The highest count that is reached in more than `BURST_SECONDS` seconds, so that one burst cannot
+/// explain it.
 fn level(counts: impl Iterator<Item = u64>) -> u64 {
     let mut worst = [0; BURST_SECONDS as usize + 1];
     for count in counts {
@@ -68,8 +68,8 @@ impl Rate {
         Self { events: events.min(requests) as f64, requests: requests as f64 }
     }
 
-    /// The errors of the old release. Too few requests are filled up with a pessimistic guess, so
-    /// that a new release that plainly fails its users still stands out.
+    /// The error rate of the old release. If it has too few requests, they are padded with a
+    /// pessimistic guess, so that a clearly failing new release still stands out.
     pub(crate) fn of_old(old: &Totals) -> Self {
         let (seen, requests) = (Self::new(old.errors, old.requests), REQUESTS_MIN as f64);
         if seen.requests >= requests {
@@ -90,8 +90,8 @@ impl Rate {
             .excess_over_share(expected)
     }
 
-    /// By how many standard deviations this rate exceeds a known share, or 0. The likelihood ratio
-    /// suits small counts too.
+    /// By how many standard deviations this rate exceeds a known share, or 0 if it does not. Uses
+    /// the likelihood ratio, which also works for small counts.
     pub(crate) fn excess_over_share(self, expected: f64) -> f64 {
         if self.share() <= expected {
             return 0.0;

@@ -1,4 +1,4 @@
-//! Counts and latencies of a set of requests. Knows nothing of users or time.
+//! Counts and latencies of a set of requests, without their users or times.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::histogram::{Histogram, bucket_of};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub failed: bool,
-    /// `None` when there was no answer to time.
+    /// The latency. `None` if there was no response to measure.
     pub latency_us: Option<u64>,
 }
 
@@ -16,7 +16,7 @@ pub struct Outcome {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Figures {
     pub requests: u64,
-    /// Never more than `requests`.
+    /// Number of failed requests. Never more than `requests`.
     pub errors: u64,
     /// The median latency, within 5 %. `None` when no request was timed.
     pub p50_us: Option<u64>,

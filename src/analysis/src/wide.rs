@@ -1,8 +1,8 @@
-//! The wide rule, for a release that has all the traffic: compares it with the old release's last
-//! minutes.
+//! The wide rule, for a release that has all the traffic and so no control group. It compares the
+//! release with the old release's last minutes.
 //!
-//! Load changes over time and the rule is applied every second, so its limits are twice as wide as
-//! those of the plain rule.
+//! Load changes over time, and the rule is applied every second. Its limits are therefore twice as
+//! wide as those of the plain rule.
 
 use crate::{
     bounded::Merge,
@@ -12,13 +12,13 @@ use crate::{
     statistics::{Rate, bursts},
 };
 
-/// Errors are counted over so many of the latest seconds. The short windows find a release that
-/// breaks late.
+/// Lengths in seconds of the trailing windows over which errors are counted. The short windows
+/// detect a release that breaks late.
 const WINDOWS: [usize; 3] = [15, 60, usize::MAX];
 
 const ERRORS_MIN: f64 = 10.0;
 
-/// The error rate must grow by at least this share of all requests.
+/// Minimum absolute increase of the error rate, as a share of all requests.
 const ERROR_GROWTH_MIN: f64 = 0.02;
 
 /// Standard deviations by which the errors must exceed chance.
@@ -27,11 +27,11 @@ const DEVIATIONS_MIN: f64 = 4.5;
 /// Seconds are pooled into stretches of at least this many requests.
 const STRETCH_REQUESTS: u64 = 10;
 
-/// Of the latest `STRETCHES`, so many must be slow.
+/// How many of the latest `STRETCHES` stretches must be slow.
 const SLOW_STRETCHES: usize = 10;
 const STRETCHES: usize = 12;
 
-/// Whether the error rate is far above the baseline's, even without short bursts.
+/// Whether the error rate is far above the baseline's, even after discounting short bursts.
 pub(crate) fn has_more_errors(report: &Report, limits: Limits) -> bool {
     let old = Rate::of_old(&report.baseline);
     WINDOWS.into_iter().any(|length| {

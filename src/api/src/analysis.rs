@@ -16,32 +16,33 @@ use swell_model::{
 /// The judge's measurements during a rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct AnalysisView {
-    /// The last 20 bakes that were judged by traffic, oldest first. A running bake is the last.
+    /// The last 20 bakes that were judged by traffic, oldest first. If a bake is running, it is the
+    /// last item.
     pub rounds: Vec<RoundView>,
 }
 
-/// One bake, for the service whose figures tell most.
+/// One bake, for the service with the most significant result.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RoundView {
     /// Number of the wave, from 1.
     pub wave: u32,
-    /// Number of the step of that wave, from 1.
+    /// Number of the step within the wave, from 1.
     pub step: u32,
     /// The new release's share of the traffic, in percent.
     pub share: f64,
     /// Name of the service.
     pub service: String,
-    /// Region whose gateways measured it, if regions are changed one by one.
+    /// Region whose gateways took the measurements, if the rollout changes one region at a time.
     pub region: Option<String>,
     /// The verdict; null while the bake runs.
     pub verdict: Option<Verdict>,
     /// The last finding of the judge.
     pub finding: FindingView,
-    /// Up to about 180 readings, oldest first. Those before a change of the leader are missing.
+    /// Up to about 180 readings, oldest first. Readings from before a change of leader are missing.
     pub points: Vec<PointView>,
 }
 
-/// One reading. Its figures count from the start of the bake.
+/// One reading of a bake. Its counts are cumulative from the start of the bake.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PointView {
     /// Time since the start of the bake.
@@ -50,18 +51,18 @@ pub struct PointView {
     pub new: ArmView,
     /// Requests of the old release.
     pub old: ArmView,
-    /// Share of failed requests above which the new release counts as worse, in percent; null while
-    /// the old one has no request.
+    /// Error rate above which the new release counts as worse, in percent. Null until the old
+    /// release has had a request.
     pub error_limit: Option<f64>,
-    /// The 99th percentile above which it counts as slower.
+    /// The 99th-percentile latency above which the new release counts as slower.
     pub p99_limit_ms: Option<f64>,
     /// Progress of the strongest sequential test, in percent, up to 200. At 100 the release fails.
     pub evidence: f64,
 }
 
 impl RoundView {
-    /// The bake at `(wave, step)`, both from 0, which has led to `last`. `earlier` may include
-    /// `last`.
+    /// The view of the bake at `(wave, step)`, both counted from 0. `last` is its latest
+    /// measurement. `earlier` has the readings before that, and may include `last`.
     pub fn new(
         rollout: &RolloutHead,
         (wave, step): (u32, u32),

@@ -24,22 +24,22 @@ pub struct BuildView {
     pub pipeline: String,
     /// Commit that is built.
     pub commit: String,
-    /// Ref that the commit was requested by.
+    /// Git ref through which the commit was requested.
     pub git_ref: String,
     /// Reason for the build.
     pub cause: BuildCause,
-    /// Sentence that says whether the artifact of an earlier build was reproduced, once a build
-    /// with the cause `verify` has made its own.
+    /// Sentence that says whether the build reproduced an earlier build's artifact. Set only for
+    /// the cause `verify`, once the build has produced its own artifact.
     pub verification: Option<String>,
     /// State of the build.
     pub state: BuildState,
     /// Whether the state is final.
     pub ended: bool,
-    /// What it waits for; null while it runs and after its end.
+    /// What the build is waiting for. Null while it runs and after it has ended.
     pub waits_for: Option<String>,
-    /// Stable code of the reason why it waits, such as `no-runner` or `concurrency`.
+    /// Stable code of the reason for waiting, such as `no-runner` or `concurrency`.
     pub wait_code: Option<String>,
-    /// Whether it is being canceled.
+    /// Whether cancellation of the build was requested.
     pub cancel_requested: bool,
     /// Why the last attempt failed.
     pub failure: Option<String>,
@@ -47,23 +47,24 @@ pub struct BuildView {
     pub attempts: Vec<AttemptView>,
     /// Number of attempts.
     pub attempt_count: u32,
-    /// Requested CPU, in thousandths.
+    /// Requested CPU, in thousandths of a CPU.
     pub cpu_millis: u32,
     /// Memory that the build requests, in bytes.
     pub memory_bytes: u64,
     /// Digest of the artifact, once it is stored.
     pub artifact: Option<String>,
-    /// Id of the build with the same inputs whose artifact it took instead of running.
+    /// Id of an earlier build with the same inputs, if this build reused its artifact instead of
+    /// running.
     pub unchanged_since: Option<String>,
     /// Id of the release, once it exists.
     pub release: Option<String>,
-    /// Principal that requested it.
+    /// Principal that requested the build.
     pub by: String,
     /// Time of the request.
     pub created_at: u64,
-    /// Time at which it last entered the queue.
+    /// Time at which the build last entered the queue.
     pub queued_at: u64,
-    /// Time of its end.
+    /// Time at which the build ended.
     pub ended_at: Option<u64>,
     /// Revision, also sent as `ETag`.
     pub revision: u64,
@@ -76,20 +77,20 @@ pub enum BuildCause {
     Push,
     Manual,
     Schedule,
-    /// It is to reproduce the artifact of an earlier build.
+    /// The build checks that it can reproduce the artifact of an earlier build.
     Verify,
-    /// Its artifact was built elsewhere.
+    /// The artifact was built elsewhere and uploaded.
     Import,
 }
 
-/// End of an attempt.
+/// Outcome of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AttemptOutcome {
     Succeeded,
     Failed,
     TimedOut,
-    /// The infrastructure failed it.
+    /// The attempt was lost because of an infrastructure failure.
     Lost,
     Canceled,
 }
@@ -101,31 +102,32 @@ pub struct AttemptView {
     pub number: u32,
     /// Name of the runner.
     pub runner: String,
-    /// Time of its assignment to the runner.
+    /// Time at which the attempt was assigned to the runner.
     pub assigned_at: u64,
-    /// Whether the runner has acknowledged it.
+    /// Whether the runner has acknowledged the assignment.
     pub acknowledged: bool,
     /// Phases that have started.
     pub phases: Vec<PhaseView>,
-    /// Why its phases ran without isolation, if they did.
+    /// Why the phases ran without isolation. Null if they were isolated.
     pub unisolated: Option<String>,
-    /// Digest of the image that it ran in, once it has ended; none for the runner's own system.
+    /// Digest of the image that the attempt ran in, set once it has ended. Null if it ran on the
+    /// runner's own system.
     pub image: Option<String>,
-    /// Digest of the bill of materials in its artifact.
+    /// Digest of the software bill of materials in the attempt's artifact.
     pub sbom: Option<String>,
-    /// Its traffic with the outside, once it has ended.
+    /// Outbound network traffic of the attempt, set once it has ended.
     pub egress: EgressView,
-    /// Its caches, once it has ended.
+    /// Build caches that the attempt used, set once it has ended.
     pub caches: Vec<CacheView>,
-    /// Counts from its JUnit reports, once it has ended.
+    /// Test counts from the attempt's JUnit reports, set once it has ended.
     pub tests: Option<TestCountsView>,
-    /// Digest of its log, once it has ended.
+    /// Digest of the attempt's log, set once it has ended.
     pub log: Option<String>,
-    /// Its end; null while it runs.
+    /// Outcome of the attempt. Null while it runs.
     pub end: Option<AttemptOutcome>,
     /// Failure of the attempt, if it failed.
     pub failure: Option<FailureView>,
-    /// Time of its end.
+    /// Time at which the attempt ended.
     pub ended_at: Option<u64>,
 }
 
@@ -134,15 +136,16 @@ pub struct AttemptView {
 pub struct PhaseView {
     /// Name of the phase.
     pub phase: Phase,
-    /// Time of its start.
+    /// Time at which the phase started.
     pub started_at: u64,
-    /// Time of its end; null while it runs.
+    /// Time at which the phase ended. Null while it runs.
     pub ended_at: Option<u64>,
-    /// Whether it was skipped because the pipeline file does not define it.
+    /// Whether the phase was skipped because the pipeline file does not define it.
     pub skipped: bool,
-    /// Exit code of its main process; 128 plus the number of the signal that ended it.
+    /// Exit code of the phase's main process. If a signal ended the process, this is 128 plus the
+    /// signal's number.
     pub exit_code: Option<i32>,
-    /// Most memory used at once, in bytes.
+    /// Peak memory usage, in bytes.
     pub memory_peak_bytes: Option<u64>,
     /// CPU time used.
     pub cpu_time_ms: Option<u64>,
@@ -151,11 +154,11 @@ pub struct PhaseView {
 /// Failure of an attempt, with the end of its output.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct FailureView {
-    /// Phase that failed, if it was one.
+    /// Phase that failed, if the failure occurred in a phase.
     pub phase: Option<Phase>,
     /// Sentence that says what failed and why.
     pub reason: String,
-    /// What to do about it.
+    /// Advice on fixing the failure.
     pub hint: String,
     /// End of the output, at most 4 KiB.
     pub output: String,
@@ -283,7 +286,7 @@ impl FailureView {
     }
 }
 
-/// A time as the API writes it.
+/// Converts a time to milliseconds since 1970, the form that the API uses.
 pub fn millis(at: Option<Timestamp>) -> Option<u64> {
     at.map(|at| at.0)
 }

@@ -1,11 +1,12 @@
-//! Sentences about builds, made of the typed reasons of the rules. Pure: reads no state.
+//! Turns the model's typed reasons about builds into sentences. The functions are pure and read no
+//! state.
 
 use swell_model::{
     build::{Attempt, Build, BuildState, LossReason, Resources, schedule::BuildWait},
     ids::RunnerName,
 };
 
-/// What a build waits for, in a phrase that goes on after "waits for".
+/// What a build waits for, as a phrase that follows "waits for".
 pub fn wait(wait: &BuildWait) -> String {
     match wait {
         BuildWait::ContentFull => {
@@ -45,8 +46,8 @@ pub fn wait(wait: &BuildWait) -> String {
     }
 }
 
-/// Says whether a build reproduced the artifact of an earlier one. None for other builds, and
-/// before it has an artifact.
+/// Says whether a verification build reproduced the earlier build's artifact. Returns `None` for
+/// other builds, and until the build has an artifact.
 pub fn verification(build: &Build) -> Option<String> {
     let (first, artifact, runner) =
         (build.verification()?, build.artifact?, &build.attempts.last()?.runner);
@@ -68,7 +69,7 @@ pub fn verification(build: &Build) -> Option<String> {
     ))
 }
 
-/// What to do about the loss of `attempt`. Empty where the build ended for another reason before a
+/// The hint for a lost `attempt`. Empty if the build ended for another reason before it got a
 /// further attempt.
 pub fn loss_hint(build: &Build, attempt: &Attempt, reason: &LossReason) -> String {
     let is_final = build.state.is_end() && attempt.number as usize == build.attempts.len();

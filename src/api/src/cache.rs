@@ -5,18 +5,19 @@ use utoipa::ToSchema;
 
 use swell_model::build::cache::{CacheOutcome, CacheResult};
 
-/// Use that an attempt made of one `[[cache]]`.
+/// How an attempt used one `[[cache]]` of the pipeline file.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct CacheView {
-    /// First of its paths.
+    /// First path of the cache.
     pub path: String,
     /// `hit`, `fallback` for an older cache with another key, or `miss`.
     pub result: CacheResult,
-    /// Id of the build that saved what was restored.
+    /// Id of the build that saved the restored cache.
     pub restored_from: Option<String>,
-    /// Time to fetch and mount it.
+    /// Time taken to fetch and mount the cache.
     pub restore_ms: u64,
-    /// Bytes that the cluster did not have yet; null unless the attempt saved it.
+    /// Bytes uploaded because the cluster did not have them yet. Null unless the attempt saved the
+    /// cache.
     pub uploaded_bytes: Option<u64>,
 }
 

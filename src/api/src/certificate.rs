@@ -1,4 +1,5 @@
-//! The API's view of the certificates of hosts. It has no key, sealed or not.
+//! The API's view of the certificates of hosts. It never includes a private key, not even an
+//! encrypted one.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +12,20 @@ use swell_model::{certificate::HostCertificate, units::Timestamp};
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct CertificateView {
     pub host: String,
-    /// The environment whose gateways get it.
+    /// The environment whose gateways get the certificate.
     pub environment: String,
-    /// The only gateways that get it. Empty for all that serve the host.
+    /// The only gateways that get the certificate. If empty, all gateways that serve the host get
+    /// it.
     pub gateways: BTreeSet<String>,
     /// The URL of the ACME directory.
     pub authority: String,
     pub state: CertificateState,
-    /// End of the present certificate, in milliseconds since 1970. Null before the first one.
+    /// Expiry of the current certificate, in milliseconds since 1970. Null until the first one is
+    /// issued.
     pub expires_at: Option<u64>,
-    /// Time of the next order, likewise.
+    /// Time of the next order, in milliseconds since 1970.
     pub next_order_at: u64,
-    /// The reason for which the last order failed. Null if it did not.
+    /// Why the last order failed. Null if it did not fail.
     pub failure: Option<String>,
 }
 
@@ -30,7 +33,7 @@ pub struct CertificateView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CertificateState {
-    /// A certificate was asked for, or is due for renewal.
+    /// A certificate was requested, or is due for renewal.
     Ordering,
     Valid,
     /// The last order failed. An earlier certificate stays in use.
@@ -38,7 +41,7 @@ pub enum CertificateState {
 }
 
 impl CertificateState {
-    /// The stable name.
+    /// The state's stable name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ordering => "ordering",

@@ -8,9 +8,9 @@ use utoipa::ToSchema;
 /// State of the cluster as this server sees it.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
-    /// Number of the server that answers.
+    /// Id of the server that answered.
     pub server: u64,
-    /// Number of the leader, if this server knows one.
+    /// Id of the leader, if this server knows one.
     pub leader: Option<u64>,
     /// Raft term that this server knows; it grows with each election.
     pub term: u64,
@@ -20,21 +20,22 @@ pub struct ClusterView {
     pub last_log: Option<u64>,
     /// Last log index in this server's newest snapshot.
     pub snapshot: Option<u64>,
-    /// Size of the log's files.
+    /// Size of the Raft log on disk.
     pub log_bytes: u64,
-    /// Size of the state's files.
+    /// Size of the state on disk.
     pub state_bytes: u64,
-    /// Size of the snapshots' files.
+    /// Size of the snapshots on disk.
     pub snapshot_bytes: u64,
-    /// Why this server stopped taking part, if it did.
+    /// Why this server stopped taking part in the cluster. Null unless it has stopped.
     pub stopped: Option<String>,
-    /// Grows with each restore or recovery, so that agents and gateways accept its state again.
+    /// Generation of the cluster. It increases with each restore or recovery, so that agents and
+    /// gateways accept the restored state.
     pub generation: u64,
-    /// Number of the current leadership.
+    /// Number of the current leader's period in office.
     pub epoch: u64,
     /// Sequence number of the newest event.
     pub last_event: String,
-    /// Hash over all events; equal on servers with the same applied index.
+    /// Hash over all events. It is equal on servers with the same applied index.
     pub event_head: String,
     /// Number of events since the cluster was created.
     pub events: u64,
@@ -44,7 +45,7 @@ pub struct ClusterView {
     pub targets_connected: u64,
     /// Number of registered runners.
     pub runners: u64,
-    /// Next time at which the token of an agent, runner or gateway expires.
+    /// Earliest upcoming expiry among the tokens of agents, runners and gateways.
     pub machine_token_expires_at: Option<u64>,
     /// Version of this server.
     pub version: String,
@@ -55,7 +56,7 @@ pub struct ClusterView {
 pub struct ReadyView {
     /// Whether all checks passed.
     pub ready: bool,
-    /// Results of the checks, with `verbose`.
+    /// Results of the checks. Present only if the request has `verbose`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckView>,
 }
@@ -67,23 +68,24 @@ pub struct CheckView {
     pub name: String,
     /// Whether the check passed.
     pub ok: bool,
-    /// Finding of the check in one line.
+    /// Result of the check in one line.
     pub detail: String,
 }
 
 /// The certificate authority (CA) that signs the certificates of all machines.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuthorityView {
-    /// One more than the number of rotations.
+    /// Number of the CA. It starts at 1 and increases with each rotation.
     pub number: u64,
-    /// SHA-256 of its public key, by which clients recognize the cluster.
+    /// SHA-256 of the CA's public key, by which clients recognize the cluster.
     pub hash: String,
-    /// Its certificate as PEM, for curl, git and browsers.
+    /// The CA's certificate as PEM, for curl, git and browsers.
     pub certificate: String,
-    /// Time of its creation.
+    /// Time at which the CA was created.
     pub created_at: u64,
-    /// Only in the answer to a rotation: the names of the servers that did not confirm it, by id.
-    /// They may still take entries from whoever has the former CA's key.
+    /// Names of the servers that did not confirm a rotation, by id. Present only in the response to
+    /// a rotation. These servers may still accept log entries from anyone who has the previous CA's
+    /// key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_servers: Option<BTreeMap<u64, String>>,
 }
@@ -93,7 +95,8 @@ pub struct AuthorityView {
 pub struct BackupStatusView {
     /// Time at which the newest backup was finished.
     pub created_at: Option<u64>,
-    /// Number of objects that the newest backup lacks, since no server could deliver them.
+    /// Number of objects that are missing from the newest backup because no server could deliver
+    /// them.
     pub missing_objects: u64,
     /// Last time at which the seal key was exported, alone or in a backup.
     pub seal_key_exported_at: Option<u64>,
@@ -102,24 +105,24 @@ pub struct BackupStatusView {
 /// The key with which the cluster signs provenance.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct SigningKeyView {
-    /// SHA-256 of the public key, as `keyid` of signatures has it.
+    /// SHA-256 of the public key, as it appears in the `keyid` of signatures.
     pub id: String,
     /// The public Ed25519 key, as PEM.
     pub public_key: String,
 }
 
-/// Part of the chain of events, hashed anew from what is stored.
+/// A segment of the event log's hash chain, recomputed from the stored events.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ChainView {
-    /// Number of events in the part; 0 where none follows.
+    /// Number of events in the segment. 0 if there are no further events.
     pub events: usize,
-    /// Last event of the part, and `after` of the next one.
+    /// Last event of the segment. Pass it as `after` to get the next segment.
     pub up_to: String,
-    /// Hash from which the part continues. It must be `head` of the part before, or zeros at the
-    /// beginning.
+    /// Hash from which the segment continues. It must equal `head` of the previous segment, or be
+    /// all zeros for the first one.
     pub previous: String,
     /// Hash after the last event. Null if the chain is broken.
     pub head: Option<String>,
-    /// First event that does not follow the one before it.
+    /// First event whose hash does not link to the event before it.
     pub broken_at: Option<String>,
 }

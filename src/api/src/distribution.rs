@@ -1,5 +1,5 @@
-//! The API's views of how artifacts reach targets. The figures come from the agents' reports, which
-//! servers keep in memory.
+//! The API's views of how artifacts reach targets. The numbers come from the agents' reports, which
+//! servers keep only in memory.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,15 +16,15 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// How far the artifact of a rollout has spread.
+/// Progress of distributing a rollout's artifact.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SpreadView {
-    /// The figures below, in a sentence. Null if no agent has reported any, or if the servers have
-    /// restarted since.
+    /// The other fields summarized in a sentence. Null if no agent has reported yet, or if the
+    /// servers have restarted since the reports.
     pub summary: Option<String>,
     /// Number of targets in the rollout's plan.
     pub targets: u64,
-    /// Number of those that have the whole artifact.
+    /// Number of planned targets that have the whole artifact.
     pub complete: u64,
     /// Bytes that targets received from the servers.
     pub server_bytes: u64,
@@ -32,27 +32,27 @@ pub struct SpreadView {
     pub cache_bytes: u64,
     /// Bytes that targets received from each other.
     pub peer_bytes: u64,
-    /// The peer ports, as the agents found them during this rollout.
+    /// Reachability of the agents' peer ports during this rollout.
     pub ports: PeerPortsView,
 }
 
-/// The peer ports of targets and caches, as other agents found them.
+/// Reachability of the peer ports of targets and caches, as reported by other agents.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PeerPortsView {
     /// Number of targets whose ports answered.
     pub open: u64,
     /// Connected targets whose ports were tried and never answered.
     pub blocked: TargetSet,
-    /// One for each thing that a person should mend.
+    /// One warning for each problem that an operator should fix.
     pub warnings: Vec<PeerWarningView>,
 }
 
-/// A fault that slows distribution down.
+/// A problem that slows down distribution.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PeerWarningView {
-    /// The fault, in a sentence.
+    /// The problem, in a sentence.
     pub text: String,
-    /// What to do about it.
+    /// Advice on fixing the problem.
     pub hint: String,
 }
 
@@ -65,8 +65,8 @@ impl SpreadView {
     ) -> Result<Self, TablesError> {
         let (is_known, spread, planned) =
             (spread.is_some(), spread.unwrap_or_default(), rollout.plan.targets());
-        // A target that runs the release has its artifact, even if its report went to a server that
-        // has restarted since.
+        // A target that runs the release must have the artifact. Count it even if its report was
+        // lost in a server restart.
         let (targets, complete) =
             (planned.len(), planned.intersection_len(&(&spread.complete | &rollout.sets.healthy)));
         let FetchedBytes { servers, caches, peers } = spread.bytes;

@@ -1,31 +1,32 @@
-//! The API's view of the egress ledger of an attempt.
+//! The API's view of an attempt's egress ledger: the record of its outbound network traffic.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use swell_model::build::egress::{EgressEntry, EgressLedger, EgressOutcome};
 
-/// Traffic between an attempt and the outside.
+/// Outbound network traffic of an attempt.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct EgressView {
-    /// Every host that it reached, and the first that it failed to reach.
+    /// Every host that the attempt reached, and the first hosts that it failed to reach.
     pub entries: Vec<EgressEntryView>,
-    /// Number of further tries that failed.
+    /// Number of further failed connections that are not listed in `entries`.
     pub omitted: u64,
-    /// Whether the traffic of a phase is unknown.
+    /// Whether the record is incomplete because the traffic of a phase is unknown.
     pub incomplete: bool,
 }
 
-/// All tries to reach one host and port that ended alike.
+/// All connections to one host and port that had the same outcome.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct EgressEntryView {
-    /// Name or address; `*` for the unlisted names of a build with secrets.
+    /// Host name or IP address. In a build with secrets, names that are not on the allowed list
+    /// appear as `*`.
     pub host: String,
-    /// TCP port; null for the look-up of a name.
+    /// TCP port. Null for a DNS lookup.
     pub port: Option<u16>,
-    /// End of the tries.
+    /// Outcome of these connections or lookups.
     pub outcome: EgressOutcome,
-    /// Number of connections or look-ups.
+    /// Number of connections or lookups.
     pub count: u64,
     /// Bytes from the build to the host.
     pub sent_bytes: u64,

@@ -10,25 +10,25 @@ use swell_model::event::Event;
 /// Entry of the event log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EventView {
-    /// Sequence number, such as `120.3`, also the cursor to continue after it.
+    /// Sequence number, such as `120.3`. It also serves as the cursor to continue after this event.
     pub seq: String,
     /// Time of the event, by the leader's clock.
     pub at: u64,
-    /// Principal that caused it, such as `developer:ada`.
+    /// Principal that caused the event, such as `developer:ada`.
     pub by: String,
-    /// Id of the token that proved the principal, if a request caused it.
+    /// Id of the token that authenticated the principal, if a request caused the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_id: Option<String>,
     /// IP address that the request came from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Resource that it is about, such as `build/b42`.
+    /// Resource that the event is about, such as `build/b42`.
     pub subject: String,
-    /// Kind of the event, such as `build.queued`. Stable.
+    /// Stable name of the kind of event, such as `build.queued`.
     pub kind: String,
     /// The event in a sentence, without its reason.
     pub summary: String,
-    /// Name of the pipeline that it is about. Missing for some routine steps of builds and
+    /// Name of the pipeline that the event is about. Missing for some routine steps of builds and
     /// rollouts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<String>,
@@ -38,10 +38,10 @@ pub struct EventView {
     /// State after the event, if it changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Why it happened, as text.
+    /// Reason for the event, as text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Stable code of the reason for which the rules refused what it is about, such as `frozen`.
+    /// Stable code of the reason, such as `frozen`, if the event records a refusal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
     /// Details by name.

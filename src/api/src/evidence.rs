@@ -11,29 +11,30 @@ use swell_model::rollout::{Evidence, QueryResult};
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum EvidenceView {
-    /// The targets of the wave became healthy. Those in `down_before` were down already, and those
-    /// `left_out` follow later.
+    /// The targets of the wave became healthy. `down_before` counts targets that were already down.
+    /// `left_out` counts targets that get the release later.
     Converged { healthy: u64, failed: u64, down_before: u64, left_out: u64 },
     /// The changed targets were watched for the bake time.
     Baked { healthy: u64, changed: u64, duration_ms: u64 },
-    /// More targets failed than may, or none of the wave is healthy.
+    /// More targets failed than allowed, or no target of the wave is healthy.
     TargetsFailed { failed: TargetSet },
     /// So many targets are down that no other may be changed.
     TargetsUnavailable { unchanged: TargetSet, unavailable: TargetSet },
     /// A person promoted the rollout.
     Promoted { by: String },
-    /// The end of a task's run. Without `run`, the migration had succeeded before.
+    /// A run of a task ended. If `run` is null, the migration had already succeeded earlier.
     Task { run: Option<String>, name: String },
-    /// The judge compared users' requests for this long. The verdict's `traffic` has the figures.
+    /// The judge compared users' requests for `watched_ms`. The verdict's `traffic` has the
+    /// metrics. If `shadow` is true, the verdict was only recorded.
     Traffic { watched_ms: u64, shadow: bool },
-    /// A gateway took all traffic from the new release, whose requests failed in a row.
+    /// A gateway stopped sending traffic to the new release after consecutive failed requests.
     Fuse { gateway: String, service: String },
     /// Gateways sent no measurements.
     GatewaysSilent { names: Vec<String>, count: u64 },
     /// An HTTP gate sent requests of its own.
     Http { path: String, requests: u64, failed_requests: u64 },
-    /// A Prometheus gate ran its query. `value` is that of the new release, and null if there was
-    /// no number.
+    /// A Prometheus gate ran its query. `value` is the result for the new release, or null if the
+    /// query returned no number.
     Query { query: String, value: Option<String>, old_value: Option<String> },
 }
 

@@ -10,7 +10,7 @@ use swell_model::fleet::observation::TargetFailure;
 pub struct FailedTargetView {
     /// Name of the target.
     pub target: String,
-    /// Whether it failed while being reverted.
+    /// Whether the target failed while being reverted.
     pub reverting: bool,
     /// Time of the failure.
     pub at: u64,
@@ -26,9 +26,9 @@ pub struct TargetFailureView {
     pub service: Option<String>,
     /// Sentence that says what failed and why.
     pub reason: String,
-    /// What to do about it.
+    /// Advice on fixing the failure.
     pub hint: String,
-    /// End of the process, such as `exit 3`.
+    /// How the process ended, such as `exit 3`.
     pub exit: Option<String>,
     /// Result of the last probe.
     pub probe: Option<String>,

@@ -27,7 +27,7 @@ use swell_model::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-/// The most environments or services of a gateway that are named.
+/// Maximum number of a gateway's environments or services that are listed by name.
 const SERVED_NAMED_MAX: usize = 10;
 
 /// Set of targets and the policy for changing them.
@@ -35,24 +35,24 @@ const SERVED_NAMED_MAX: usize = 10;
 pub struct EnvironmentView {
     /// Name of the environment.
     pub name: String,
-    /// Labels that its targets have.
+    /// Labels that a target must have to belong to the environment.
     pub selector: BTreeMap<String, String>,
-    /// Targets with these labels; with names only where the environment is created or asked for by
-    /// its name.
+    /// Targets that match the selector. Their names are included only when the environment is
+    /// created or fetched by name.
     pub members: TargetSet,
     /// The freeze, if deploys are forbidden.
     pub frozen: Option<FreezeView>,
-    /// Least time of every bake.
+    /// Minimum duration of every bake.
     pub min_bake_ms: Option<u64>,
-    /// Largest first wave: a number of targets or a share.
+    /// Maximum size of the first wave: a number of targets or a share.
     pub max_first_wave: Option<String>,
     /// Whether a bake with too few requests pauses the rollout, whatever the pipeline file says.
     pub pause_inconclusive: bool,
-    /// What it demands of releases. Missing unless it is protected.
+    /// Requirements that releases must meet. Missing unless the environment is protected.
     pub protection: Option<ProtectionView>,
     #[serde(default)]
     pub freeze_windows: Vec<FreezeWindowView>,
-    /// Time of its creation.
+    /// Time at which the environment was created.
     pub created_at: u64,
     /// Revision, also sent as `ETag`.
     pub revision: u64,
@@ -61,9 +61,9 @@ pub struct EnvironmentView {
 /// Freeze of an environment.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct FreezeView {
-    /// Reason of the freeze.
+    /// Reason for the freeze.
     pub why: String,
-    /// Principal that froze it.
+    /// Principal that froze the environment.
     pub by: String,
     /// Time of the freeze.
     pub at: u64,
@@ -109,18 +109,18 @@ pub struct DeploymentView {
     pub pipeline: String,
     /// Release that every target runs, except those that an open rollout has changed.
     pub stable: Option<String>,
-    /// Health of its targets, by their last reports.
+    /// Health of the deployment's targets, according to their latest reports.
     pub health: HealthView,
     /// Users' requests of the last minute; null if the gateways have reported none.
     pub traffic: Option<RecentTrafficView>,
-    /// Division of the traffic during a rollout and after it; null while one release has all of it
-    /// and no other is kept.
+    /// Traffic split during and after a rollout. Null while one release has all traffic and no
+    /// other is kept warm.
     pub split: Option<SplitView>,
-    /// The restart that is under way, or else the last one.
+    /// The running restart, or otherwise the last one.
     pub restart: Option<RestartView>,
     /// Id of the open rollout.
     pub rollout: Option<String>,
-    /// Id of the rollout that waits for the open one.
+    /// Id of the rollout that is queued behind the open one.
     pub next: Option<String>,
     /// Release that a rollback returns to, if there is one.
     pub former: Option<String>,
@@ -128,7 +128,7 @@ pub struct DeploymentView {
     pub history: Vec<PastView>,
     /// Releases that may not be deployed until they are cleared.
     pub quarantined: Vec<QuarantinedView>,
-    /// Set while automatic deploys are on hold, as they are after a person's rollback.
+    /// The hold on automatic deploys, if there is one. A manual rollback also sets a hold.
     pub hold: Option<StatementView>,
 }
 
@@ -141,7 +141,7 @@ pub struct PastView {
     pub rollout: String,
     /// Final state of the rollout.
     pub end: RolloutState,
-    /// Time of its end.
+    /// Time at which the rollout ended.
     pub at: u64,
 }
 
@@ -152,7 +152,7 @@ pub struct QuarantinedView {
     pub release: String,
     /// Id of the rollout that was rolled back.
     pub rollout: String,
-    /// Reason of the rollback.
+    /// Reason for the rollback.
     pub why: String,
     /// Time of the rollback.
     pub at: u64,
@@ -172,7 +172,8 @@ impl DeploymentView {
             .collect()
     }
 
-    /// One deployment. `connected` has all targets whose agents are connected.
+    /// The view of one deployment. `connected` is the set of all targets whose agents are
+    /// connected.
     pub fn new<T: ReadTables>(
         tables: &T,
         deployment: Deployment,
@@ -224,25 +225,26 @@ pub struct TargetView {
     pub region: String,
     /// Zone within the region.
     pub zone: String,
-    /// Labels, by which environments select it.
+    /// Labels by which environments select the target.
     pub labels: BTreeMap<String, String>,
-    /// Address at which gateways reach its instances.
+    /// Address at which gateways reach the target's instances.
     pub address: String,
-    /// `connected`, `disconnected`, or `lost` once its agent has been away for a minute.
+    /// `connected`, `disconnected`, or `lost` once the agent has been disconnected for a minute.
     pub state: TargetState,
-    /// Time at which it was declared lost, if it is.
+    /// Time at which the target was declared lost. Null unless it is lost.
     pub lost_at: Option<u64>,
-    /// Releases that it runs, by pipeline.
+    /// Releases that the target runs, by pipeline.
     pub running: Vec<RunningView>,
-    /// Reason for which it is excluded from rollouts and traffic, if it is.
+    /// Why the target is cordoned, which excludes it from rollouts and traffic. Null unless it is
+    /// cordoned.
     pub cordoned: Option<String>,
-    /// Whether it was taken out of its environments.
+    /// Whether the target is drained, which takes it out of its environments.
     pub drained: bool,
     /// Version of its agent.
     pub agent_version: String,
-    /// Time at which it first joined.
+    /// Time at which the target first joined.
     pub joined_at: u64,
-    /// Its last report about each pipeline; empty in lists.
+    /// The target's latest report about each pipeline. Empty in lists.
     pub observations: Vec<ObservationView>,
     /// Revision, also sent as `ETag`.
     pub revision: u64,
@@ -276,14 +278,14 @@ pub struct InstanceView {
     pub release: String,
     /// Ports by name.
     pub ports: BTreeMap<String, u16>,
-    /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while it is kept beside a newer
-    /// release.
+    /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while the instance is kept running
+    /// beside a newer release.
     pub state: InstanceState,
     /// Number of restarts.
     pub restarts: u32,
 }
 
-/// The records that a target shares with its neighbors in a chunk.
+/// The records that are stored per chunk of targets, and so are shared by neighboring targets.
 pub struct ChunkRecords {
     pub observed: Vec<ObservedTargets>,
     lost: Option<LostTargets>,
@@ -301,7 +303,8 @@ impl ChunkRecords {
 }
 
 impl TargetView {
-    /// The target without observations. `connected` has it if its agent is connected.
+    /// The view of a target without its observations. `connected` is the set of targets whose
+    /// agents are connected.
     pub fn brief(target: Target, connected: &RoaringBitmap, chunk: &ChunkRecords) -> Self {
         let lost_at = chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index));
         let state = TargetState::of(target.index, connected, chunk.lost.as_ref());
@@ -358,24 +361,25 @@ impl From<Observation> for ObservationView {
 pub struct RunnerView {
     /// Name of the runner.
     pub name: String,
-    /// `ready`, `unavailable` while it is not connected or accepts no work, `draining` or
-    /// `drained`.
+    /// `ready`, `unavailable`, `draining` or `drained`. A runner is `unavailable` while it is
+    /// disconnected or accepts no work.
     pub state: RunnerState,
-    /// Labels by which pipelines select it.
+    /// Labels by which pipelines select the runner.
     pub labels: BTreeMap<String, String>,
-    /// Whether it has a scale hook.
+    /// Whether the runner has a scale hook.
     pub pooled: bool,
-    /// Whether it takes no builds, and starts a machine for each.
+    /// Whether the runner is a launcher, which takes no builds and instead starts a machine for
+    /// each one.
     pub launcher: bool,
-    /// Whether it takes only one build, and is then revoked and removed.
+    /// Whether the runner takes only one build, and is then revoked and removed.
     pub once: bool,
-    /// CPU offered to builds, in thousandths.
+    /// CPU offered to builds, in thousandths of a CPU.
     pub cpu_millis: u32,
     /// Memory offered to builds.
     pub memory_bytes: u64,
-    /// Ids of the builds that run there.
+    /// Ids of the builds that are running on the runner.
     pub builds: Vec<String>,
-    /// Time of its registration.
+    /// Time at which the runner registered.
     pub registered_at: u64,
 }
 
@@ -400,11 +404,12 @@ impl RunnerView {
 /// Machine that forwards users' requests.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct GatewayView {
-    /// Name of the gateway. Several may have the same.
+    /// Name of the gateway. Several gateways may share a name.
     pub name: String,
-    /// Whether it has a session with a server. One without is listed for a minute.
+    /// Whether the gateway has a session with a server. A disconnected gateway stays listed for a
+    /// minute.
     pub connected: bool,
-    /// The services that it routes to, in a phrase.
+    /// The services that the gateway routes to, in a phrase.
     pub serves: String,
 }
 

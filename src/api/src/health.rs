@@ -1,4 +1,4 @@
-//! The API's views of how deployments are now, and of their restarts.
+//! The API's views of the current health of deployments, and of their restarts.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -23,15 +23,15 @@ use swell_model::{
     tables::{ReadTables, TablesError},
 };
 
-/// Present health of a pipeline in an environment. A target counts in one of `healthy`, `starting`,
-/// `unhealthy`, `unreachable`.
+/// Current health of a pipeline in an environment. Each target is counted in one of `healthy`,
+/// `starting`, `unhealthy` and `unreachable`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HealthView {
-    /// The figures below, in a word.
+    /// The overall health, in one word.
     pub state: HealthState,
-    /// The figures below, in a phrase.
+    /// The overall health, in a phrase.
     pub summary: String,
-    /// What to do while it fails its users' requests.
+    /// Advice, set while the deployment is failing its users' requests.
     pub hint: Option<String>,
     /// Whether the release itself looks broken, so that a rollback may help. False if targets are
     /// only unreachable.
@@ -46,7 +46,7 @@ pub struct HealthView {
     pub unhealthy: TargetSet,
     /// Targets whose agents are not connected.
     pub unreachable: TargetSet,
-    /// Number of times that the present instances were started again after their processes ended.
+    /// Number of times that the current instances were restarted after their processes exited.
     pub restarts: u64,
     /// Releases that targets report, newest first.
     pub versions: Vec<VersionView>,
@@ -59,14 +59,15 @@ pub struct HealthView {
 pub struct VersionView {
     /// Id of the release.
     pub release: String,
-    /// Number of targets that run it or try to.
+    /// Number of targets that run the release or are trying to.
     pub targets: u64,
-    /// Number of those that are reachable and healthy on it.
+    /// Number of these targets that are reachable and healthy on the release.
     pub healthy: u64,
 }
 
 impl HealthView {
-    /// The health of `deployment`. `connected` has all targets whose agents are connected.
+    /// The health of `deployment`. `connected` is the set of all targets whose agents are
+    /// connected.
     pub fn of<T: ReadTables>(
         tables: &T,
         deployment: &Deployment,
@@ -129,8 +130,8 @@ impl HealthView {
         })
     }
 
-    /// The health of what `rollout` deployed. None where it did not, or another release has
-    /// followed or is about to.
+    /// The current health of the release that `rollout` deployed. Returns `None` if the rollout did
+    /// not end as deployed, if another release is now stable, or if another rollout is open.
     pub fn after<T: ReadTables>(
         tables: &T,
         rollout: &RolloutHead,
@@ -171,9 +172,9 @@ fn first_failure<T: ReadTables>(
 pub struct RunningView {
     /// Id of the release that the target runs or tries to.
     pub release: String,
-    /// Health of the release there.
+    /// Health of the release on this target.
     pub health: TargetHealth,
-    /// Number of times that its instances were started again after their processes ended.
+    /// Number of times that the release's instances were restarted after their processes exited.
     pub restarts: u32,
 }
 
@@ -188,22 +189,24 @@ impl RunningView {
     }
 }
 
-/// Replacement of instances by new ones of the same release.
+/// A restart: the replacement of instances with new ones of the same release.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RestartView {
     /// Number of the restart; a later one has a higher number.
     pub number: u64,
-    /// `restarting`, or its end: `restarted`, `failed`, or `superseded` by a rollout.
+    /// `restarting` while it runs. Afterward `restarted`, `failed`, or `superseded` if a rollout
+    /// replaced it.
     pub state: RestartState,
-    /// Its progress and what it waits for, in a phrase.
+    /// The restart's progress and what it waits for, in a phrase.
     pub summary: String,
     /// Number of targets to restart.
     pub total: u64,
     /// Number of targets that were restarted and became healthy.
     pub restarted: u64,
-    /// Targets that restart now; after its end, those that had not become healthy.
+    /// Targets that are restarting now. After the restart has ended, the targets that had not
+    /// become healthy.
     pub batch: TargetSet,
-    /// Principal that requested it.
+    /// Principal that requested the restart.
     pub by: String,
     /// Time of the request.
     pub at: u64,

@@ -1,5 +1,5 @@
-//! Sentences about how a release was judged: by its users' requests, and by the gates of its
-//! pipeline file. Pure: reads no state.
+//! Sentences about how a release was judged, by its users' requests and by the gates of its
+//! pipeline file. The functions are pure and read no state.
 
 use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Symptom};
 use swell_model::{
@@ -20,7 +20,7 @@ use swell_model::{
 pub struct Compared<'a> {
     pub new: String,
     pub old: String,
-    /// Those of the rollout, if it is at hand.
+    /// The rollout's settings, if they are available.
     pub settings: Option<&'a Settings>,
 }
 
@@ -41,13 +41,14 @@ impl<'a> Compared<'a> {
         Self { old: rollout.stable.as_ref().map_or(named.old, ToString::to_string), ..named }
     }
 
-    /// For a sentence that knows only the new release.
+    /// Use this when only the new release is known.
     pub fn with_new(release: &ReleaseId) -> Self {
         Self { new: release.to_string(), ..Self::default() }
     }
 }
 
-/// A share from 0 to 1 as `48%` or `0.2%`. Only 0 reads `0%`, and only 1 reads `100%`.
+/// Formats a share from 0 to 1 as `48%` or `0.2%`. Only exactly 0 gives `0%`, and only exactly 1
+/// gives `100%`.
 pub fn percent(share: f64) -> String {
     match share * 100.0 {
         percent if percent > 0.0 && percent < 0.1 => "under 0.1%".to_owned(),
@@ -82,12 +83,12 @@ fn share_of(errors: u64, all: u64) -> String {
     }
 }
 
-/// `11 of 23 requests (48%)`.
+/// Formats failed requests as `11 of 23 requests (48%)`.
 pub fn failed_of(errors: u64, all: u64) -> String {
     format!("{errors} of {}{}", requests(all), share_of(errors, all))
 }
 
-/// What the judge found in users' requests, with the figures of both releases.
+/// Describes what the judge found in users' requests, with the metrics of both releases.
 pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
     let Assessment { finding, new, old, has_control, .. } = evidence.assessment;
     let (new_name, old_name) = (&compared.new, &compared.old);
@@ -149,7 +150,7 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
     text
 }
 
-/// Why a gateway took all traffic from the new release.
+/// Explains why a gateway stopped sending traffic to the new release.
 pub fn fuse(
     BlownFuse { gateway, service }: &BlownFuse,
     Compared { new, old, .. }: &Compared,
@@ -159,7 +160,8 @@ pub fn fuse(
     )
 }
 
-/// Names the gateways that send no measurements. `names` are the first of `count`.
+/// Names the gateways that send no measurements. There are `count` of them, and `names` has the
+/// first few.
 pub fn silent_gateways(names: &[String], count: u64) -> String {
     let more = count.saturating_sub(names.len() as u64);
     let named =
@@ -189,7 +191,7 @@ pub fn http(
     format!("{new} failed {} for {path}, and {success} must succeed{last}", failed_of(failed, all))
 }
 
-/// `above 1 and below 1000`.
+/// Formats the bounds of a gate, such as `above 1 and below 1000`.
 pub fn bounds(below: Option<Thousandths>, above: Option<Thousandths>) -> String {
     let (above, below) =
         (above.map(|bound| format!("above {bound}")), below.map(|bound| format!("below {bound}")));
@@ -229,8 +231,8 @@ pub fn query(query: &str, result: &QueryResult, Compared { new, old, .. }: &Comp
     }
 }
 
-/// What to do about the evidence that stopped `rollout`. None for evidence about targets, whose
-/// failures have hints of their own.
+/// The hint for the evidence that stopped `rollout`. Returns `None` for evidence about targets,
+/// because target failures have their own hints.
 pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
     let logs = format!("`swell logs {} --env {}`", rollout.pipeline, rollout.environment);
     Some(match evidence {
@@ -271,7 +273,7 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
     })
 }
 
-/// The checks that a rollout waits for, in a phrase that goes on after "waits for".
+/// The checks that a rollout waits for, as a phrase that follows "waits for".
 pub fn awaited(gates: &[Gate]) -> String {
     let name = |gate: &Gate| match gate {
         Gate::Analysis => "the analysis of traffic".to_owned(),
@@ -284,8 +286,8 @@ pub fn awaited(gates: &[Gate]) -> String {
     format!("the verdict of {}", gates.iter().map(name).collect::<Vec<_>>().join(" and "))
 }
 
-/// Why no bake with these settings judges traffic, as a clause after "because". None where it is
-/// judged, and for a rollback.
+/// Explains why bakes with these settings do not judge traffic, as a clause that follows "because".
+/// Returns `None` if traffic is judged, and for a rollback.
 pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
     Some(match settings.unsplit {
         Some(Unsplit::Rollback) => return None,
@@ -304,7 +306,7 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
     })
 }
 
-/// What was not judged in `rollout`, and why. None if nothing was left out.
+/// Says what was not judged in `rollout`, and why. Returns `None` if nothing was skipped.
 pub fn not_judged(rollout: &Rollout) -> Option<String> {
     let release = &rollout.release;
     let mut parts = Vec::new();

@@ -1,9 +1,9 @@
-//! The resources of the API. The server makes them here from the records of state, with sentences
-//! made of typed reasons, and the command line reads the same types, so that the two and the
-//! dashboard cannot disagree. Knows nothing of HTTP.
+//! The resources of the API. The server builds these types from the records in its state, and turns
+//! typed reasons into sentences here. The command line parses the same types, so the server, the
+//! command line and the dashboard cannot disagree. This crate does not depend on HTTP.
 //!
-//! Ids are strings, times are milliseconds since 1970-01-01T00:00:00Z, durations end in `_ms`,
-//! sizes in `_bytes`, and waves count from 1.
+//! Ids are strings. Times are milliseconds since 1970-01-01T00:00:00Z. The names of durations end
+//! in `_ms`, and those of sizes in `_bytes`. Waves count from 1.
 
 pub mod analysis;
 pub mod build;

@@ -1,4 +1,5 @@
-//! The API's views of what a change does to dependents, and of what it has left to do.
+//! The API's views of a change's effects on dependent resources, and of the cleanup that remains
+//! afterward.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,13 +7,13 @@ use utoipa::ToSchema;
 use super::targets::TargetSet;
 use swell_model::lifecycle::Consequence;
 
-/// The most consequences that are listed.
+/// Maximum number of consequences that are listed.
 const LISTED_MAX: usize = 200;
 
 /// Effect of a change on the dependents of a resource.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ImpactView {
-    /// Whether the change was only tried.
+    /// Whether this was a dry run, which changed nothing.
     pub dry_run: bool,
     /// The first 200 consequences, destructive ones first.
     pub consequences: Vec<ConsequenceView>,
@@ -21,7 +22,7 @@ pub struct ImpactView {
 }
 
 impl ImpactView {
-    /// Lists the first of `all`.
+    /// Creates the view, listing only the first consequences in `all`.
     pub fn new(dry_run: bool, all: &[Consequence]) -> Self {
         let consequences = all.iter().take(LISTED_MAX).map(ConsequenceView::from).collect();
         Self { dry_run, consequences, more: all.len().saturating_sub(LISTED_MAX) }
@@ -122,13 +123,13 @@ impl From<&Consequence> for ConsequenceView {
     }
 }
 
-/// Instances and records that should be gone and are not yet.
+/// Instances and records that a change has not finished removing.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct LeftoversView {
-    /// Connected targets whose instances drain or stop.
+    /// Connected targets whose instances are draining or stopping.
     pub stopping: TargetSet,
-    /// Targets that stop their instances when their agents return.
+    /// Disconnected targets, which stop their instances when their agents return.
     pub unreachable: TargetSet,
-    /// Whether records are still being deleted or moved. The name is not free meanwhile.
+    /// Whether records are still being deleted or moved. Until then, the name cannot be reused.
     pub cleaning_up: bool,
 }

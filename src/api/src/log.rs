@@ -14,7 +14,7 @@ pub struct LogLine {
     pub end: u64,
     /// Time of the output, in milliseconds since 1970.
     pub at: u64,
-    /// Whether it was written to standard error.
+    /// Whether the text was written to standard error.
     pub stderr: bool,
     /// Phase of the build.
     pub phase: String,
@@ -36,7 +36,7 @@ pub struct LogLinesView {
     pub line_count: u64,
     /// Number of the first line that looks like an error or a failed test.
     pub first_error: Option<u64>,
-    /// The lines that were asked for; fewer only at the end of the log.
+    /// The requested lines. There are fewer only at the end of the log.
     pub lines: Vec<NumberedLineView>,
 }
 
@@ -49,37 +49,38 @@ pub struct NumberedLineView {
     pub at: u64,
     /// Phase of the build.
     pub phase: String,
-    /// Whether it was written to standard error.
+    /// Whether the line was written to standard error.
     pub stderr: bool,
-    /// The line with its colors and control characters, without its line break. Beyond 4,000 bytes
-    /// its middle is left out.
+    /// The line with its colors and control characters, without its line break. If it is longer
+    /// than 4,000 bytes, its middle is omitted.
     pub text: String,
 }
 
 /// Some lines of a log.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ExcerptView {
-    /// The first matches with their neighbors, up to about 1,000 lines.
+    /// The first matching lines with their context, up to about 1,000 lines.
     pub lines: Vec<ExcerptLineView>,
     /// Number of lines that were read.
     pub line_count: u64,
-    /// Number of those that match, returned or not.
+    /// Number of matching lines among those read, including any that are not returned.
     pub match_count: u64,
-    /// False if the attempt still runs, or reading took too long.
+    /// Whether the whole log was searched. False if the attempt is still running, or if reading
+    /// took too long.
     pub complete: bool,
 }
 
-/// A line of a log, with its place.
+/// A line of a log, with its line number.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ExcerptLineView {
     /// Number of the line, from 1.
     pub number: u64,
     /// Time of the output, in milliseconds since 1970.
     pub at: u64,
-    /// About 2 KiB of the line at most, without colors. Remove control characters before it reaches
-    /// a terminal.
+    /// Up to about 2 KiB of the line, without colors. Remove control characters before you print it
+    /// to a terminal.
     pub text: String,
-    /// False for a line that only stands near a match.
+    /// Whether the line matches. False for a line that is only context around a match.
     pub matches: bool,
 }
 
@@ -95,17 +96,17 @@ pub enum ServiceLogEntry {
         target: String,
         /// Name of the service.
         service: String,
-        /// Number of the process on its target: a higher one after each start.
+        /// Number of the process on its target. It increases with each start.
         run: u64,
-        /// Whether it was written to standard error.
+        /// Whether the line was written to standard error.
         stderr: bool,
-        /// The line as it was printed, without its line break. Remove control characters before it
-        /// reaches a terminal.
+        /// The line as it was printed, without its line break. Remove control characters before you
+        /// print it to a terminal.
         text: String,
     },
-    /// A remark of the server on output that is missing.
+    /// A notice from the server that some output is missing.
     Notice {
-        /// The remark, as a sentence.
+        /// The notice, as a sentence.
         text: String,
     },
 }

@@ -1,4 +1,4 @@
-//! The API's views of the whole fleet, small enough to be asked for every second.
+//! The API's views of the whole fleet, compact enough to be requested every second.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use roaring::RoaringBitmap;
@@ -23,34 +23,39 @@ pub struct ZoneView {
     pub region: String,
     /// Name of the zone.
     pub zone: String,
-    /// Number of its targets.
+    /// Number of targets in the zone.
     pub count: u64,
-    /// Their indexes in ascending order, each as its distance from the one before, in unsigned
-    /// LEB128 and then base64.
+    /// Indexes of the zone's targets in ascending order. Each is stored as its difference from the
+    /// previous one, in unsigned LEB128. The bytes are then encoded in base64.
     pub targets: String,
 }
 
 /// The state of every target.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct FleetMapView {
-    /// `tag` of the present layout.
+    /// `tag` of the current layout.
     pub layout: String,
-    /// The newest 30 releases that targets report, newest first. Empty without `pipeline`.
+    /// The newest 30 releases that targets report, newest first. Empty unless the request names a
+    /// `pipeline`.
     pub releases: Vec<String>,
-    /// The chunks whose tags were not among the known ones.
+    /// The chunks whose tags the client did not list as known.
     pub chunks: Vec<MapChunkView>,
 }
 
-/// The state of the 1,024 targets from the index `number` × 1,024 on.
+/// The state of 1,024 targets, starting at the index `number` × 1,024.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct MapChunkView {
     /// Number of the chunk, from 0.
     pub number: u32,
     /// Changes whenever `cells` does.
     pub tag: String,
-    /// One byte for each target, in base64. The low three bits: 0 no such target, 1 idle, 2
-    /// healthy, 3 starting, 4 unhealthy, 5 unreachable, 6 cordoned. The high five: 0 no release, 31
-    /// another one, or else 1 plus the place in `releases`.
+    /// One byte for each target, in base64.
+    ///
+    /// The low three bits are the state: 0 no such target, 1 idle, 2 healthy, 3 starting, 4
+    /// unhealthy, 5 unreachable, 6 cordoned.
+    ///
+    /// The high five bits are the release: 0 means none, 31 means one that is not in `releases`,
+    /// and any other value is 1 plus the index in `releases`.
     pub cells: String,
 }
 

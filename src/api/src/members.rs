@@ -1,4 +1,4 @@
-//! The servers as people see them: how each is, and what to do about it.
+//! The API's view of the cluster's servers: the health of each, and advice on fixing problems.
 
 use std::collections::BTreeMap;
 
@@ -11,63 +11,65 @@ use swell_model::server::{
     majority::failure_tolerance,
 };
 
-/// Servers of the cluster, as the one that answers finds them.
+/// Servers of the cluster, as seen by the server that answered.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MembersView {
     /// All members, by id.
     pub servers: Vec<MemberView>,
-    /// Number of further voters that may fail; none while the healthy ones are no majority.
+    /// Number of additional voters that can fail without losing the majority. Null if the healthy
+    /// voters are already no majority.
     pub failure_tolerance: Option<usize>,
-    /// Level up to which features are in use. A program that lacks it cannot be a server.
+    /// Feature level that the cluster uses. A server's program must support this level.
     pub feature_level: u32,
-    /// Next step for the cluster as a whole, if one is due.
+    /// Recommended next step for the cluster as a whole, if there is one.
     pub advice: Option<String>,
 }
 
 /// Server of the cluster.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MemberView {
-    /// Number of the server, which no other one ever gets.
+    /// Id of the server. Ids are never reused.
     pub id: u64,
     /// Name of the server.
     pub name: String,
     /// Role of the server in elections.
     pub state: ServerState,
-    /// Address at which clients reach it.
+    /// Address at which clients reach the server.
     pub api_address: String,
-    /// Address at which other servers reach it.
+    /// Address at which other servers reach this server.
     pub peer_address: String,
-    /// Version of its program.
+    /// Version of the server's program.
     pub version: String,
-    /// Highest feature level that its program supports.
+    /// Highest feature level that the server's program supports.
     pub feature_level_max: u32,
-    /// Last log index that it has applied, if it answers.
+    /// Last log index that the server has applied. Null if it does not answer.
     pub applied: Option<u64>,
-    /// Whether it answers, follows a leader and has caught up.
+    /// Whether the server answers, follows a leader and has caught up.
     pub healthy: bool,
-    /// Reason for which it is not healthy.
+    /// Why the server is not healthy.
     pub problem: Option<String>,
-    /// Way out of that problem.
+    /// Advice on fixing `problem`.
     pub hint: Option<String>,
-    /// Its part of the content store, if it answers.
+    /// The server's part of the content store. Null if the server does not answer.
     pub content: Option<MemberContentView>,
 }
 
 /// Part of the content store on one server.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MemberContentView {
-    /// `disks`, or the address of a bucket. All servers must have the same.
+    /// `disks`, or the address of a bucket. It must be the same on all servers.
     pub store: String,
-    /// Free space on its disk.
+    /// Free space on the server's disk.
     pub free_bytes: u64,
-    /// `normal`, `low-water` or `high-water`.
+    /// How full the disk is: `normal`, `low-water` or `high-water`.
     pub level: String,
-    /// Number of its objects that lack a copy elsewhere, once they are counted.
+    /// Number of this server's objects that lack a replica on another server. Null until they have
+    /// been counted.
     pub missing_replicas: Option<u64>,
 }
 
 impl MembersView {
-    /// Puts `survey` into words.
+    /// Builds the view from `survey`, with a description of each problem.
     pub fn of(survey: &Survey, mut content: BTreeMap<u64, MemberContentView>) -> Self {
         let tolerance =
             failure_tolerance(&survey.servers.in_state(ServerState::Voter), &survey.healthy());
@@ -116,7 +118,7 @@ fn explain(id: u64, address: &str, problem: ServerProblem, has_majority: bool) -
         ServerProblem::Diverged => (
             "has other events than the rest, so its state cannot be trusted".into(),
             format!(
-                "run `swell cluster remove {id}`, keep its folder for a report of this defect, and join it with an empty one"
+                "run `swell cluster remove {id}`, keep its directory for a report of this defect, and join it with an empty one"
             ),
         ),
         ServerProblem::OutOfSpace => (
@@ -156,7 +158,7 @@ fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
     Some(match tolerance {
         None if answering < needed => format!(
             "This server reaches {answering} of {all} voters, and changes need {needed}; services keep running. Bring the others back. \
-             If the cluster was recovered or restored without this server, empty its data folder and join again. \
+             If the cluster was recovered or restored without this server, empty its data directory and join again. \
              Only if all others are lost for good, stop this server and run `swell cluster recover` on its machine."
         ),
         None => {

@@ -1,9 +1,10 @@
-//! The sentence that says what a rollout does next by itself. Reads only its plan and position.
+//! The sentence that says what a rollout will do next automatically. It depends only on the
+//! rollout's plan and position.
 
 use super::traffic::percent;
 use swell_model::rollout::{Gate, Rollout, RolloutState};
 
-/// None after the rollout's end.
+/// Describes the rollout's next automatic step. Returns `None` once the rollout has ended.
 pub fn next_step(rollout: &Rollout) -> Option<String> {
     let release = &rollout.release;
     match rollout.state {

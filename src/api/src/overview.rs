@@ -1,5 +1,5 @@
-//! The API's view of everything at once: the things that need a person, the work in progress, and a
-//! page of pipelines.
+//! The API's overview: the items that need attention, the work in progress, and a page of
+//! pipelines.
 
 use std::collections::BTreeSet;
 
@@ -21,34 +21,34 @@ use swell_model::{
     rollout::{Deployment, RolloutHead, SAMPLE_NAMES_MAX},
 };
 
-/// The present state of all pipelines that match a filter.
+/// The current state of all pipelines that match a filter.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct OverviewView {
-    /// The first 50 things that a person should look at, the gravest first. In a large cluster they
-    /// may be a few seconds old.
+    /// The first 50 items that need attention, most severe first. In a large cluster they may be a
+    /// few seconds old.
     pub attention: Vec<AttentionView>,
-    /// Number of all of those.
+    /// Total number of items that need attention.
     pub attention_count: usize,
-    /// The newest 50 open rollouts, as in lists. The first five that bake have the figures of their
-    /// traffic.
+    /// The newest 50 open rollouts, in the short form used in lists. The first five that are baking
+    /// include their traffic metrics.
     pub rollouts: Vec<RolloutView>,
     /// Number of all open rollouts.
     pub rollout_count: usize,
-    /// The newest 50 open builds, as in lists.
+    /// The newest 50 open builds, in the short form used in lists.
     pub builds: Vec<BuildView>,
     /// Number of all open builds.
     pub build_count: usize,
-    /// The first 500 environments by name, whatever the filter.
+    /// The first 500 environments by name, regardless of the filter.
     pub environments: Vec<EnvironmentView>,
     /// One page of pipelines, by name.
     pub pipelines: Vec<OverviewPipelineView>,
     /// The `cursor` of the next page of pipelines; null on the last page.
     pub next: Option<String>,
-    /// Number of the pipelines on all pages.
+    /// Total number of pipelines on all pages.
     pub pipeline_count: usize,
     /// Number of targets in the fleet.
     pub targets: u32,
-    /// Number of those whose agents are connected.
+    /// Number of targets whose agents are connected.
     pub targets_connected: u64,
     /// Log index of the state that was read.
     pub as_of: u64,
@@ -59,38 +59,38 @@ pub struct OverviewView {
 pub struct OverviewPipelineView {
     /// Name of the pipeline.
     pub name: String,
-    /// Its newest build, as in lists.
+    /// The pipeline's newest build, in the short form used in lists.
     pub last_build: Option<BuildView>,
-    /// Its deployments by environment, each with only the newest entry of its history.
+    /// The pipeline's deployments, by environment. Each has only the newest entry of its history.
     pub deployments: Vec<DeploymentView>,
 }
 
-/// Something that a person should look at.
+/// An item that needs a person's attention.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct AttentionView {
-    /// Kind of the reason.
+    /// Kind of problem.
     pub kind: AttentionKind,
     /// Name of the pipeline.
     pub pipeline: String,
-    /// Name of the environment, unless it is about a build.
+    /// Name of the environment. Null if the item is about a build.
     pub environment: Option<String>,
-    /// Id of the rollout that it is about.
+    /// Id of the rollout that the item is about.
     pub rollout: Option<String>,
-    /// Id of the build that it is about.
+    /// Id of the build that the item is about.
     pub build: Option<String>,
-    /// Targets whose agents are away, if nothing else is wrong. All deployments with only this
-    /// trouble are one item, under the first of them.
+    /// Targets whose agents are disconnected, if that is the only problem. All deployments with
+    /// only this problem are merged into one item, which names the first of them.
     pub unreachable: Option<TargetSet>,
-    /// The matter in a sentence.
+    /// The problem, in a sentence.
     pub summary: String,
-    /// Its cause or its figures.
+    /// The cause of the problem, or the relevant numbers.
     pub detail: Option<String>,
-    /// Time at which it began, where that is recorded.
+    /// Time at which the problem began, if that is recorded.
     pub at: Option<u64>,
 }
 
 impl AttentionView {
-    /// For a deployment that is not healthy.
+    /// The item for a deployment that is not healthy.
     pub fn broken(
         Deployment { pipeline, environment, .. }: &Deployment,
         health: HealthView,
@@ -111,8 +111,8 @@ impl AttentionView {
         }
     }
 
-    /// Makes one item of those about unreachable targets, since one machine that is down concerns
-    /// every pipeline on it.
+    /// Merges the items about unreachable targets into one, because a single machine that is down
+    /// affects every pipeline on it.
     pub fn merge_unreachable(items: impl Iterator<Item = Self>) -> Vec<Self> {
         let (away, mut items): (Vec<_>, Vec<_>) =
             items.partition(|item| item.unreachable.is_some());
@@ -149,7 +149,8 @@ impl AttentionView {
         items
     }
 
-    /// For a rollout that needs a decision, or went back. `waits_for` is that of its view.
+    /// The item for a rollout that needs a decision or was rolled back. `waits_for` comes from the
+    /// rollout's view.
     pub fn rollout(kind: AttentionKind, rollout: &RolloutHead, waits_for: Option<String>) -> Self {
         let RolloutHead { release, environment, .. } = rollout;
         let is_blocked = rollout.started_at.is_none();
@@ -180,7 +181,7 @@ impl AttentionView {
         }
     }
 
-    /// For a build that failed.
+    /// The item for a failed build.
     pub fn build(build: &Build) -> Self {
         let BuildView { id, pipeline, failure, ended_at, .. } = BuildView::brief(build, None);
         Self {

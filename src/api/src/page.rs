@@ -1,4 +1,4 @@
-//! The form of every list of the API.
+//! The page format that all lists of the API share.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

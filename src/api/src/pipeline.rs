@@ -18,7 +18,7 @@ use swell_model::{
 pub enum SourceView {
     /// Name of a hosted repository.
     Hosted(String),
-    /// Address of any other git repository.
+    /// URL of an external git repository.
     Remote(String),
 }
 
@@ -27,35 +27,35 @@ pub enum SourceView {
 pub struct PipelineView {
     /// Name of the pipeline.
     pub name: String,
-    /// Repository that its commits come from.
+    /// Repository that the pipeline's commits come from.
     pub source: SourceView,
-    /// Deploy keys and tokens for its source and its submodules.
+    /// Deploy keys and tokens for the source repository and its submodules.
     pub logins: Vec<GitLoginView>,
-    /// Hosted repositories that may be its submodules.
+    /// Hosted repositories that the pipeline may use as submodules.
     pub submodule_repos: Vec<String>,
     /// Path of the pipeline file in the repository.
     pub file: String,
-    /// Number of its builds that may run at once.
+    /// Maximum number of the pipeline's builds that run at once.
     pub concurrency: u32,
     /// Whether a newer push replaces a queued build of the same ref.
     pub supersede: bool,
-    /// Order, runners and times of its builds.
+    /// Priority, runners and schedule of the pipeline's builds.
     pub scheduling: SchedulingView,
     /// Number of newest releases whose artifacts are kept.
     pub retention_releases: u32,
-    /// Age up to which artifacts are kept.
+    /// Artifacts younger than this are kept.
     pub retention_age_ms: u64,
-    /// How long builds, rollouts and releases stay in state after their end.
+    /// Time after which finished builds, rollouts and releases move to the archive.
     pub retention_history_ms: u64,
     /// Id of the newest release.
     pub newest_release: Option<String>,
-    /// Branches whose last push led to no build: the newest five among the default branch and the
-    /// first 100 by name. Empty in lists.
+    /// Branches whose last push started no build. The default branch and the first 100 branches by
+    /// name are checked, and the newest five results are listed. Empty in lists.
     pub skipped_pushes: Vec<SkippedPushView>,
-    /// Reason why the leading server keeps failing at its work, such as its scheduled builds. Null
-    /// in lists.
+    /// Why the leader keeps failing at this pipeline's background work, such as its scheduled
+    /// builds. Null in lists.
     pub failure: Option<String>,
-    /// Time of its creation.
+    /// Time at which the pipeline was created.
     pub created_at: u64,
     /// Revision, also sent as `ETag`.
     pub revision: u64,
@@ -97,11 +97,11 @@ impl From<Pipeline> for PipelineView {
 pub struct RefView {
     /// Full name, such as `refs/heads/main`.
     pub name: String,
-    /// Commit that it points to.
+    /// Commit that the ref points to.
     pub commit: String,
-    /// Time of its last change.
+    /// Time at which the ref last changed.
     pub moved_at: u64,
-    /// Principal that changed it last.
+    /// Principal that last changed the ref.
     pub moved_by: String,
 }
 
@@ -110,15 +110,15 @@ pub struct RefView {
 pub struct RepositoryView {
     /// Name of the repository.
     pub name: String,
-    /// Path on this server that git pushes to and fetches from.
+    /// URL path on this server that git pushes to and fetches from.
     pub path: String,
     /// Name of the branch that a clone checks out.
     pub default_branch: String,
     /// Names and patterns of the branches that cannot be force-pushed or deleted.
     pub protected: Vec<String>,
-    /// Time of its creation.
+    /// Time at which the repository was created.
     pub created_at: u64,
-    /// Number of its branches and tags.
+    /// Number of branches and tags.
     pub ref_count: u32,
     /// The first 1,000 refs by name; empty in lists.
     pub refs: Vec<RefView>,
@@ -148,26 +148,26 @@ impl RepositoryView {
     }
 }
 
-/// The way in which a pipeline learns of pushes.
+/// How a pipeline detects pushes.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct TriggerView {
     /// Whether pushes are built. Always true for a hosted repository.
     pub builds_pushes: bool,
-    /// Name of the forge that has its repository.
+    /// Name of the forge that hosts the repository.
     pub forge: Option<String>,
-    /// Longest time between two comparisons with the repository.
+    /// Maximum time between two polls of the repository.
     pub poll_ms: Option<u64>,
-    /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
+    /// Name of the secret that signs webhook deliveries to `/hooks/PROVIDER/PIPELINE`.
     pub hook_secret: Option<String>,
-    /// Whether pull requests of forks are built.
+    /// Whether pull requests from forks are built.
     pub forks: bool,
     /// Full name of the repository's default branch, once it is known.
     pub default_ref: Option<String>,
-    /// Time of the last delivery that had news.
+    /// Time of the last webhook delivery that reported a change.
     pub delivered_at: Option<u64>,
-    /// Reason why the repository could not be read last time.
+    /// Why the last poll of the repository failed.
     pub poll_failure: Option<String>,
-    /// Reason why the last commit status was not taken.
+    /// Why the forge did not accept the last commit status.
     pub status_failure: Option<String>,
 }
 

@@ -8,36 +8,36 @@ use swell_model::{
     rollout::placement::{Placement, PlacementPhase},
 };
 
-/// The release that a pipeline ran in an environment at some time.
+/// The release that a pipeline ran in an environment at a given time.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PlacementView {
     /// Name of the pipeline.
     pub pipeline: String,
     /// Name of the environment.
     pub environment: String,
-    /// The stable release at that time; null before the first deploy had ended.
+    /// The stable release at that time. Null if the first deploy had not finished yet.
     pub release: Option<String>,
-    /// Id of the last rollout that had begun.
+    /// Id of the last rollout that had started by then.
     pub rollout: String,
     /// Position of that rollout, if it was running.
     pub changing: Option<ChangingView>,
-    /// All of this in a phrase, such as `wave 3 of 5, from shop@11 to shop@12`.
+    /// The other fields summarized in a phrase, such as `wave 3 of 5, from shop@11 to shop@12`.
     pub summary: String,
 }
 
-/// Position of a rollout at some time.
+/// Position of a rollout at a given time.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ChangingView {
-    /// Release that it deployed.
+    /// Release that the rollout was deploying.
     pub to: String,
     /// Number of the last wave that had begun, from 1.
     pub wave: u32,
-    /// Number of its waves.
+    /// Number of waves in the rollout.
     pub wave_count: u32,
 }
 
 impl PlacementView {
-    /// Puts `placement` into words.
+    /// Builds the view of a placement, with its summary.
     pub fn new(
         pipeline: &PipelineName,
         environment: &EnvironmentName,

@@ -1,4 +1,4 @@
-//! The API's view of a plan: waves, settings, least duration, and what blocks it.
+//! The API's view of a plan: its waves, settings and minimum duration, and anything that blocks it.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -23,12 +23,12 @@ use swell_model::{
     units::Millis,
 };
 
-/// Least duration of a rollout, without downloads and the start of services.
+/// Minimum duration of a rollout, not counting downloads and the startup of services.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct TimingView {
-    /// Least duration from the first change to the end.
+    /// Minimum duration from the first change to the end.
     pub min_duration_ms: u64,
-    /// Least duration of reverting all of it.
+    /// Minimum duration of reverting the whole rollout.
     pub min_rollback_ms: u64,
 }
 
@@ -43,40 +43,43 @@ pub struct PlanView {
     pub release: String,
     /// Commit that the release was built from.
     pub commit: String,
-    /// First line of the message of that commit, if a hosted repository has it.
+    /// First line of the commit's message, if the commit is in a hosted repository.
     pub subject: Option<String>,
-    /// Ref that the commit was requested by.
+    /// Git ref through which the commit was requested.
     pub git_ref: String,
     /// Release that the environment runs now.
     pub stable: Option<String>,
-    /// Whether it is a deploy or a rollback.
+    /// Whether this is a deploy or a rollback.
     pub purpose: Purpose,
     /// Digest of the plan, for `if_plan`.
     pub digest: String,
-    /// What would block the start.
+    /// Why the rollout could not start now. Null if nothing blocks it.
     pub blocked: Option<String>,
     /// Number of targets that would be changed.
     pub total: u32,
-    /// Number of those that are connected now.
+    /// Number of these targets that are connected now.
     pub connected: u64,
     /// Waves in order.
     pub waves: Vec<PlannedWaveView>,
     /// Gates that run during every bake, as text.
     pub checks: Vec<String>,
-    /// Sentence that warns of a newer release that ran here and is marked irreversible.
+    /// Warning about the rollout, such as that a newer release that is marked irreversible has run
+    /// in this environment.
     pub warning: Option<String>,
-    /// Sentence that says which services run twice, where and for how long; null where traffic is
-    /// not split.
+    /// Sentence that says which services would run both releases at once, where and for how long.
+    /// Null if traffic is not split.
     pub capacity: Option<String>,
-    /// Sentence that says why traffic would not be judged; null if it would, and for a rollback.
+    /// Sentence that says why traffic would not be judged. Null if it would be judged, and for a
+    /// rollback.
     pub not_judged: Option<String>,
-    /// Sentence that says what the first bake can find at the traffic of the last minute.
+    /// Sentence that says how small a regression the first bake can detect, given the traffic of
+    /// the last minute.
     pub sensitivity: Option<String>,
     /// Settings of the rollout.
     pub settings: SettingsView,
-    /// Least durations of the rollout and of reverting it.
+    /// Minimum durations of the rollout and of reverting it.
     pub timing: TimingView,
-    /// How long the artifact takes to reach all targets, in a sentence.
+    /// Sentence that says how long the artifact takes to reach all targets.
     pub distribution: Option<String>,
 }
 
@@ -85,7 +88,7 @@ pub struct PlanView {
 pub struct PlannedWaveView {
     /// Number of the wave, from 1.
     pub number: u32,
-    /// Region of the targets, if regions are changed one by one.
+    /// Region of the targets, if the rollout changes one region at a time.
     pub region: Option<String>,
     /// Targets of the wave.
     pub targets: TargetSet,
@@ -98,7 +101,7 @@ pub struct PlannedWaveView {
 /// Settings of a rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SettingsView {
-    /// Strategy that applies; a rollback is `rolling`, with one wave.
+    /// Strategy that applies. A rollback uses `rolling`, with one wave.
     pub strategy: Strategy,
     /// Whether an instance stops before its successor starts.
     pub in_place: bool,
@@ -194,7 +197,7 @@ impl PlanView {
             waves,
             settings: SettingsView {
                 strategy: match (purpose, deploy.strategy) {
-                    // The environment's policy makes a canary of any strategy.
+                    // The environment's policy can turn any strategy into a canary.
                     _ if settings.canary => Strategy::Canary,
                     (Purpose::Deploy, Strategy::BlueGreen) => Strategy::BlueGreen,
                     _ => Strategy::Rolling,
@@ -215,8 +218,8 @@ impl PlanView {
     }
 }
 
-/// What a person should know before `release` goes to `environment`: that it would be refused, or
-/// what going back does not undo.
+/// Warnings to show before `release` is deployed to `environment`: that the deploy would be
+/// refused, or what a rollback does not undo.
 fn warnings<T: ReadTables>(
     tables: &T,
     release: &Release,

@@ -1,5 +1,5 @@
-//! Sentences of a plan about its steps, its checks, the capacity that it needs and what the judge
-//! can see. Pure: reads no state.
+//! The sentences of a plan about its steps, its checks, the capacity that it needs and what the
+//! judge can detect. The functions are pure and read no state.
 
 use super::{
     judgment::{bounds, forbidden, percent},
@@ -20,7 +20,7 @@ use swell_model::{
     units::{BasisPoints, Millis},
 };
 
-/// A step of `wave`, whose targets have `deadline` to become healthy.
+/// Describes a step of `wave`, whose targets must become healthy within `deadline`.
 pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settings) -> String {
     let deadline = reason::rounded(deadline);
     let mut text = match (step.gate, wave.max_failures) {
@@ -47,7 +47,7 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
     text
 }
 
-/// Spells out each gate that runs during a bake.
+/// Describes each gate that runs during a bake.
 pub fn checks(
     planned: &PlannedRollout,
     deploy: &Deploy,
@@ -112,8 +112,8 @@ fn first_bake(planned: &PlannedRollout) -> Option<(&PlannedWave, &Step)> {
         .find_map(|wave| Some((wave, wave.steps.iter().find(|step| step.gate == Gate::Bake)?)))
 }
 
-/// Which services run twice, where, and for how long. None where traffic is not split. `old` is the
-/// stable release.
+/// Says which services run both releases at once, where, and for how long. Returns `None` if
+/// traffic is not split. `old` is the stable release.
 pub fn capacity(
     planned: &PlannedRollout,
     deploy: &Deploy,
@@ -143,8 +143,8 @@ pub fn capacity(
     planned.settings.unsplit.is_none().then_some(text)
 }
 
-/// What the first bake can find if the traffic stays as it was in the last minute. None where no
-/// bake judges traffic.
+/// Says what the first bake can detect if traffic stays as it was in the last minute. Returns
+/// `None` if no bake judges traffic.
 pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> {
     let (wave, bake) =
         first_bake(planned).filter(|(_, bake)| bake.checks.contains(&Gate::Analysis))?;
@@ -153,7 +153,7 @@ pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> 
     let in_region: u64 = of_region.map(|other| other.targets.len()).sum();
     let shares = Shares { weight: bake.weight, paired: Weight::of(wave.targets.len(), in_region) };
     let per_ms = recent.requests as f64 / RECENT_WINDOW.0 as f64;
-    // A region is taken to have the same share of the requests as of the targets.
+    // Assume that a region's share of the requests equals its share of the targets.
     let per_ms_in_region = per_ms * Weight::of(in_region, planned.plan.total.into()).as_f64();
     let old_rate = recent.errors as f64 / recent.requests.max(1) as f64;
     let found_in = |ms: u64| {

@@ -10,26 +10,28 @@ use swell_model::{
     protection::{FreezeWindow, Protection, Statement},
 };
 
-/// What an environment demands of the releases that enter it.
+/// Requirements that a release must meet to enter an environment.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProtectionView {
-    /// Branches of which a release must be built; a final `*` matches any rest. Empty: any.
+    /// Branches that a release must be built from. A trailing `*` matches any suffix. If empty, any
+    /// branch is allowed.
     pub branches: BTreeSet<String>,
     /// The environment in which a release must have been healthy first.
     pub from: Option<String>,
-    /// The time for which it must have been healthy there.
+    /// Minimum time for which the release must have been healthy in `from`.
     pub healthy_for_ms: u64,
     /// Number of people who must approve each rollout.
     pub approvals: u32,
-    /// The people who may approve. Empty: every developer.
+    /// The people who may approve. If empty, every developer may.
     pub approvers: BTreeSet<String>,
-    /// The developers who may run commands, change flags and undeploy there, as admins may.
+    /// The developers who, like admins, may run commands, change flags and undeploy in the
+    /// environment.
     pub operators: BTreeSet<String>,
 }
 
 impl ProtectionView {
-    /// None for an environment that is not protected.
+    /// The view of `protection`. Returns `None` if the environment is not protected.
     pub fn of(protection: Protection) -> Option<Self> {
         protection.is_set().then(|| Self {
             from: protection.promotion.as_ref().map(|promotion| promotion.from.to_string()),
@@ -42,19 +44,19 @@ impl ProtectionView {
     }
 }
 
-/// A time in which no deploy begins.
+/// A freeze window: a scheduled time in which no deploy starts.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct FreezeWindowView {
     pub name: String,
-    /// A local date and time, or a cron expression.
+    /// Start of the window: a local date and time, or a cron expression.
     pub from: String,
     pub until: String,
     pub time_zone: String,
-    /// Beginning of its present or next occurrence.
+    /// Start of the window's current or next occurrence.
     pub begins_at: u64,
     /// End of that occurrence.
     pub ends_at: u64,
-    /// Whether it freezes the environment now.
+    /// Whether the window freezes the environment now.
     pub active: bool,
 }
 
@@ -72,7 +74,7 @@ impl From<FreezeWindow> for FreezeWindowView {
     }
 }
 
-/// What a person said on the record: an approval, the override of a freeze, or a hold.
+/// A recorded decision of a person: an approval, a freeze override, or a hold.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct StatementView {
     pub by: String,
@@ -91,15 +93,15 @@ impl From<&Statement> for StatementView {
 pub struct FlagView {
     pub name: String,
     pub environment: String,
-    /// Whether its variants are `on` and `off`, which services read as true and false.
+    /// Whether the flag's variants are `on` and `off`, which services read as true and false.
     pub boolean: bool,
-    /// Its value in words, such as `on for 10%`.
+    /// The flag's value in words, such as `on for 10%`.
     pub summary: String,
     /// The share of each variant, such as `10%`.
     pub variants: BTreeMap<String, String>,
     /// Users who always get one variant.
     pub users: BTreeMap<String, String>,
-    /// Its value before its last change, in words. Missing where there is nothing to undo.
+    /// The flag's value before its last change, in words. Missing if there is nothing to undo.
     pub undo: Option<String>,
     pub by: Option<String>,
     pub changed_at: Option<u64>,
@@ -134,6 +136,6 @@ impl FlagView {
 /// Feature flags of a pipeline.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct FlagsView {
-    /// By environment and name.
+    /// The flags, sorted by environment and name.
     pub items: Vec<FlagView>,
 }

@@ -1,5 +1,5 @@
-//! Sentences for people, made of the typed reasons of the rules. Pure: reads no state. Waves are
-//! numbered from 1 for people.
+//! Turns the model's typed reasons into sentences for people. The functions are pure and read no
+//! state. In these sentences, waves are numbered from 1.
 
 use super::judgment::{self, Compared};
 use swell_model::{
@@ -17,14 +17,15 @@ use swell_model::{
 };
 use swell_system::cron::utc_text;
 
-/// What to do where only a person can go on.
+/// The options when only a person can make the rollout continue.
 const PROMOTE_OR_ABORT: &str = "promote or abort";
-/// No promotion goes beyond `max_unavailable`.
+/// The options when too many targets are unavailable. Promoting is not one, because it cannot
+/// exceed `max_unavailable`.
 const REPAIR_OR_ABORT: &str = "repair or drain the unavailable targets and resume, or abort";
-/// The ways out of a pause that a check caused.
+/// The options after a failed check has paused the rollout.
 const AFTER_A_CHECK: &str = "resume repeats the bake, promote skips it, and abort rolls back";
 
-/// `web-1, web-2 and 7 more`.
+/// Formats a sample of targets as `web-1, web-2 and 7 more`.
 pub fn targets(sample: &TargetSample) -> String {
     let names: Vec<String> = sample.names.iter().map(ToString::to_string).collect();
     match (names.join(", "), sample.count - (names.len() as u64).min(sample.count)) {
@@ -34,8 +35,8 @@ pub fn targets(sample: &TargetSample) -> String {
     }
 }
 
-/// What a rollout waits for, in a phrase that goes on after "waits for". For a blocked one, the
-/// clause of [`block`].
+/// What a rollout waits for, as a phrase that follows "waits for". For a blocked rollout, this is
+/// the clause from [`block`].
 pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
     match reason {
         WaitReason::Blocked(blocked) => block(blocked),
@@ -121,14 +122,15 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
     }
 }
 
-/// What a rollout waits for that has failed: no rule goes on by itself.
+/// What a failed rollout waits for. This is always a person, because nothing continues
+/// automatically.
 pub fn failed(rollout: &RolloutHead) -> String {
     let reason = rollout.end_reason.as_ref().map(|reason| end(reason, &Compared::of(rollout)));
     let reason = reason.unwrap_or_else(|| "not everything could go back".to_owned());
     format!("a person: {reason}")
 }
 
-/// Names the `stuck` targets, which could not go back, and then why they had to.
+/// Names the `stuck` targets, which could not be reverted, followed by the reason for the rollback.
 pub fn not_restored(rollout: &RolloutHead, stuck: &TargetSample) -> String {
     let cause =
         rollout.rollback_reason.as_ref().map(|reason| rollback(reason, &Compared::of(rollout)));
@@ -136,7 +138,8 @@ pub fn not_restored(rollout: &RolloutHead, stuck: &TargetSample) -> String {
     format!("{} could not go back{}", targets(stuck), cause.unwrap_or_default())
 }
 
-/// What to do about targets that could not go back: what the first of them reported, if one did.
+/// The hint for targets that could not be reverted. Uses the hint of the first such target that
+/// reported a failure.
 pub fn not_restored_hint(rollout: &Rollout) -> String {
     match rollout
         .failures
@@ -168,7 +171,7 @@ pub fn loss(reason: &LossReason, runner: &str) -> String {
     }
 }
 
-/// What a subject waits for whose actor keeps failing.
+/// The wait reason for a resource whose actor keeps failing.
 pub fn actor_failure(failure: &ActorFailure) -> String {
     format!(
         "the leading server, where its controller keeps failing and is restarted: {}",
@@ -217,7 +220,7 @@ pub fn block(reason: &BlockReason) -> String {
     }
 }
 
-/// Adds what a person wrote to a sentence about what that person did.
+/// Appends a person's own comment to a sentence about that person's action.
 fn with_text(sentence: String, text: Option<&str>) -> String {
     match text {
         Some(text) if !text.trim().is_empty() => format!("{sentence}: {text}"),
@@ -225,7 +228,7 @@ fn with_text(sentence: String, text: Option<&str>) -> String {
     }
 }
 
-/// Why a rollout is paused. None where the person who paused it gave no reason.
+/// Why a rollout is paused. Returns `None` if a person paused it without giving a reason.
 pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
     match reason {
         PauseReason::Requested(text) => text.clone(),
@@ -252,8 +255,8 @@ pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
     }
 }
 
-/// Why a rollout was asked for, went back or ended: the last of these that is known. None where
-/// nobody gave a reason.
+/// The first known of these reasons: why a rollout was rolled back, why it ended, and why it was
+/// started. Returns `None` if there is none.
 pub fn why(rollout: &RolloutHead) -> Option<String> {
     let compared = &Compared::of(rollout);
     let ended = rollout
@@ -263,13 +266,13 @@ pub fn why(rollout: &RolloutHead) -> Option<String> {
         .map(|reason| end(reason, compared));
     let started = match &rollout.start_reason {
         StartReason::Requested(text) => text.clone(),
-        StartReason::Branch(branch) => Some(format!("{branch} deploys by itself")),
+        StartReason::Branch(branch) => Some(format!("pushes to {branch} deploy automatically")),
         StartReason::Follows(other) => Some(format!("{} follows {other}", rollout.environment)),
     };
     rollout.rollback_reason.as_ref().map(|reason| rollback(reason, compared)).or(ended).or(started)
 }
 
-/// What to do about the verdict of a check that paused a rollout or turned it back.
+/// The hint for the verdict of a check that paused a rollout or rolled it back.
 pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
     match (&rollout.rollback_reason, rollout.paused.as_ref().map(|pause| &pause.reason)) {
         (Some(RollbackReason::Verdict { evidence, .. }), _)
@@ -285,7 +288,7 @@ pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
     }
 }
 
-/// Why targets went back from a release.
+/// Explains why a release was rolled back.
 pub fn rollback(reason: &RollbackReason, compared: &Compared) -> String {
     match reason {
         RollbackReason::Verdict { evidence: reason, .. } => evidence(reason, compared),
@@ -320,7 +323,7 @@ pub fn end(reason: &EndReason, compared: &Compared) -> String {
     }
 }
 
-/// On what evidence a gate was judged.
+/// Describes the evidence on which a gate was judged.
 pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
     match evidence {
         Evidence::Converged { healthy, failed, down_before, left_out } => {
@@ -382,7 +385,8 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
     }
 }
 
-/// A deadline as a person would say it: rounded up to seconds, and from a minute on to ten.
+/// Rounds a deadline up for display: to whole seconds, or to tens of seconds if it is longer than a
+/// minute.
 pub(crate) fn rounded(deadline: Millis) -> Millis {
     Millis(deadline.0.next_multiple_of(if deadline.0 > 60_000 { 10_000 } else { 1000 }))
 }
@@ -480,8 +484,8 @@ fn event_sentence(event: &Event) -> Option<String> {
     })
 }
 
-/// Why something happened: the coded reason of an event with its numbers, and what a person or an
-/// agent wrote.
+/// The reason for an event. It combines the event's coded reason and numbers with any text that a
+/// person or an agent wrote.
 pub fn event_why(event: &Event) -> Option<String> {
     if let Some(rejection) = &event.rejection {
         return Some(format!("{rejection}: {}", rejection.hint()));

@@ -22,11 +22,11 @@ pub struct ArtifactView {
     pub manifest: String,
     /// Name of the pipeline.
     pub pipeline: String,
-    /// Commit that it was built from.
+    /// Commit that the artifact was built from.
     pub commit: String,
-    /// Time at which it was first stored.
+    /// Time at which the artifact was first stored.
     pub created_at: u64,
-    /// Time at which its content was deleted.
+    /// Time at which the artifact's content was deleted.
     pub deleted_at: Option<u64>,
 }
 
@@ -56,15 +56,15 @@ pub struct ReleaseView {
     pub number: u64,
     /// Digest of the artifact.
     pub artifact: String,
-    /// Id of the build that made it.
+    /// Id of the build that produced the release.
     pub build: String,
-    /// Commit that it was built from.
+    /// Commit that the release was built from.
     pub commit: String,
-    /// Ref that the commit was requested by.
+    /// Git ref through which the commit was requested.
     pub git_ref: String,
     /// Principal that requested the build.
     pub by: String,
-    /// Time of its creation.
+    /// Time at which the release was created.
     pub created_at: u64,
     /// Pipeline file, in the form of `swell.toml`; omitted in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,17 +98,17 @@ impl ReleaseView {
 /// An OCI image in which builds can run.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ImageView {
-    /// Digest of its configuration: the image id.
+    /// Digest of the image's configuration, which is the image id.
     pub digest: String,
-    /// Names that stand for it now.
+    /// Names that currently refer to the image.
     pub names: Vec<String>,
-    /// Kind of CPU, such as `amd64`.
+    /// CPU architecture, such as `amd64`.
     pub architecture: String,
-    /// Number of its layers.
+    /// Number of layers.
     pub layers: usize,
-    /// Size of its layers as they are stored. Images may share some.
+    /// Stored size of the image's layers. Some layers may be shared with other images.
     pub size_bytes: u64,
-    /// Time of its last import.
+    /// Time at which the image was last imported.
     pub imported_at: u64,
 }
 
@@ -125,26 +125,26 @@ impl From<StoredImage> for ImageView {
     }
 }
 
-/// Commit as its author describes it. Nothing of it is verified.
+/// Commit as its author describes it. None of this information is verified.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct CommitView {
     /// Full id of the commit.
     pub id: String,
-    /// Name of its author.
+    /// Name of the author.
     pub author: String,
-    /// First line of its message, cut at 200 columns.
+    /// First line of the commit message, truncated to 200 columns.
     pub subject: String,
-    /// Time at which it was authored.
+    /// Time at which the commit was authored.
     pub at: u64,
 }
 
 /// Commits of a pipeline's repository.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct CommitsView {
-    /// The commits, newest first where they lie between two releases.
+    /// The commits. For the range between two releases, they are sorted newest first.
     pub commits: Vec<CommitView>,
     /// Whether older commits were left out.
     pub more: bool,
-    /// Reason why the commits between two releases cannot be listed, if they cannot.
+    /// Why the commits between two releases cannot be listed. Null if they can.
     pub unavailable: Option<String>,
 }

@@ -37,7 +37,8 @@ use swell_model::{
 /// How many targets of a wave are listed by name.
 const WAVE_NAMED_MAX: usize = 20;
 
-/// So many of the slowest targets are listed, of so many that are looked at.
+/// Number of slowest targets that are listed. They are chosen from the first `CHANGING_READ_MAX`
+/// changing targets.
 const SLOWEST_MAX: usize = 10;
 const CHANGING_READ_MAX: usize = 200;
 
@@ -52,53 +53,55 @@ pub struct RolloutView {
     pub environment: String,
     /// Release to deploy.
     pub release: String,
-    /// Stable release of the environment at the start, which a failure returns to.
+    /// The environment's stable release when the rollout started. A failed rollout returns to it.
     pub stable: Option<String>,
-    /// Whether it is a deploy or a rollback.
+    /// Whether this is a deploy or a rollback.
     pub purpose: Purpose,
     /// State of the rollout.
     pub state: RolloutState,
     /// Whether the state is final.
     pub ended: bool,
-    /// What it waits for; a clause that says what blocks it while it is `blocked`. Null after any
-    /// end but `failed`.
+    /// What the rollout is waiting for. While it is `blocked`, this is a clause that says what
+    /// blocks it. Null after it has ended, unless it ended as `failed`.
     pub waits_for: Option<String>,
-    /// Stable code of the reason why it waits, such as `convergence`, `paused` or `frozen`.
+    /// Stable code of the reason for waiting, such as `convergence`, `paused` or `frozen`.
     pub wait_code: Option<String>,
-    /// Whether it waits for a person to resume, promote or abort it. Always true once it has
-    /// `failed`, also after a repair.
+    /// Whether the rollout waits for a person to resume, promote or abort it. Always true once it
+    /// has `failed`, even after the problem was fixed.
     pub needs_person: bool,
-    /// Sentence that says what happens next by itself; null if nothing does.
+    /// Sentence that says what happens next automatically. Null if nothing does.
     pub next_step: Option<String>,
-    /// The pause, if it is paused.
+    /// The pause, if the rollout is paused.
     pub paused: Option<PauseView>,
     /// Number of targets.
     pub total: u32,
     /// Targets by state.
     pub counts: Counts,
-    /// Present health of the environment, while the release that it deployed is the stable one;
-    /// null in lists.
+    /// Current health of the deployment, as long as this rollout's release is the stable one. Null
+    /// in lists.
     pub health: Option<HealthView>,
-    /// A sentence for each revoked version of a secret that the current one replaces; empty in
-    /// lists.
+    /// One sentence for each secret whose pinned version was revoked, so that the current version
+    /// is used instead. Empty in lists.
     pub replaced_secrets: Vec<String>,
     /// Whether the release is quarantined in the environment now; null in lists.
     pub quarantined: Option<bool>,
     /// Number of the current wave, from 1.
     pub wave: u32,
-    /// Number of its waves; 0 before it has begun.
+    /// Number of waves. 0 until the rollout has started.
     pub wave_count: u32,
-    /// Number of the current step of that wave, from 1.
+    /// Number of the current step within the wave, from 1.
     pub step: u32,
-    /// Gate that leads the current step; null after the last.
+    /// Main gate of the current step. Null after the last step.
     pub gate: Option<GateView>,
     /// Gates of the current step that have not passed yet.
     pub checks: Vec<GateKind>,
     /// Sentence that says what was not judged, and why; null if nothing was left out.
     pub not_judged: Option<String>,
-    /// Split of the traffic; null unless the deployment's present split is that of this rollout.
+    /// Traffic split and metrics. Null unless the deployment's current split belongs to this
+    /// rollout.
     pub traffic: Option<RolloutTrafficView>,
-    /// Whether it is a rollback whose release has all traffic already, however far its targets are.
+    /// Whether this is a rollback that has already moved all traffic to its release, even if
+    /// targets are still being changed.
     pub traffic_returned: bool,
     /// Waves in order; empty in lists.
     pub waves: Vec<WaveView>,
@@ -106,39 +109,39 @@ pub struct RolloutView {
     pub verdicts: Vec<VerdictView>,
     /// First failures of targets; empty in lists.
     pub failures: Vec<FailedTargetView>,
-    /// Up to ten targets that are being changed and are not healthy yet, the longest silent first;
-    /// empty in lists.
+    /// Up to ten targets that are being changed and are not healthy yet. The target that has gone
+    /// longest without a report comes first. Empty in lists.
     pub slowest: Vec<SlowTargetView>,
     /// Number of targets that may be unavailable at once.
     pub max_unavailable: u32,
-    /// Number of targets changed so far that may fail before the current wave fails.
+    /// Number of failed targets, among those changed so far, that the current wave tolerates.
     pub max_failures: u64,
-    /// Least durations; null in lists.
+    /// Minimum durations of the rollout and of reverting it. Null in lists.
     pub timing: Option<TimingView>,
     /// Whether a failing gate pauses the rollout instead of rolling back.
     pub irreversible: bool,
-    /// Id of the rollback that replaced it.
+    /// Id of the rollback that replaced this rollout.
     pub preempted_by: Option<String>,
-    /// The approvals that it has.
+    /// The approvals that the rollout has received.
     #[serde(default)]
     pub approvals: Vec<StatementView>,
-    /// Number of approvals that it still needs. 0 in lists.
+    /// Number of approvals that the rollout still needs. 0 in lists.
     #[serde(default)]
     pub approvals_missing: u32,
-    /// Who let it begin during a freeze, and why.
+    /// Who allowed the rollout to start during a freeze, and why.
     pub freeze_override: Option<StatementView>,
-    /// The runs of its tasks that state still keeps, oldest first. Empty in lists.
+    /// The runs of the rollout's tasks that the server still keeps, oldest first. Empty in lists.
     #[serde(default)]
     pub tasks: Vec<TaskView>,
-    /// Reason of the request, or of the rollback.
+    /// Reason for the request, or for the rollback.
     pub why: Option<String>,
-    /// Principal that requested it.
+    /// Principal that requested the rollout.
     pub by: String,
     /// Time of the request.
     pub created_at: u64,
     /// Time of the first change.
     pub started_at: Option<u64>,
-    /// Time of its end.
+    /// Time at which the rollout ended.
     pub ended_at: Option<u64>,
     /// Revision, also sent as `ETag`.
     pub revision: u64,
@@ -149,7 +152,7 @@ pub struct RolloutView {
 pub struct SlowTargetView {
     /// Name of the target.
     pub target: String,
-    /// Its progress toward the release; null until it has reported on that release.
+    /// The target's progress toward the release. Null until it has reported on that release.
     pub progress: Option<Progress>,
     /// Time of that report.
     pub since: Option<u64>,
@@ -158,16 +161,16 @@ pub struct SlowTargetView {
 /// Pause of a rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PauseView {
-    /// Reason of the pause, if one was given.
+    /// Reason for the pause, if one was given.
     pub why: Option<String>,
-    /// Principal that paused it.
+    /// Principal that paused the rollout.
     pub by: String,
     /// Time of the pause.
     pub at: u64,
 }
 
-/// Targets by state. A target counts in one of `waiting`, `changing`, `healthy`, `failed`,
-/// `reverting`, `restored`.
+/// Targets by state. Each target is counted in one of `waiting`, `changing`, `healthy`, `failed`,
+/// `reverting` and `restored`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Counts {
     /// Not changed yet.
@@ -182,12 +185,13 @@ pub struct Counts {
     pub reverting: u64,
     /// Back on the stable release.
     pub restored: u64,
-    /// Left out because they were lost, cordoned or without free ports; also counted above.
+    /// Skipped because they were lost, cordoned or had no free ports. These targets are also
+    /// included in the other counts.
     pub left_out: u64,
 }
 
 impl Counts {
-    /// Those of all targets, which the head has.
+    /// The counts over all targets, computed from the totals in the rollout's head.
     fn of_all(rollout: &Rollout) -> Self {
         let RolloutCounts { changed, reverted, restored, left_out, .. } = rollout.counts;
         let counts = &rollout.counts;
@@ -225,15 +229,15 @@ impl Counts {
     }
 }
 
-/// Condition for the next wave.
+/// Condition that must be met before the rollout continues.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct GateView {
     /// Kind of the gate.
     pub gate: GateKind,
-    /// Time at this gate as last recorded: whenever it has grown by 5 s and by a tenth, while a
-    /// bake or deadline runs.
+    /// Time spent at this gate, as last recorded. While a bake or deadline runs, the value is
+    /// recorded whenever it has grown by both 5 s and 10%.
     pub elapsed_ms: u64,
-    /// Bake time, or time allowed to become healthy; 0 for a check.
+    /// Duration of the bake, or time allowed for targets to become healthy. 0 for a check.
     pub limit_ms: u64,
 }
 
@@ -242,7 +246,7 @@ pub struct GateView {
 pub struct WaveView {
     /// Number of the wave, from 1.
     pub number: u32,
-    /// Region of the targets, if regions are changed one by one.
+    /// Region of the targets, if the rollout changes one region at a time.
     pub region: Option<String>,
     /// Progress of the wave.
     pub state: WaveStatus,
@@ -261,7 +265,7 @@ pub struct WaveView {
 pub struct VerdictView {
     /// Number of the wave, from 1.
     pub wave: u32,
-    /// Number of the step of that wave, from 1.
+    /// Number of the step within the wave, from 1.
     pub step: u32,
     /// Kind of the gate.
     pub gate: GateKind,
@@ -271,9 +275,9 @@ pub struct VerdictView {
     pub evidence: String,
     /// The numbers and names behind `evidence`.
     pub details: EvidenceView,
-    /// Figures of both releases, if the evidence is users' requests.
+    /// Traffic metrics of both releases, if the verdict is based on users' requests.
     pub traffic: Option<TrafficEvidenceView>,
-    /// Principal that recorded it.
+    /// Principal that recorded the verdict.
     pub by: String,
     /// Time of the verdict.
     pub at: u64,
@@ -292,7 +296,8 @@ impl RolloutView {
         let deployment: Option<Deployment> =
             tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
         view.add_split(rollout, deployment.as_ref());
-        // Other rollouts may have ended while this one waited.
+        // Show the current stable release, because other rollouts may have changed it while this
+        // one was blocked.
         if let Some(deployment) =
             deployment.as_ref().filter(|_| rollout.state == RolloutState::Blocked)
         {
@@ -345,7 +350,7 @@ impl RolloutView {
         Ok(view)
     }
 
-    /// Adds where the traffic of `deployment` goes, as far as that is the doing of `rollout`.
+    /// Adds the traffic split of `deployment`, as far as `rollout` caused it.
     pub fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
         let Some((deployment, split)) =
             deployment.and_then(|deployment| Some((deployment, deployment.split.as_ref()?)))
@@ -359,7 +364,7 @@ impl RolloutView {
             && (&split.phase, &split.old) == (&SplitPhase::Withdrawn, &rollout.release);
     }
 
-    /// Adds what gateways have measured in the present bake.
+    /// Adds the gateways' measurements from the running bake.
     pub fn add_figures(&mut self, rollout: &RolloutHead, measured: Option<&TrafficEvidence>) {
         if let Some((traffic, measured)) = self.traffic.as_mut().zip(measured) {
             (traffic.new, traffic.old) =
@@ -367,7 +372,7 @@ impl RolloutView {
         }
     }
 
-    /// The rollout without waves, failures and timing. Looks at none of its targets: see
+    /// The rollout without waves, failures and timing. Reads none of its targets; see
     /// [`Rollout::without_targets`].
     pub fn brief(rollout: &Rollout, wait: Option<RolloutWait>) -> Self {
         let wait = Wait::of(rollout, wait);
@@ -437,7 +442,7 @@ impl RolloutView {
     }
 }
 
-/// A wait as it is shown.
+/// A wait reason, prepared for display.
 struct Wait {
     /// Phrase that completes "waits for", or a clause that says what blocks the rollout.
     text: String,
@@ -448,8 +453,7 @@ struct Wait {
 }
 
 impl Wait {
-    /// What a rollout waits for that has not ended, or why a person must look after one that
-    /// failed.
+    /// What an open rollout waits for, or why a failed rollout needs a person.
     fn of(rollout: &Rollout, wait: Option<RolloutWait>) -> Option<Self> {
         if rollout.state == RolloutState::Failed {
             return Some(Self {

@@ -1,4 +1,5 @@
-//! The API's view of when and where the builds of a pipeline run, and of changes to that.
+//! The API's view of when and where a pipeline's builds run, and the request that changes these
+//! settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,28 +15,29 @@ use swell_system::{
     cron::{CronError, next_time},
 };
 
-/// Order, runners and times of a pipeline's builds.
+/// Priority, runners and schedule of a pipeline's builds.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SchedulingView {
-    /// Branches that are built before all others. With `*` at the end, all that begin so.
+    /// Branches that are built before all others. A trailing `*` matches any suffix.
     pub hotfix: Vec<String>,
     /// Branches that are built after all others.
     pub background: Vec<String>,
     /// Labels that a runner must have.
     pub runner_labels: BTreeMap<String, String>,
-    /// Times of scheduled builds.
+    /// Schedule for builds without a push.
     pub cron: Option<CronView>,
-    /// Time of the next scheduled build; in the past while it cannot be requested.
+    /// Time of the next scheduled build. It lies in the past while that build is due but cannot be
+    /// requested.
     pub next_scheduled_at: Option<u64>,
 }
 
-/// Times at which a ref is built without a push. Such a build makes a release and deploys it
-/// nowhere.
+/// Schedule on which a ref is built without a push. Such a build creates a release, but does not
+/// deploy it.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CronView {
-    /// Minute, hour, day, month and weekday as in a crontab, for admins optionally after the
-    /// second. Empty: no more scheduled builds.
+    /// Cron expression with minute, hour, day, month and weekday. Admins may add a leading field
+    /// for seconds. An empty string removes the schedule.
     pub expression: String,
     /// Name of a time zone, such as `Europe/Berlin`. Default: `UTC`.
     pub time_zone: Option<String>,
@@ -62,24 +64,25 @@ impl SchedulingView {
     }
 }
 
-/// New order, runners and times of a pipeline's builds; what is left out stays.
+/// Changes to the priority, runners and schedule of a pipeline's builds. Omitted fields stay
+/// unchanged.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditScheduling {
-    /// Branches that are built before all others. With `*` at the end, all that begin so. Takes an
+    /// Branches that are built before all others. A trailing `*` matches any suffix. Requires an
     /// admin.
     pub hotfix: Option<Vec<String>>,
-    /// Branches that are built after all others. Takes an admin.
+    /// Branches that are built after all others. Requires an admin.
     pub background: Option<Vec<String>>,
-    /// Labels that a runner must have. Takes an admin.
+    /// Labels that a runner must have. Requires an admin.
     pub runner_labels: Option<BTreeMap<String, String>>,
-    /// Times of scheduled builds.
+    /// Schedule for builds without a push.
     pub cron: Option<CronView>,
 }
 
 impl EditScheduling {
-    /// Whether it bears on the builds of other pipelines, or on the runners that get this one's
-    /// secrets.
+    /// Whether the edit requires an admin. It does if it affects other pipelines' builds, or which
+    /// runners receive this pipeline's secrets.
     pub fn needs_admin(&self) -> bool {
         let has_seconds =
             self.cron.as_ref().is_some_and(|cron| cron.expression.split_whitespace().count() > 5);
@@ -89,7 +92,8 @@ impl EditScheduling {
             || self.runner_labels.is_some()
     }
 
-    /// Makes the edit for the rules, which cannot check a cron expression.
+    /// Validates the cron expression, which the model cannot do, and converts the edit to the
+    /// model's type.
     pub fn checked(self) -> Result<Box<SchedulingEdit>, CronError> {
         let cron = self.cron.map(|CronView { expression, time_zone, git_ref }| Cron {
             expression,

@@ -1,4 +1,4 @@
-//! The API's views of secrets, which have no values.
+//! The API's views of secrets. They never include the values.
 
 use std::collections::BTreeSet;
 
@@ -20,18 +20,19 @@ use swell_model::{
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SecretScope {
-    /// Pipelines that may use it.
+    /// Pipelines that may use the secret.
     #[schema(value_type = Vec<String>)]
     pub pipelines: Vec<PipelineName>,
-    /// Branches that builds and services must be from; a final `*` matches any rest. Default: any.
+    /// Branches that builds and services must come from. A trailing `*` matches any suffix.
+    /// Default: any branch.
     pub branches: Vec<String>,
-    /// Allows phases of builds to name it.
+    /// Whether the phases of builds may use the secret.
     pub builds: bool,
-    /// Allows services to name it.
+    /// Whether services may use the secret.
     pub services: bool,
-    /// Allows checking the deliveries of webhooks with it.
+    /// Whether the secret may be used to verify webhook deliveries.
     pub webhooks: bool,
-    /// Hosts at which it may be used to log in, each with its port if the address has one.
+    /// Hosts that the secret may be used to log in to. Include the port if the address has one.
     pub hosts: Vec<String>,
 }
 
@@ -61,36 +62,36 @@ impl From<Scope> for SecretScope {
 /// Named secret, without its values.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SecretView {
-    /// Name by which pipelines refer to it.
+    /// Name by which pipelines refer to the secret.
     pub name: String,
-    /// The general value, and those that environments have in its place.
+    /// The general value, and the values that override it in specific environments.
     pub entries: Vec<SecretEntryView>,
-    /// Releases that run with it; null in lists.
+    /// Releases that run with the secret. Null in lists.
     pub usages: Option<Vec<SecretUsageView>>,
 }
 
 /// Versions of a secret for one environment, or for all.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SecretEntryView {
-    /// Environment whose services get it; null for the general value.
+    /// Environment whose services get this value. Null for the general value.
     pub environment: Option<String>,
     pub scope: SecretScope,
-    /// Newest first; in lists only the current one.
+    /// The versions, newest first. Lists include only the current one.
     pub versions: Vec<SecretVersionView>,
 }
 
-/// Value that never changes.
+/// One version of a secret. Its value never changes.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SecretVersionView {
-    /// Number within the secret.
+    /// Version number within the secret.
     pub number: u32,
-    /// Place in Vault that has the value; null if the cluster has it.
+    /// Location of the value in Vault. Null if the cluster stores the value.
     pub vault: Option<String>,
-    /// Principal that set it.
+    /// Principal that set the value.
     pub by: String,
-    /// Time of its creation.
+    /// Time at which the version was created.
     pub created_at: u64,
-    /// Time at which it was revoked.
+    /// Time at which the version was revoked.
     pub revoked_at: Option<u64>,
 }
 
@@ -99,18 +100,18 @@ pub struct SecretVersionView {
 pub struct SecretUsageView {
     /// Name of the pipeline.
     pub pipeline: String,
-    /// Environment that runs it.
+    /// Environment that runs the release.
     pub environment: String,
     /// Id of the release.
     pub release: String,
-    /// Version that it pins there.
+    /// Version of the secret that the release pins in this environment.
     pub version: u32,
-    /// Whether a reconfiguration, also one that changes no setting, would bring a newer version.
+    /// Whether a reconfiguration would bring a newer version, even if it changed no setting.
     pub outdated: bool,
 }
 
 impl SecretView {
-    /// The view for a list without `usages`, else the whole.
+    /// The view of `secret`. Without `usages`, this is the short form used in lists.
     pub fn new(secret: Secret, usages: Option<Vec<Usage>>) -> Self {
         let versions_max = if usages.is_some() { usize::MAX } else { 1 };
         let version = |version: Version| SecretVersionView {
@@ -141,7 +142,8 @@ impl SecretView {
     }
 }
 
-/// Sentences on the revoked versions of the release to which `rollout` leads.
+/// One sentence for each revoked secret version that is pinned by the release that `rollout` leads
+/// to.
 pub fn replaced_secrets<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,
@@ -159,7 +161,7 @@ pub fn replaced_secrets<T: ReadTables>(
     Ok(replacements(tables, release, &rollout.environment)?.into_iter().map(sentence).collect())
 }
 
-/// The sentence of an event about a version.
+/// The sentence for an event about a version of a secret.
 pub fn secret_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
     let (version, release) = (data(DataKey::Version), data(DataKey::Release));

@@ -1,4 +1,4 @@
-//! The API's view of pushes that led to no build.
+//! The API's view of pushes that started no build.
 
 use std::cmp::Reverse;
 
@@ -11,11 +11,11 @@ use swell_model::{
     tables::{ReadTables, Scan, TablesError, key},
 };
 
-/// The most branches that are looked at besides the default one.
+/// Maximum number of branches that are checked in addition to the default branch.
 const READ_MAX: usize = 100;
 const SHOWN_MAX: usize = 5;
 
-/// Last push to a branch, which led to no build.
+/// The last push to a branch, if it started no build.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SkippedPushView {
     /// Full name of the branch.

@@ -11,8 +11,8 @@ use swell_model::pipeline::GitLogin;
 pub struct GitLoginView {
     /// Address of a repository, or of a group of them.
     pub address: String,
-    /// Name of the secret with the token, or for ssh with the private key. Its scope must have the
-    /// pipeline and the host.
+    /// Name of the secret that holds the token, or the private key for ssh. The secret's scope must
+    /// include the pipeline and the host.
     pub secret: String,
     /// User name that goes with a token. Default: `oauth2`.
     pub user: Option<String>,

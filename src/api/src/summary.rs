@@ -1,4 +1,4 @@
-//! An event in one sentence, for a list of changes. The reason is not part of it: see
+//! Summarizes an event in one sentence, for a list of changes. The summary omits the reason; see
 //! [`crate::reason::event_why`].
 
 use swell_model::event::{DataKey, Event, EventKind, Subject};
@@ -44,7 +44,7 @@ pub fn summary(event: &Event) -> String {
             format!("Service {} of {pipeline} in {name} got other targets", data(DataKey::Service))
         }
         EventKind::ReleaseCreated => format!("Release {name} is ready"),
-        EventKind::ReleaseDeploySkipped => format!("{name} was not deployed by itself"),
+        EventKind::ReleaseDeploySkipped => format!("{name} was not deployed automatically"),
         EventKind::RolloutCreated if data(DataKey::Purpose) == "rollback" => {
             format!("A rollback of {environment} to {release} was requested")
         }
@@ -125,7 +125,8 @@ pub fn summary(event: &Event) -> String {
         EventKind::TokenCreated => format!("A token was created for {}", data(DataKey::Holder)),
         EventKind::TokenRevoked => format!("A token of {} was revoked", data(DataKey::Holder)),
         EventKind::TokenLinkUsed => format!("{} signed in with a link", data(DataKey::Holder)),
-        // The names of the other kinds are a noun and a verb in the past.
+        // The names of all other kinds consist of a noun and a past-tense verb, so they can form
+        // the sentence.
         kind => {
             let (about, verb) = kind.as_str().split_once('.').unwrap_or_default();
             let words = match &event.subject {

@@ -1,5 +1,5 @@
-//! Sets of targets with the names of the first ones: state has numbers, and a set may have 50,000
-//! targets.
+//! Sets of targets, as a count and the first few names. The state stores targets by index, and a
+//! set may have 50,000 of them.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};

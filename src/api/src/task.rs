@@ -9,7 +9,7 @@ use swell_model::{
 };
 use swell_system::cron::next_time;
 
-/// The occasion of a task's run.
+/// What caused a task to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskKind {
@@ -24,7 +24,7 @@ pub enum TaskKind {
 }
 
 impl TaskKind {
-    /// The stable name.
+    /// The kind's stable name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Before => "before",
@@ -41,32 +41,32 @@ impl TaskKind {
 pub struct TaskView {
     /// Id such as `j5`.
     pub id: String,
-    /// Name of the task in the pipeline file; `gate-N` for a command gate, and `run` for a person's
-    /// own command.
+    /// Name of the task in the pipeline file. It is `gate-N` for a command gate, and `run` for a
+    /// command that a person gave.
     pub name: String,
     pub kind: TaskKind,
     pub pipeline: String,
     pub environment: String,
     pub release: String,
-    /// The rollout of which it is a step.
+    /// The rollout that this run belongs to.
     pub rollout: Option<String>,
-    /// The time of its schedule that it is for.
+    /// The scheduled time that this run is for.
     pub due_at: Option<u64>,
     pub command: Vec<String>,
     pub state: TaskState,
-    /// Whether nothing changes any more. A run in the state `unknown` that has not ended waits for
+    /// Whether the run's state is final. A run in the state `unknown` that has not ended waits for
     /// a person.
     pub ended: bool,
-    /// Its state in a sentence, such as `migrate exited with status 1 on web-1`.
+    /// The run's state in a sentence, such as `migrate exited with status 1 on web-1`.
     pub summary: String,
     /// The command's exit status, if it exited.
     pub exit_status: Option<i32>,
     pub target: Option<String>,
-    /// Number of times that its command was started. Only an idempotent task, or a person's
-    /// decision, makes it more than 1.
+    /// Number of times that the command was started. It exceeds 1 only for an idempotent task, or
+    /// after a person chose to retry.
     pub starts: u32,
-    /// The last lines of its masked output. Empty until it ends, and for a manual run, whose output
-    /// only its requester and admins read.
+    /// The last lines of output, with secrets masked. Empty until the run ends. Always empty for a
+    /// manual run, whose output only its requester and admins may read.
     pub last_output: String,
     pub by: String,
     pub created_at: u64,
@@ -136,7 +136,8 @@ pub struct ScheduleView {
     pub environment: String,
     pub cron: String,
     pub time_zone: String,
-    /// The next time that has not had its run. Missing where the expression or the zone is wrong.
+    /// The next scheduled time that has not had a run yet. Missing if the cron expression or the
+    /// time zone is invalid.
     pub next_at: Option<u64>,
 }
 
@@ -161,7 +162,7 @@ pub struct TasksView {
     pub schedules: Vec<ScheduleView>,
 }
 
-/// A part of a run's masked output.
+/// A part of a run's output, with secrets masked.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct TaskOutputView {
     /// The bytes, in base64.

@@ -14,7 +14,8 @@ pub struct TestCountsView {
     pub failed: u32,
     /// Cases that did not run.
     pub skipped: u32,
-    /// Reports that were damaged or too large, so that cases may be missing. The log says why.
+    /// Number of reports that were damaged or too large to read, so that cases may be missing. The
+    /// build's log says why.
     pub unread_reports: u32,
 }
 
@@ -33,8 +34,8 @@ pub struct TestResultsView {
     pub failures: Vec<FailedTestView>,
 }
 
-/// A case that failed, with secrets masked. Remove control characters before its texts reach a
-/// terminal.
+/// A failed test case, with secrets masked. Remove control characters before you print its texts to
+/// a terminal.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct FailedTestView {
     /// Class or module of the case.
@@ -43,7 +44,7 @@ pub struct FailedTestView {
     pub name: String,
     /// Summary of the failure.
     pub message: String,
-    /// The first 6 KiB of its details, such as a stack trace.
+    /// The first 6 KiB of the failure's details, such as a stack trace.
     pub details: String,
 }
 

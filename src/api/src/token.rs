@@ -1,4 +1,4 @@
-//! The API's views of tokens, and of the sessions that browsers get for them.
+//! The API's views of tokens, and of the browser sessions that are created from them.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +15,20 @@ use swell_model::{
 pub struct TokenView {
     /// Id of the token, such as `t3f9a0c51d27e`. Not secret.
     pub id: String,
-    /// The secret. Only in the answer that creates the token.
+    /// The token's secret. Present only in the response that creates the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// Name of its holder.
+    /// Name of the token's holder.
     pub name: String,
-    /// Role of its holder.
+    /// Role of the token's holder.
     pub role: Role,
     /// `secret`, `certificate` (a machine that joined) or `join` (a token with which machines
     /// join).
     pub kind: String,
-    /// The uses that a join token has left, and what joiners may claim: `uses=3 zones=a,b`.
+    /// For a join token, its remaining uses and what joining machines may claim, such as
+    /// `uses=3 zones=a,b`.
     pub terms: Option<String>,
-    /// Present state. A rotation of the CA revokes the join tokens from before.
+    /// Current state. Rotating the CA revokes all earlier join tokens.
     pub state: TokenState,
     /// Region with which an agent must join.
     pub region: Option<String>,
@@ -35,15 +36,16 @@ pub struct TokenView {
     pub zone: Option<String>,
     /// Labels with which an agent must join.
     pub labels: BTreeMap<String, String>,
-    /// Addresses that an agent may name. Empty: only the one that it connects from.
+    /// Addresses that an agent may declare. If empty, only the address that it connects from is
+    /// allowed.
     pub addresses: Vec<String>,
-    /// Environments whose routes a gateway gets. Empty: all.
+    /// Environments whose routes a gateway receives. If empty, it receives all routes.
     pub environments: Vec<String>,
-    /// Principal that created it.
+    /// Principal that created the token.
     pub created_by: String,
-    /// Time of its creation.
+    /// Time at which the token was created.
     pub created_at: u64,
-    /// Time at which it expires, or ended.
+    /// Time at which the token expires, or at which it ended.
     pub expires_at: u64,
 }
 
@@ -86,7 +88,7 @@ impl TokenView {
     }
 }
 
-/// Identity that a token proves.
+/// Identity that a token authenticates.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct WhoamiView {
     /// Role of the token.
@@ -104,11 +106,11 @@ pub struct WhoamiView {
 pub struct SignInLinkView {
     /// The code. The link is the server's address followed by `/#sign-in=` and the code.
     pub code: String,
-    /// Time at which it expires unused.
+    /// Time at which the code expires if it is not used.
     pub expires_at: u64,
 }
 
-/// Session of a browser. Its other half is the cookie that comes with this answer.
+/// Session of a browser. Requests need both its `key` and the cookie that this response sets.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct BrowserSessionView {
     /// Secret to send as `Authorization: Session KEY`, or as the WebSocket subprotocol
@@ -118,6 +120,6 @@ pub struct BrowserSessionView {
     pub role: Role,
     /// Name of the person.
     pub name: String,
-    /// Time at which the session ends, unless its token is revoked before.
+    /// Time at which the session ends, unless its token is revoked earlier.
     pub expires_at: u64,
 }

@@ -1,5 +1,5 @@
-//! The API's views of traffic: its split between two releases, and what gateways measured. Never
-//! shows the secret of a split.
+//! The API's views of traffic: its split between two releases, and the gateways' measurements. They
+//! never include the secret of a split.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) fn percent(weight: Weight) -> f64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SplitState {
-    /// The rollout runs.
+    /// The rollout is running.
     Trial,
     /// The new release has all traffic, and the old one is kept warm.
     Complete,
@@ -43,15 +43,15 @@ pub struct SplitView {
     pub share: f64,
     /// Stage of the split.
     pub phase: SplitState,
-    /// The new release's share in each region, in percent. Empty unless regions are changed one by
-    /// one.
+    /// The new release's share in each region, in percent. Empty unless the rollout changes one
+    /// region at a time.
     pub regions: BTreeMap<String, f64>,
-    /// Time at which the old release is stopped; null unless it is kept warm.
+    /// Time at which the old release will be stopped. Null unless it is kept warm.
     pub warm_until: Option<u64>,
 }
 
 impl SplitView {
-    /// The present split of `deployment`, without its secret.
+    /// The current split of `deployment`, without its secret.
     pub fn present(deployment: &Deployment) -> Option<Self> {
         deployment.present_split().map(Self::of)
     }
@@ -77,27 +77,27 @@ impl SplitView {
     }
 }
 
-/// Traffic of a rollout. Its figures change without a new revision of the rollout.
+/// Traffic of a rollout. The metrics change without a new revision of the rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RolloutTrafficView {
     /// The shares of the two releases.
     #[serde(flatten)]
     pub split: SplitView,
-    /// Requests of the new release in the present bake; null between bakes and in lists.
+    /// Requests to the new release in the running bake. Null between bakes and in lists.
     pub new: Option<ArmView>,
-    /// Requests of the old release that they are compared with: at a share of 100, those of its
-    /// last minutes before the switch.
+    /// Requests to the old release, for comparison. At a share of 100, these are from its last
+    /// minutes before the switch.
     pub old: Option<ArmView>,
 }
 
-/// Requests that one release got.
+/// Metrics of the requests that one release received.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ArmView {
     /// Id of the release.
     pub release: String,
     /// Number of requests.
     pub requests: u64,
-    /// Number of those that got a status from 500 to 599, or no answer.
+    /// Number of requests that got a status from 500 to 599, or no response.
     pub errors: u64,
     /// Median latency; null if no request was answered.
     pub p50_ms: Option<f64>,
@@ -106,7 +106,7 @@ pub struct ArmView {
 }
 
 impl ArmView {
-    /// The new release and the old one.
+    /// The metrics of the new release and of the old one, in that order.
     pub fn both(assessment: &Assessment, compared: &Compared) -> (Self, Self) {
         let of = |release: &String, Figures { requests, errors, p50_us, p99_us }| Self {
             release: release.clone(),
@@ -119,8 +119,8 @@ impl ArmView {
     }
 }
 
-/// Opinion of the judge. `suspect-` means that the difference is not proven; `leaning`, that more
-/// time may decide.
+/// Finding of the judge. The prefix `suspect-` means that the difference is not proven. `leaning`
+/// means that more time may settle the question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FindingView {
@@ -147,20 +147,21 @@ impl From<Finding> for FindingView {
     }
 }
 
-/// The judge's finding in users' requests.
+/// The judge's finding from users' requests, with the metrics behind it.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct TrafficEvidenceView {
     /// Name of the service.
     pub service: String,
-    /// Region whose gateways measured it, if regions are changed one by one.
+    /// Region whose gateways took the measurements, if the rollout changes one region at a time.
     pub region: Option<String>,
-    /// The new release's share of the traffic there, in percent.
+    /// The new release's share of the measured traffic, in percent.
     pub share: f64,
     /// Finding of the judge.
     pub finding: FindingView,
     /// Requests of the new release.
     pub new: ArmView,
-    /// Requests of the old release: at a share of 100, those of its last minutes before the switch.
+    /// Requests to the old release. At a share of 100, these are from its last minutes before the
+    /// switch.
     pub old: ArmView,
 }
 
@@ -184,22 +185,22 @@ impl TrafficEvidenceView {
 pub struct RecentTrafficView {
     /// Number of requests.
     pub requests: u64,
-    /// Number of those that got a status from 500 to 599, or no answer.
+    /// Number of requests that got a status from 500 to 599, or no response.
     pub errors: u64,
     /// Latency that 99% of the requests did not exceed; null if none was answered.
     pub p99_ms: Option<f64>,
 }
 
 impl RecentTrafficView {
-    /// None if `deployment` had no request.
+    /// The recent traffic of `deployment`. Returns `None` if it had no requests.
     pub fn of(deployment: &Deployment, recent: &RecentTotals) -> Option<Self> {
         let Figures { requests, errors, p99_us, .. } = recent.of(deployment).figures();
         (requests > 0).then(|| Self { requests, errors, p99_ms: p99_us.map(millis) })
     }
 }
 
-/// Kind of a gate. `convergence`, `check` and `bake` each lead a step; the others run side by side
-/// during one.
+/// Kind of a gate. `convergence`, `check` and `bake` are each the main gate of a step. The other
+/// kinds run concurrently during a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GateKind {
@@ -236,9 +237,9 @@ impl From<Gate> for GateKind {
 /// Step of a wave.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct StepView {
-    /// Gate that leads the step.
+    /// Main gate of the step.
     pub gate: GateKind,
-    /// Gates that run side by side during the step.
+    /// Gates that run concurrently during the step.
     pub checks: Vec<GateKind>,
     /// The new release's share of the region's traffic, in percent; null where traffic is not
     /// split.
@@ -257,11 +258,12 @@ impl StepView {
     }
 }
 
-/// Request header that reaches the new release of a rollout, whatever its share of the traffic.
+/// Request header that sends a request to a rollout's new release, regardless of that release's
+/// share of the traffic.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PreviewView {
     /// Name of the header.
     pub header: String,
-    /// Value of the header, valid until the rollout ends or turns back.
+    /// Value of the header, valid until the rollout ends or starts to roll back.
     pub token: String,
 }

@@ -1,4 +1,4 @@
-//! The reason for which a rollout waits, as the rules or a failing actor give it.
+//! Why a rollout is waiting: a reason from the model's rules, or a failing actor.
 
 use swell_model::{
     actor_failure::{ActorFailure, actor_failure_key},
@@ -14,12 +14,12 @@ use swell_model::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RolloutWait {
     Reason(WaitReason),
-    /// Its actor on the leading server, which keeps failing.
+    /// The rollout's actor on the leader keeps failing.
     ActorFailing(ActorFailure),
 }
 
-/// Decides what a rollout waits for that has not ended. Reads every target that is left, so it is
-/// expensive for large rollouts.
+/// Determines what an open rollout waits for. It reads every remaining target, so it is expensive
+/// for large rollouts.
 pub fn waits_for<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,

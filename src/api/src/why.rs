@@ -12,13 +12,13 @@ pub struct WhyView {
     pub id: String,
     /// The state and its reason, in a sentence.
     pub summary: String,
-    /// What to do about it, if anything can be done.
+    /// Advice on what to do, if anything can be done.
     pub hint: Option<String>,
     /// The build, if `id` names one.
     pub build: Option<BuildView>,
     /// The rollout, if `id` names one.
     pub rollout: Option<RolloutView>,
-    /// Its newest 200 events, oldest first.
+    /// The newest 200 events of the build or rollout, oldest first.
     pub events: Vec<EventView>,
     /// Whether older events may be missing from `events`. `/v1/events` lists all events of a
     /// subject.

@@ -1,4 +1,4 @@
-//! Hands a stream to code that reads on a blocking thread. Knows nothing of its bytes.
+//! Passes an async byte stream to code that reads on a blocking thread.
 
 use std::io::{self, Read};
 
@@ -11,14 +11,15 @@ use tokio::{
 
 use crate::store::ByteStream;
 
-/// Runs `read` over `content`. When this future is dropped, the reader is at its end.
+/// Runs `read` over `content` on a blocking thread. If this future is dropped, the reader sees the
+/// end of the stream.
 pub async fn read_blocking<T: Send + 'static>(
     content: ByteStream,
     read: impl FnOnce(ChunkReader) -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     let (sender, chunks) = mpsc::channel(4);
     let reading = spawn_blocking(move || read(ChunkReader { chunks, left: Bytes::new() }));
-    // Fails only when the reader has seen enough: its answer says why.
+    // Sending fails only when `read` has stopped reading. Its result gives the reason.
     if content.map(Ok).try_for_each(|chunk| sender.send(chunk)).await.is_err() {
         tracing::debug!("a stream was not read to its end");
     }

@@ -1,4 +1,4 @@
-//! SHA-256 of a file or of a reader's bytes. Blocking. Knows nothing of expected digests.
+//! Computes the SHA-256 digest of a file or a reader. Blocking.
 
 use std::{
     fs::File,
@@ -18,7 +18,7 @@ pub fn digest_of_file(path: &Path) -> io::Result<Digest> {
     of(File::open(path)?).map(|(digest, _)| digest)
 }
 
-/// The digest and the number of all bytes of `reader`.
+/// Reads `reader` to its end, and returns the digest and the byte count.
 pub fn of(mut reader: impl Read) -> io::Result<(Digest, u64)> {
     let (mut hash, mut size, mut buffer) = (Sha256::new(), 0, vec![0; 1 << 20]);
     loop {

@@ -1,5 +1,5 @@
-//! Keeps early fetches from crowding out the fetches that a deploy or a rollback waits for. Servers
-//! and caches use it. Knows nothing of what is fetched.
+//! Keeps early fetches (prefetches) from crowding out the urgent fetches that a deploy or a
+//! rollback waits for. Servers and caches use this admission control.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,8 +7,8 @@ use hyper::HeaderMap;
 
 use swell_model::distribution::early_requests_max;
 
-/// The header with which an agent says that nothing waits for its request: the lowest urgency of
-/// RFC 9218.
+/// The header with which an agent marks a request that nothing waits for. Its value is the lowest
+/// urgency of RFC 9218.
 pub const EARLY_HEADER: (&str, &str) = ("priority", "u=7");
 
 /// Whether a request has [`EARLY_HEADER`].
@@ -34,7 +34,8 @@ pub struct Lane {
 }
 
 impl Lanes {
-    /// Admits every urgent request. None for an early one that must come back later.
+    /// Admits a request. An urgent request is always admitted. Returns `None` for an early request
+    /// that must be retried later.
     pub fn enter(&self, is_early: bool) -> Option<Lane> {
         let mut running = self.running();
         if is_early && running.early >= early_requests_max(running.urgent) {

@@ -1,9 +1,9 @@
-//! Artifacts as bytes: deterministic archives, manifests, the content store, serving by range.
-//! Knows nothing of Raft, actors or permissions.
+//! The storage of artifacts: deterministic archives, manifests, the content store, and serving by
+//! range. This crate does not deal with Raft, actors or permissions.
 //!
-//! A build's `$OUT` goes through [`pack::pack`] into a [`store::ContentStore`], is described by a
-//! [`manifest::Manifest`], leaves through [`serve::serve_content`], and is unpacked on a target's
-//! disk by [`unpack::unpack`].
+//! [`pack::pack`] packs a build's `$OUT` into an archive. A [`store::ContentStore`] keeps the
+//! archive, and a [`manifest::Manifest`] describes it. [`serve::serve_content`] sends it to a
+//! target, where [`unpack::unpack`] unpacks it to disk.
 
 pub mod blocking_read;
 pub mod cache;

@@ -1,16 +1,19 @@
-//! The log of an ended attempt as one object of the content store: writing and reading it. Knows
-//! nothing of where logs come from or who reads them.
+//! Writes and reads the log of a finished attempt as one object of the content store.
 //!
-//! Form: blocks and their index. A block is a zstd frame (level 3, with checksum) of NDJSON: each
-//! line is a [`LogChunk`], as
+//! The object consists of blocks, followed by their index. A block is a zstd frame (level 3, with
+//! checksum) of NDJSON. Each line is a [`LogChunk`], such as
 //! `{"start":0,"end":6,"at":1700000000000,"stderr":false,"phase":"build","text":"hello\n"}`.
-//! `start` and `end` count the raw bytes of the log; the `start` of each line is the `end` of the
-//! one before, and the first begins at 0. A line holds at most [`CHUNK_BYTES_MAX`] raw bytes. The
-//! index is a skippable frame, so that `zstd -d` reads the whole. For each block it has,
-//! little-endian, its size (u32), its lines of output (u32) and the `end` of its last chunk (u64);
-//! then the number of the first line that looks like an error (u64, from 1; 0 for none), and the
-//! number of blocks (u32). A line of output is within one chunk, unless it is longer than a chunk
-//! may be.
+//! `start` and `end` are offsets in the raw log. The first chunk starts at 0, and each later chunk
+//! starts where the previous one ends. A chunk holds at most [`CHUNK_BYTES_MAX`] raw bytes. A line
+//! of output is split across chunks only if it is longer than that.
+//!
+//! The index is a skippable frame, so `zstd -d` can read the whole object. Its numbers are
+//! little-endian:
+//!
+//! - for each block: its size (u32), its number of output lines (u32) and the `end` of its last
+//!   chunk (u64)
+//! - the number of the first line that looks like an error (u64, counted from 1; 0 for none)
+//! - the number of blocks (u32)
 
 use std::{
     io::{self, Write},
@@ -27,35 +30,37 @@ use futures::{
 use super::store::{ContentStore, StoreError};
 use swell_model::{build::excerpt::first_error, digest::Digest, interfaces::LogChunk};
 
-/// The most raw bytes of one chunk; a longer line of output is cut.
+/// Maximum raw bytes in one chunk. A longer line of output is split.
 pub const CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// The most bytes of one line of JSON: six for each raw byte where all are escaped, and the fields
-/// around them.
+/// Maximum length of one line of JSON, in bytes. It allows six bytes for each raw byte, in case all
+/// are escaped, plus the other fields.
 const LINE_BYTES_MAX: usize = 8 * CHUNK_BYTES_MAX;
 
 const ZSTD_LEVEL: i32 = 3;
 
-/// A block ends once it has so many bytes of JSON.
+/// A block ends once it has this many bytes of JSON.
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// The largest block that is read, packed or not. A runner may send anything as a log.
+/// Maximum size of a block that is read, compressed or not. The limit is needed because a runner
+/// may send anything as a log.
 const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + LINE_BYTES_MAX;
 
-/// The most blocks: 4 GiB of JSON, more than the longest log takes in chunks of one byte.
+/// Maximum number of blocks. That is 4 GiB of JSON, more than the longest log needs even in
+/// one-byte chunks.
 const BLOCKS_MAX: u64 = 16 << 10;
 
 const INDEX_ENTRY_BYTES: u64 = 16;
 const TRAILER_BYTES: u64 = 12;
 const SKIPPABLE_FRAME: u32 = 0x184d_2a50;
 
-/// Why a stored log was not read.
+/// Why a stored log could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The store does not have it, or failed.
+    /// The store does not have the log, or failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The connection to its source broke.
+    /// The connection broke while the log was being read.
     #[error("failed to read the log {0}; try again")]
     Read(Digest, #[source] io::Error),
     /// The object is not a log.
@@ -67,20 +72,21 @@ pub enum LogError {
 pub struct LogEncoder<W: Write> {
     out: W,
     packer: zstd::bulk::Compressor<'static>,
-    /// JSON of the present block, its lines of output, and where they end.
+    /// The JSON of the current block. The next two fields are its number of output lines and its
+    /// end offset.
     block: Vec<u8>,
     lines: u64,
     end: u64,
     index: Vec<u8>,
-    /// The last chunk, whose last line the next one may continue.
+    /// The latest chunk, held back because the next chunk may continue its last line.
     pending: Option<LogChunk>,
-    /// Lines in all blocks so far, and the number of the first that looks like an error.
+    /// Number of lines in all blocks so far.
     all_lines: u64,
     first_error: Option<u64>,
 }
 
 impl<W: Write> LogEncoder<W> {
-    /// Begins a log. Errors: those of `out`.
+    /// Begins a log. Fails if writing to `out` fails.
     pub fn new(out: W) -> io::Result<Self> {
         let mut packer = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
         packer.include_checksum(true)?;
@@ -97,7 +103,8 @@ impl<W: Write> LogEncoder<W> {
         })
     }
 
-    /// Adds the next chunk, which begins where the last one ended. Errors: those of `out`.
+    /// Adds the next chunk, which must begin where the previous one ended. Fails if writing to
+    /// `out` fails.
     pub fn push(&mut self, chunk: &LogChunk) -> io::Result<()> {
         let rest = match &mut self.pending {
             Some(pending) => continue_line(pending, chunk.clone()),
@@ -121,7 +128,7 @@ impl<W: Write> LogEncoder<W> {
         Ok(())
     }
 
-    /// Ends the log. Errors: those of `out`.
+    /// Ends the log. Fails if writing to `out` fails.
     pub fn finish(mut self) -> io::Result<W> {
         if let Some(last) = self.pending.take() {
             self.write(&last)?;
@@ -148,8 +155,8 @@ impl<W: Write> LogEncoder<W> {
     }
 }
 
-/// Moves the first line of `next` to `last` if it continues the last line there, and fits. Returns
-/// the rest of `next`.
+/// Moves the first line of `next` into `last` if it continues an unfinished line of `last` and
+/// fits. Returns the rest of `next`.
 fn continue_line(last: &mut LogChunk, next: LogChunk) -> Option<LogChunk> {
     let line = next.text.split_inclusive('\n').next().unwrap_or_default();
     let continues =
@@ -166,14 +173,14 @@ fn continue_line(last: &mut LogChunk, next: LogChunk) -> Option<LogChunk> {
     without_lines(next, &mut 1)
 }
 
-/// Number of the lines in `chunk`. The last one counts also where it has not ended.
+/// Number of lines in `chunk`, including an unterminated last line.
 pub fn line_count(chunk: &LogChunk) -> u64 {
     let Some((_, before_last)) = chunk.text.as_bytes().split_last() else { return 0 };
     before_last.iter().filter(|byte| **byte == b'\n').count() as u64 + 1
 }
 
-/// `chunk` without up to `surplus` lines at its beginning, which are subtracted from `surplus`;
-/// `None` when no line is left.
+/// Removes up to `surplus` lines from the start of `chunk`, and subtracts their number from
+/// `surplus`. Returns `None` if no line is left.
 pub fn without_lines(mut chunk: LogChunk, surplus: &mut u64) -> Option<LogChunk> {
     let skipped = chunk.text.split_inclusive('\n').take(*surplus as usize);
     let bytes: usize = skipped.inspect(|_| *surplus -= 1).map(str::len).sum();
@@ -184,13 +191,14 @@ pub fn without_lines(mut chunk: LogChunk, surplus: &mut u64) -> Option<LogChunk>
     (!chunk.text.is_empty()).then_some(chunk)
 }
 
-/// Whether offsets in the text are those in the raw log.
+/// Whether byte offsets in the chunk's text match those in the raw log.
 fn is_exact(chunk: &LogChunk) -> bool {
     chunk.end.checked_sub(chunk.start) == Some(chunk.text.len() as u64)
 }
 
-/// The part of `chunk` from raw byte `start` on; `None` when it ends before. A chunk whose text
-/// differs from its bytes (they were not UTF-8) is returned whole rather than cut at a wrong place.
+/// Returns the part of `chunk` from raw byte `start` on, or `None` if the chunk ends before that.
+/// If the raw bytes were not UTF-8, offsets in the text differ from raw offsets. Such a chunk is
+/// returned whole rather than cut in the wrong place.
 pub fn from_byte(mut chunk: LogChunk, start: u64) -> Option<LogChunk> {
     if chunk.end <= start {
         return None;
@@ -203,8 +211,8 @@ pub fn from_byte(mut chunk: LogChunk, start: u64) -> Option<LogChunk> {
     Some(chunk)
 }
 
-/// The log `digest` from raw byte `start` on, and with `tail` no more than so many lines at its
-/// end. Reads only the blocks that have them, one at a time.
+/// Reads the log `digest` from raw byte `start` on. With `tail`, returns at most that many lines
+/// from the end. Reads only the blocks that it needs, one at a time.
 pub async fn read_log(
     store: Arc<dyn ContentStore>,
     digest: Digest,
@@ -216,12 +224,12 @@ pub async fn read_log(
     Ok(read_blocks(store, digest, index.blocks, start, skipped))
 }
 
-/// The end of a log from some line on, with figures of the whole.
+/// The lines of a log from a given line to the end, with statistics of the whole log.
 pub struct LogLines {
     pub line_count: u64,
     /// Number of the first line that looks like an error, from 1.
     pub first_error: Option<u64>,
-    /// Each chunk begins a line. Blocks are read when they are polled.
+    /// Each chunk begins at the start of a line. Blocks are read lazily, as the stream is polled.
     pub chunks: BoxStream<'static, Result<LogChunk, LogError>>,
 }
 
@@ -419,7 +427,7 @@ mod tests {
         };
         let (text, mut encoder): (String, _) =
             ((1..=9000).map(line).collect(), LogEncoder::new(Vec::new()).unwrap());
-        // A program writes whenever it likes, also in the middle of a line.
+        // A program's writes can end anywhere, even in the middle of a line.
         for (place, piece) in text.as_bytes().chunks(7).enumerate() {
             encoder.push(&chunk(7 * place as u64, str::from_utf8(piece).unwrap())).unwrap();
         }

@@ -1,5 +1,5 @@
-//! The manifest of an artifact: its digests and origin, which a release names. Knows nothing of
-//! where the bytes are stored.
+//! The manifest of an artifact, which records its digests and origin. A release refers to its
+//! artifact through the manifest.
 
 use std::ops::Range;
 
@@ -15,10 +15,10 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// The most bytes of a stored manifest: 4096 pieces take about 300 KB.
+/// Maximum size of a stored manifest, in bytes. 4096 pieces take about 300 KB.
 pub const MANIFEST_BYTES_MAX: usize = 1 << 20;
 
-/// Version of the stored form. Another one is refused.
+/// Version of the stored format. A manifest of any other version is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Format;
 
@@ -45,37 +45,37 @@ impl<'de> Deserialize<'de> for Format {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     pub pipeline: PipelineName,
-    /// The build that made it; none when it was built elsewhere and pushed.
+    /// The build that produced the artifact. `None` if it was built elsewhere and pushed.
     pub build: Option<BuildId>,
-    /// The commit, as git names it.
+    /// The id of the git commit.
     pub commit: String,
     /// The branch or tag that was built, where one is known.
     pub git_ref: Option<String>,
     /// Time of packing.
     pub created_at: Timestamp,
-    /// Of the runner's own `/usr`, for an artifact built with `image = "host"`, since it depends on
-    /// it.
+    /// Fingerprint of the runner's own `/usr`. Set for an artifact built with `image = "host"`,
+    /// because such an artifact depends on that directory.
     pub host_fingerprint: Option<String>,
 }
 
-/// One artifact, described. Immutable. Its stored form is JSON with these fields in this order and
-/// no spaces, so that it has a digest.
+/// The immutable description of one artifact. It is stored as JSON with these fields in this order
+/// and without spaces, so that its digest is well defined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// The stored form's number.
+    /// Version of the stored format.
     pub format: Format,
     /// SHA-256 of the compressed archive: the artifact's name.
     pub digest: Digest,
-    /// Bytes of the compressed archive.
+    /// Size of the compressed archive, in bytes.
     pub size: u64,
-    /// Bytes of a piece; see [`pieces::piece_length`].
+    /// Length of a piece, in bytes; see [`pieces::piece_length`].
     pub piece_length: u64,
     /// SHA-256 of each piece of the compressed archive.
     pub pieces: Vec<Digest>,
-    /// SHA-256 of the tar inside.
+    /// SHA-256 of the uncompressed tar.
     pub unpacked_digest: Digest,
-    /// Bytes of the tar inside.
+    /// Size of the uncompressed tar, in bytes.
     pub unpacked_size: u64,
     pub pipeline: PipelineName,
     pub build: Option<BuildId>,
@@ -88,16 +88,16 @@ pub struct Manifest {
 /// Why a manifest, or a piece of its artifact, was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
-    /// It is not valid JSON of this form.
+    /// The bytes are not the JSON of a manifest.
     #[error("failed to read the manifest of an artifact: {0}")]
     Form(#[from] serde_json::Error),
-    /// It is larger than [`MANIFEST_BYTES_MAX`].
+    /// The manifest is larger than [`MANIFEST_BYTES_MAX`].
     #[error("the manifest has {0} bytes, more than the 1 MiB any artifact needs")]
     TooLarge(usize),
-    /// Its bytes are not the canonical form of its content, so their digest is not the manifest's.
+    /// The bytes are not in canonical form, so their digest is not the manifest's digest.
     #[error("the manifest is not in its canonical form; fetch it again")]
     NotCanonical,
-    /// Its figures contradict one another.
+    /// The fields of the manifest contradict one another.
     #[error("the manifest of {digest} contradicts itself: {why}")]
     Contradiction { digest: Digest, why: &'static str },
     /// The bytes of a piece do not match the manifest.
@@ -110,7 +110,7 @@ pub enum ManifestError {
 }
 
 impl Manifest {
-    /// The description of what was packed.
+    /// Creates the manifest of a packed artifact.
     pub fn new(packed: Packed, origin: Origin) -> Self {
         Self {
             format: Format,
@@ -129,14 +129,13 @@ impl Manifest {
         }
     }
 
-    /// The one stored form.
+    /// Encodes the manifest in its canonical stored form.
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Numbers, texts and lists of them under fixed names: JSON can express each value this type
-        // can have.
+        // Cannot fail: the type has only numbers, strings and lists of them under fixed keys.
         serde_json::to_vec(self).expect("a manifest is always JSON")
     }
 
-    /// Reads a stored form, and refuses one that is not canonical or contradicts itself.
+    /// Parses a stored manifest. Refuses one that is not canonical or contradicts itself.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ManifestError> {
         if bytes.len() > MANIFEST_BYTES_MAX {
             return Err(ManifestError::TooLarge(bytes.len()));
@@ -149,7 +148,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Whether its figures fit together; everything here relies on that.
+    /// Checks that the fields are consistent with one another. The other methods rely on that.
     pub fn check(&self) -> Result<(), ManifestError> {
         let refuse = |why| Err(ManifestError::Contradiction { digest: self.digest, why });
         if self.size == 0 || self.unpacked_size == 0 {
@@ -172,7 +171,7 @@ impl Manifest {
         pieces::piece_ranges(self.size, self.piece_length)
     }
 
-    /// Whether `bytes` are piece `index` (from 0).
+    /// Checks that `bytes` match piece `index`, counted from 0.
     pub fn verify_piece(&self, index: usize, bytes: &[u8]) -> Result<(), ManifestError> {
         if self.pieces.get(index) == Some(&Digest::of(bytes)) {
             return Ok(());

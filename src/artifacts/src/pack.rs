@@ -1,14 +1,18 @@
-//! Packs a folder into an artifact: the same tree gives the same bytes, whoever packs it, whenever
-//! and wherever. Knows nothing of where the bytes go. Synchronous: async callers use
-//! `spawn_blocking`.
+//! Packs a directory into an artifact deterministically: the same tree gives the same bytes for any
+//! user, time and machine. Synchronous: async callers use `spawn_blocking`.
 //!
-//! Form: GNU tar (long names as `L` and `K` entries) in one zstd frame of level 3, single thread,
-//! with checksum. Entries are sorted by the bytes of their paths; owner 0:0 without names; every
-//! time is `SOURCE_DATE_EPOCH` (not merely clamped to it, so that an older time on one machine
-//! changes nothing); modes 0755 (folders and what anyone may execute) or 0644; no set-id bits, no
-//! extended attributes. Files hard-linked to one another are stored once, at the first of their
-//! paths, then as links. Another zstd version may compress otherwise: digests are compared between
-//! equal versions of this program, and the digest of the tar is kept beside.
+//! An artifact is a GNU tar in one zstd frame (level 3, single thread, with checksum):
+//!
+//! - Entries are sorted by the bytes of their paths. Long names are `L` and `K` entries.
+//! - The owner is 0:0, without names.
+//! - Every time is set to `SOURCE_DATE_EPOCH`. Clamping would let an older time on one machine
+//!   change the result.
+//! - Directories and files with any execute bit have mode 0755, and other files 0644. Set-id bits
+//!   and extended attributes are dropped.
+//! - Hard-linked files are stored once, at the first of their paths. The other paths are links.
+//!
+//! Another zstd version may compress differently. Digests are therefore only compared between equal
+//! versions of this program, and the digest of the tar is recorded as well.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -39,31 +43,32 @@ use swell_model::{digest::Digest, units::ByteSize};
 /// Options of packing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PackOptions {
-    /// The time of every entry, in seconds since 1970 (`SOURCE_DATE_EPOCH`: the commit's).
+    /// The modification time of every entry, in seconds since 1970. This is `SOURCE_DATE_EPOCH`,
+    /// the time of the commit.
     pub mtime_secs: u64,
 }
 
-/// Figures of a packed artifact.
+/// Digests and sizes of a packed artifact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Packed {
     /// SHA-256 of the compressed bytes.
     pub digest: Digest,
     pub size: u64,
-    /// Bytes of a piece.
+    /// Length of a piece, in bytes.
     pub piece_length: u64,
     pub pieces: Vec<Digest>,
     /// SHA-256 of the tar.
     pub unpacked_digest: Digest,
-    /// Bytes of the tar.
+    /// Size of the tar, in bytes.
     pub unpacked_size: u64,
-    /// Regular files, hard links counted.
+    /// Number of regular files, including hard links.
     pub files: u64,
 }
 
-/// Why a folder was not packed.
+/// Why a directory could not be packed.
 #[derive(Debug, thiserror::Error)]
 pub enum PackError {
-    /// The folder has no file.
+    /// The directory contains no file.
     #[error("`{}` holds no file, so there is nothing to deploy; let the package phase write into `$OUT`", .0.display())]
     Empty(PathBuf),
     /// A device, socket or fifo.
@@ -72,13 +77,13 @@ pub enum PackError {
     /// A path that not every target could unpack.
     #[error("failed to pack `{}`: {why}", path.display())]
     BadPath { path: PathBuf, why: &'static str },
-    /// A symbolic link that leaves the artifact.
+    /// A symbolic link that points outside the artifact.
     #[error("failed to pack the link `{}` to `{}`: {why}; remove the link, or copy the file in its place", path.display(), target.display())]
     BadLink { path: PathBuf, target: PathBuf, why: &'static str },
     /// More entries than any artifact may have.
     #[error("`{}` holds more than 1,000,000 entries; package fewer files", .0.display())]
     TooMany(PathBuf),
-    /// Longer names than any artifact may have.
+    /// The names together are longer than an artifact allows.
     #[error(
         "the paths and link targets in `{}` have more than {} bytes together; package fewer files, or give them shorter names",
         .0.display(), tree::NAMES_BYTES_MAX
@@ -88,13 +93,13 @@ pub enum PackError {
     #[error("`{}` makes a tar of {size} bytes, more than the 63 GiB of the largest artifact; package less", path.display())]
     TooLarge {
         path: PathBuf,
-        /// Bytes of its tar, or a little more.
+        /// Size of the tar in bytes, possibly a little overestimated.
         size: u64,
     },
     /// More bytes than the caller allows.
     #[error("the files to pack are {} long with their holes, more than the {} allowed", ByteSize(*length), ByteSize(*bytes_max))]
     TooLong { length: u64, bytes_max: u64 },
-    /// The tree changed meanwhile.
+    /// The tree changed while it was being packed.
     #[error("`{}` changed while it was packed; stop all processes before the package phase ends", .0.display())]
     Changed(PathBuf),
     /// The tree could not be read.
@@ -107,23 +112,25 @@ pub enum PackError {
 
 type Result<T, E = PackError> = std::result::Result<T, E>;
 
-/// The level of compression: fixed, since it decides the bytes.
+/// The compression level. It is fixed, because it determines the artifact's bytes.
 const ZSTD_LEVEL: i32 = 3;
 const BLOCK: u64 = 512;
-/// The most bytes of a tar: what does not compress grows a little, and must still be content that a
-/// store takes.
+/// Maximum size of a tar, in bytes. Incompressible data grows a little when compressed, and the
+/// result must still fit in a store.
 const TAR_BYTES_MAX: u64 = super::pieces::CONTENT_BYTES_MAX - (1 << 30);
-/// Names of this many bytes or more are given in an entry of their own.
+/// A name of this many bytes or more is stored in a separate long-name entry.
 const NAME_FIELD_BYTES: usize = 100;
 
-/// Packs the folder `dir` and writes the artifact to `out`. Memory: the names, at most 256 MiB and
-/// once more while folders are listed, and about 150 bytes an entry; no file is read whole.
+/// Packs the directory `dir` and writes the artifact to `out`.
+///
+/// No file is read into memory whole. Memory use is about 150 bytes per entry plus the names, which
+/// take at most 256 MiB. A second copy of the names may be held while directories are listed.
 pub fn pack(dir: &Path, out: impl Write, options: PackOptions) -> Result<Packed> {
     pack_at_most(dir, out, options, u64::MAX)
 }
 
-/// As [`pack`], unless the files are longer than `bytes_max` together, with their holes: then none
-/// of them is read.
+/// Like [`pack`], but fails before reading any file if the files together are longer than
+/// `bytes_max`. Holes in sparse files count toward the length.
 pub fn pack_at_most(
     dir: &Path,
     out: impl Write,
@@ -147,7 +154,7 @@ pub fn pack_at_most(
         return Err(PackError::TooLong { length, bytes_max });
     }
     let tar_size_max = tar_size_max(dir, &nodes)?;
-    // What cannot be compressed grows by a few bytes a block of 128 KiB; this bound is far above.
+    // Incompressible data grows by a few bytes per 128 KiB block. This bound is far above that.
     let size_max = tar_size_max + tar_size_max / 128 + (1 << 20);
     let sink = HashedWrite { out, hasher: ContentHasher::new(size_max) };
     let mut encoder = zstd::Encoder::new(sink, ZSTD_LEVEL).map_err(PackError::Write)?;
@@ -155,7 +162,7 @@ pub fn pack_at_most(
 
     let mut tar =
         TarWriter { out: encoder, hash: Sha256::new(), size: 0, mtime_secs: options.mtime_secs };
-    // First path of each inode that has several.
+    // The first path of each inode that has several hard links.
     let mut linked: HashMap<(u64, u64), &[u8]> = HashMap::new();
     for node in &nodes {
         match &node.kind {
@@ -198,7 +205,8 @@ fn length_of_files(nodes: &[Node]) -> u64 {
     nodes.iter().map(length).fold(0, u64::saturating_add)
 }
 
-/// An upper bound on the tar of `nodes`, if that is not too large.
+/// Returns an upper bound on the size of the tar of `nodes`. Fails if that is too large for an
+/// artifact.
 fn tar_size_max(dir: &Path, nodes: &[Node]) -> Result<u64> {
     let size = nodes.iter().map(Node::tar_size_max).fold(2 * BLOCK, u64::saturating_add);
     if size > TAR_BYTES_MAX {
@@ -227,18 +235,18 @@ struct FileNode {
 }
 
 impl Node {
-    /// An upper bound on what it takes in the tar: its header, two long names, its data.
+    /// An upper bound on this entry's size in the tar: its header, two long names and its data.
     fn tar_size_max(&self) -> u64 {
         let data = match &self.kind {
             Kind::File(file) => file.size,
             _ => 0,
         };
-        // With its slash and a NUL.
+        // Allow for a trailing slash and a NUL.
         let path = self.path.len() as u64 + 2;
         let target = match &self.kind {
             Kind::Folder => 0,
             Kind::Link(target) => target.len() as u64 + 1,
-            // It may become a hard link, to any path.
+            // The file may be stored as a hard link, whose target can be any path.
             Kind::File(file) if file.links > 1 => tree::PATH_BYTES_MAX as u64 + 1,
             Kind::File(_) => 0,
         };
@@ -249,7 +257,7 @@ impl Node {
     }
 }
 
-/// Collects the entries below a folder, in any order.
+/// Collects the entries under a directory, in any order.
 struct Walk<'a> {
     dir: &'a Path,
     nodes: &'a mut Vec<Node>,
@@ -257,7 +265,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// What is below `folder`, whose path is `prefix`.
+    /// Collects the entries under `folder`, whose path is `prefix`.
     fn folder(&mut self, folder: &OwnedFd, prefix: &mut Vec<u8>) -> Result<()> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let list_error = |error: nix::Error, path: &[u8]| PackError::Read {
@@ -271,11 +279,12 @@ impl Walk<'_> {
         for entry in entries.iter() {
             let entry = entry.map_err(|error| list_error(error, prefix))?;
             let name = entry.file_name();
-            // A web server would hand out the repository, with all that was ever committed.
+            // Skip `.git`: a web server would serve the repository, with everything ever committed.
             if [c".", c"..", c".git"].contains(&name) {
                 continue;
             }
-            // Before it is kept: a build decides how much there is.
+            // Check the limit before keeping the name, because the build controls how many entries
+            // there are.
             if (self.nodes.len() + names.len()) as u64 >= tree::ENTRIES_MAX {
                 return Err(PackError::TooMany(self.dir.to_owned()));
             }
@@ -369,12 +378,12 @@ impl FileNode {
     }
 }
 
-/// Opens what [`Walk`] found, and nothing that replaced it since: the tree was written by a build,
-/// which is not trusted.
+/// Opens the file that [`Walk`] found, and fails if it has been replaced since. The tree was
+/// written by a build, which is not trusted.
 fn open_file(root: &mut Root, path: &[u8], seen: &FileNode) -> Result<File> {
     let read = |source| PackError::Read { action: "open", path: as_path(path), source };
     let (folder, name) = root.parent(path).map_err(read)?;
-    // Without waiting: a fifo put in its place must not block the packer.
+    // Open without blocking, so that a fifo put in the file's place cannot hang the packer.
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let file =
         openat(folder.as_fd(), name, flags, Mode::empty()).map_err(|error| read(error.into()))?;

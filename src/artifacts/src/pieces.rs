@@ -1,5 +1,4 @@
-//! Content in pieces, each with its hash, so that each can be checked by itself. Knows nothing of
-//! files.
+//! Divides content into pieces and hashes each, so that a piece can be verified on its own.
 
 use std::ops::Range;
 
@@ -11,21 +10,22 @@ use swell_model::digest::Digest;
 pub const PIECE_BYTES_MIN: u64 = 1 << 20;
 /// The longest piece: 16 MiB.
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;
-/// How many pieces content has at most, while [`PIECE_BYTES_MAX`] allows it.
+/// Maximum number of pieces, unless that would make them longer than [`PIECE_BYTES_MAX`].
 pub const PIECES_MAX: u64 = 512;
 /// The largest content that can be described: 64 GiB, 4096 pieces.
 pub const CONTENT_BYTES_MAX: u64 = 64 << 30;
 
-/// The length of a piece, in bytes, of content of `size` bytes: 1 MiB up to 512 MiB, then the power
-/// of two that gives 257 to 512 pieces, at most 16 MiB.
+/// Returns the piece length, in bytes, for content of `size` bytes. Content up to 512 MiB has
+/// pieces of 1 MiB. Larger content uses the power of two that gives 257 to 512 pieces, but at most
+/// 16 MiB.
 pub fn piece_length(size: u64) -> u64 {
     size.div_ceil(PIECES_MAX).next_power_of_two().clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
 }
 
 /// The range of each piece in content of `size` bytes.
 pub fn piece_ranges(size: u64, piece_length: u64) -> impl ExactSizeIterator<Item = Range<u64>> {
-    // At most 4096 pieces by CONTENT_BYTES_MAX; what was read from elsewhere is checked against
-    // that before.
+    // CONTENT_BYTES_MAX limits this to 4096 pieces. Sizes from outside are checked against that
+    // limit earlier.
     let count = size.div_ceil(piece_length.max(1)) as usize;
     (0..count).map(move |index| {
         let start = index as u64 * piece_length;
@@ -39,19 +39,19 @@ pub struct Content {
     /// SHA-256 of the whole.
     pub digest: Digest,
     pub size: u64,
-    /// Bytes of a piece; the last may be shorter.
+    /// Length of a piece, in bytes. The last piece may be shorter.
     pub piece_length: u64,
     pub pieces: Vec<Digest>,
 }
 
-/// There are more bytes than [`ContentHasher::new`] was given.
+/// The content exceeds the size limit given to [`ContentHasher::new`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the content is larger than the {0} bytes expected at most")]
 pub struct TooLarge(pub u64);
 
-/// Hashes a stream, whole and in pieces, in one pass. The length of a piece depends on the size,
-/// known only at the end, so each length that the largest foreseen size allows is hashed along: up
-/// to 512 MiB that is one.
+/// Hashes a stream as a whole and in pieces, in one pass. The piece length depends on the total
+/// size, which is known only at the end. The hasher therefore computes the pieces for every length
+/// that the size limit allows. Up to 512 MiB there is only one such length.
 pub struct ContentHasher {
     size_max: u64,
     size: u64,
@@ -94,7 +94,7 @@ impl Level {
 }
 
 impl ContentHasher {
-    /// A hasher of at most `size_max` bytes; an upper bound is enough.
+    /// Creates a hasher for at most `size_max` bytes. The actual size may be smaller.
     pub fn new(size_max: u64) -> Self {
         let size_max = size_max.min(CONTENT_BYTES_MAX);
         let lengths = std::iter::successors(Some(PIECE_BYTES_MIN), |length| Some(length * 2));

@@ -1,5 +1,5 @@
-//! Answers requests for content, whole or by range (RFC 9110, sections 13 and 14), in servers,
-//! caches and agents. Knows nothing of routes or permissions: the caller has checked them.
+//! Serves content over HTTP, whole or by range (RFC 9110, sections 13 and 14), for servers, caches
+//! and agents. The caller handles routing and checks permissions.
 
 use std::ops::Range;
 
@@ -15,16 +15,16 @@ use hyper::{
 use super::store::{ContentStore, StoreError, Stored};
 use swell_model::digest::Digest;
 
-/// The body of an answer; at most one read's buffer (256 KiB) of it is in memory.
+/// A response body. At most one read buffer (256 KiB) of it is in memory.
 pub type ContentBody = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// The bytes of a digest never change, so clients need not ask again. Private, as access to them is
-/// checked.
+/// The bytes of a digest never change, so clients need not ask again. The response is private
+/// because access is checked.
 const CACHE_CONTROL: &str = "private, max-age=31536000, immutable";
 
-/// Answers GET and HEAD for `digest`: 200, 206 for one range, 304 when the client has it, 404,
-/// 405, 416. Several ranges at once, and unknown forms of ranges, are answered with the whole, as
-/// RFC 9110 allows.
+/// Answers GET and HEAD for `digest` with 200, 206 for one range, 304 if the client has the
+/// content, 404, 405 or 416. A request for several ranges, or for a range of unknown form, gets the
+/// whole object, as RFC 9110 allows.
 pub async fn serve_content(
     store: &dyn ContentStore,
     digest: Digest,
@@ -34,8 +34,8 @@ pub async fn serve_content(
     serve(store, digest, None, headers, method).await
 }
 
-/// Like [`serve_content`], for an object whose size is known. A copy of another size is checked and
-/// set aside, and another copy is served where the store has one.
+/// Like [`serve_content`], for an object whose size is known. A copy with the wrong size is
+/// scrubbed and quarantined. Another copy is then served, if the store has one.
 pub async fn serve_sized(
     store: &dyn ContentStore,
     expected: Stored,
@@ -80,10 +80,10 @@ async fn serve(
     if has_etag(headers, &etag) {
         return with_content_headers(Response::new(empty()), StatusCode::NOT_MODIFIED, &etag, None);
     }
-    // A range of other content than the client has a part of would be of no use to it.
+    // If the client holds part of different content, a range of this content is useless to it.
     let range_applies =
         headers.get(header::IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag.as_bytes());
-    // RFC 9110 14.2: Range means something with GET only.
+    // RFC 9110 14.2: Range applies only to GET.
     let range = headers.get(header::RANGE).filter(|_| range_applies && method == Method::GET);
     let (status, range) = match range.map_or(Asked::Whole, |range| parse_range(range, size)) {
         Asked::Whole => (StatusCode::OK, 0..size),
@@ -130,7 +130,7 @@ fn parse_range(value: &HeaderValue, size: u64) -> Asked {
         let (first, last) = range.trim().split_once('-')?;
         let number = |text: &str| match text {
             "" => Some(None),
-            // Only digits: `parse` would take a sign too.
+            // Allow only digits, because `parse` would also accept a sign.
             digits if digits.bytes().all(|byte| byte.is_ascii_digit()) => {
                 digits.parse::<u64>().ok().map(Some)
             }
@@ -149,7 +149,7 @@ fn parse_range(value: &HeaderValue, size: u64) -> Asked {
     }
 }
 
-/// Whether `If-None-Match` names `etag`, or anything.
+/// Whether `If-None-Match` lists `etag` or `*`.
 fn has_etag(headers: &HeaderMap, etag: &str) -> bool {
     let values =
         headers.get_all(header::IF_NONE_MATCH).into_iter().filter_map(|value| value.to_str().ok());
@@ -160,7 +160,8 @@ fn has_etag(headers: &HeaderMap, etag: &str) -> bool {
 }
 
 fn insert(response: &mut Response<ContentBody>, name: HeaderName, value: &str) {
-    // Digits, hexadecimal digits and ASCII punctuation of our own: always a header value.
+    // Our values contain only digits, hexadecimal digits and ASCII punctuation, so they are always
+    // valid.
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().insert(name, value);
     }
@@ -187,7 +188,7 @@ fn empty() -> ContentBody {
     Full::new(Bytes::new()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// The answer to an error of the store.
+/// Converts a store error into a response.
 fn refusal(error: &StoreError) -> Response<ContentBody> {
     match error {
         StoreError::NotFound(_) => problem(StatusCode::NOT_FOUND, &error.to_string()),

@@ -1,10 +1,10 @@
-//! The content store: bytes by their SHA-256. Knows nothing of what the bytes mean or who may read
-//! them.
+//! The content store, which keeps objects under their SHA-256. It does not interpret objects or
+//! check who may read them.
 //!
-//! - `interface`: what every store does
-//! - `embedded`, `layout`, `uploads`, `scrubbing`: one disk
-//! - `replicated`, `repair`, `servers`, `protocol`: the disks of several servers
-//! - `s3`, `bucket`: a bucket
+//! - `interface`: the trait that every store implements
+//! - `embedded`, `layout`, `uploads`, `scrubbing`: the store on one disk
+//! - `replicated`, `repair`, `servers`, `protocol`: the store on the disks of several servers
+//! - `s3`, `bucket`: the store in an S3 bucket
 
 mod bucket;
 mod count;

@@ -1,4 +1,4 @@
-//! Support of the tests: manifests of made-up content, a loopback server, a small disk.
+//! Test helpers: manifests of made-up content, a loopback server, and a small disk.
 
 #![allow(clippy::unwrap_used)]
 
@@ -65,7 +65,7 @@ pub fn manifest_of(content: &[u8]) -> Manifest {
 
 type Handler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<ContentBody>> + Send + Sync;
 
-/// An HTTP server on a free port of the loopback, gone with all its connections when dropped.
+/// An HTTP server on a free loopback port. Dropping it closes all its connections.
 pub struct Server {
     pub url: String,
     _task: JoinSet<()>,
@@ -91,7 +91,7 @@ impl Server {
                     let answer = handler(request);
                     async move { Ok::<_, Infallible>(answer.await) }
                 });
-                // A connection that a test breaks is an error here, and meant to be.
+                // Tests break connections on purpose, so errors are expected here.
                 open.spawn(async move {
                     drop(
                         http1::Builder::new().serve_connection(TokioIo::new(stream), service).await,
@@ -103,9 +103,9 @@ impl Server {
     }
 }
 
-/// A file system in memory of `bytes`, seen only through the returned path and gone with the
-/// descriptor: it is mounted in a mount namespace that ends with the thread that made it. `None`,
-/// with a message, without the right to mount.
+/// Mounts an in-memory file system of `bytes` bytes. It is reachable only through the returned
+/// path, and disappears when the descriptor is closed. Its mount namespace ends with the thread
+/// that created it. Without permission to mount, prints a message and returns `None`.
 pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
     use nix::{fcntl, mount, sched};
     let dir = tempfile::tempdir().unwrap();

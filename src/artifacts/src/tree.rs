@@ -1,6 +1,6 @@
-//! Rules for the trees in artifacts, and opening their files without following symbolic links. The
-//! packer and the unpacker share these rules, so that whatever was packed can be unpacked. Knows
-//! nothing of tar.
+//! Rules for the file trees in artifacts, and a way to open their files without following symbolic
+//! links. The packer and the unpacker share these rules, so anything that was packed can be
+//! unpacked.
 
 use std::{
     io,
@@ -14,21 +14,22 @@ use nix::{
     sys::stat::Mode,
 };
 
-/// The most entries (files, folders, links) of one artifact.
+/// Maximum number of entries (files, directories and links) in one artifact.
 pub(super) const ENTRIES_MAX: u64 = 1_000_000;
-/// The longest path below the artifact's root, in bytes: leaves 1 KiB of Linux's `PATH_MAX` (4096)
-/// for where it is unpacked.
+/// Maximum length of a path within an artifact, in bytes. It leaves 1 KiB of Linux's `PATH_MAX`
+/// (4096) for the destination directory.
 pub(super) const PATH_BYTES_MAX: usize = 3072;
-/// The most bytes that all paths and targets of symbolic links of one artifact may have together:
-/// packer and unpacker hold them in memory.
+/// Maximum total length of an artifact's paths and symbolic link targets, in bytes. The packer and
+/// the unpacker hold them all in memory.
 pub(super) const NAMES_BYTES_MAX: u64 = 256 << 20;
 /// The longest name of one file, in bytes (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
-/// The deepest folder. Removing a tree holds one descriptor a level open, and many systems
-/// allow 1024.
+/// Maximum directory depth. Removing a tree keeps one descriptor open per level, and many systems
+/// allow 1024 descriptors.
 pub(super) const DEPTH_MAX: usize = 128;
 
-/// Bytes of names so far and at most: [`NAMES_BYTES_MAX`] except in tests.
+/// Tracks the total length of names against a limit. The limit is [`NAMES_BYTES_MAX`] except in
+/// tests.
 pub(super) struct NamesBudget {
     bytes_max: u64,
     taken: u64,
@@ -43,21 +44,21 @@ impl NamesBudget {
         self.bytes_max
     }
 
-    /// Counts a name of so many bytes, if the bound allows it.
+    /// Counts a name of `bytes` bytes. Returns whether the total is still within the limit.
     pub(super) fn take(&mut self, bytes: usize) -> bool {
         self.taken = self.taken.saturating_add(bytes as u64);
         self.taken <= self.bytes_max
     }
 }
 
-/// Bytes of a path as the path they are on Unix: any bytes but NUL, UTF-8 or not.
+/// Converts bytes to a Unix path. A path may contain any byte except NUL, and need not be UTF-8.
 pub(super) fn as_path(bytes: &[u8]) -> PathBuf {
     use std::os::unix::ffi::OsStrExt;
     PathBuf::from(std::ffi::OsStr::from_bytes(bytes))
 }
 
-/// Whether `path` may name an entry: relative, each part a plain name, within the bounds. The error
-/// says what is wrong with it.
+/// Checks that `path` is valid for an entry: relative, made of plain names, and within the limits.
+/// The error describes the violation.
 pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
     if path.is_empty() {
         return Err("it is empty");
@@ -82,23 +83,25 @@ pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
         }
     }
     if depth > DEPTH_MAX {
-        return Err("it is more than 128 folders deep");
+        return Err("it is more than 128 directories deep");
     }
     Ok(())
 }
 
-/// The folders into which a link may lead by an absolute path, as those of a virtualenv do. A
-/// service sees all of them anyway.
+/// The directories into which an absolute link may point, as the links of a virtualenv do. A
+/// service can see all of these directories anyway.
 const LINKED_FOLDERS: [&str; 7] =
     ["/usr/", "/bin/", "/lib/", "/opt/", "/etc/alternatives/", "/out/", "/workspace/"];
 
-/// Whether the symbolic link at `path` may point to `target`.
+/// Checks that the symbolic link at `path` may point to `target`.
 ///
-/// `..` is allowed only at the beginning of a target, and at most as often as the link is deep. The
-/// folder of a link is a real folder, so these first steps go exactly where they seem to; the names
-/// after them lead into real folders or through links that obey the same rule. By induction no
-/// chain of links leaves the root, except into [`LINKED_FOLDERS`]. A `..` after a name is refused
-/// because that name may itself be a link to a shallower place, from which `..` would leave.
+/// `..` is allowed only at the start of a target, and no more often than the link's depth. A link's
+/// parent is a real directory, so these first steps go exactly where they appear to. The names
+/// after them lead into real directories, or through links that follow the same rule. By induction,
+/// no chain of links leaves the root, except into [`LINKED_FOLDERS`].
+///
+/// A `..` after a name is refused. That name may itself be a link to a shallower directory, from
+/// which `..` would leave the root.
 pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str> {
     if target.is_empty() {
         return Err("its target is empty");
@@ -128,12 +131,13 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     if ups > depth { Err("its target is outside the artifact") } else { Ok(()) }
 }
 
-/// A folder opened once, below which paths are resolved name by name without following links,
-/// whatever happens to the tree meanwhile. (`openat2` would do it in one call, but older kernels
-/// and some container engines refuse it.)
+/// An open directory under which paths are resolved one component at a time, without following
+/// links. This stays safe even if the tree changes concurrently. `openat2` could do the same in one
+/// call, but older kernels and some container engines refuse it.
 pub(super) struct Root {
     top: Arc<OwnedFd>,
-    /// The folder used last: entries come sorted, so it is nearly always the next one's too.
+    /// The most recently used directory. Entries come sorted, so the next entry is nearly always in
+    /// the same directory.
     last: Option<(Vec<u8>, Arc<OwnedFd>)>,
 }
 
@@ -141,14 +145,16 @@ const FOLDER: OFlag =
     OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 impl Root {
-    /// Opens the folder at `path` itself; a link there is followed, since the caller chose it.
+    /// Opens the directory at `path` as the root. A link in `path` is followed, because the caller
+    /// chose that path.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let top = nix::fcntl::open(path, flags, Mode::empty())?;
         Ok(Self { top: Arc::new(top), last: None })
     }
 
-    /// The folder at `path`; empty means the root. Fails on a link anywhere in it.
+    /// Opens the directory at `path`, or the root if `path` is empty. Fails if any component is a
+    /// link.
     pub(super) fn folder(&mut self, path: &[u8]) -> io::Result<Arc<OwnedFd>> {
         if path.is_empty() {
             return Ok(self.top.clone());
@@ -166,7 +172,8 @@ impl Root {
         Ok(folder)
     }
 
-    /// The folder that holds `path`, and the name in it. `path` has passed [`check_path`].
+    /// Returns the parent directory of `path`, and the last component. `path` must have passed
+    /// [`check_path`].
     pub(super) fn parent<'p>(&mut self, path: &'p [u8]) -> io::Result<(Arc<OwnedFd>, &'p [u8])> {
         match path.iter().rposition(|byte| *byte == b'/') {
             Some(slash) => Ok((self.folder(&path[..slash])?, &path[slash + 1..])),

@@ -1,11 +1,13 @@
-//! Unpacks an artifact, or leaves nothing. The archive is treated as hostile, even after its digest
-//! was checked: whoever can build chooses its bytes. Knows nothing of releases. Synchronous: async
-//! callers use `spawn_blocking`.
+//! Unpacks an artifact completely, or leaves nothing behind. The archive is treated as hostile even
+//! after its digest was checked, because anyone who can run a build chooses its bytes. Synchronous:
+//! async callers use `spawn_blocking`.
 //!
-//! No link is followed: each folder is opened name by name without links, each file is created
-//! anew, so a second entry of one name is an error and no entry can write through an earlier one.
-//! Modes become 0755 or 0644, owner is who unpacks; set-id and sticky bits, devices, fifos,
-//! extended headers and sparse files are refused, since [`super::pack`] never writes them.
+//! No link is followed. Each directory is opened one component at a time, and each file must be
+//! new. A duplicate name is therefore an error, and no entry can write through an earlier one.
+//!
+//! Modes become 0755 or 0644, and the unpacking user owns the files. Set-id and sticky bits,
+//! devices, fifos, extended headers and sparse files are refused, since [`super::pack`] never
+//! writes them.
 
 mod disk;
 mod inspect;
@@ -28,40 +30,41 @@ use super::{
 use swell_model::digest::Digest;
 use swell_system::disk_space::{self, NoSpace, SpaceError};
 
-/// How many times its size an upload may unpack to. Programs and text reach 3 to 20, zeros 30,000.
+/// Maximum ratio of an upload's unpacked size to its compressed size. Programs and text reach 3 to
+/// 20, and zeros 30,000.
 pub const EXPANSION_MAX: u64 = 100;
-/// Bytes that an upload may unpack to however small it is.
+/// Unpacked size that is always allowed, however small the upload is, in bytes.
 const ANY_EXPANSION_BYTES: u64 = 64 << 20;
 
 /// Bounds of an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Entries: files, folders and links.
+    /// Maximum number of files, directories and links.
     pub entries_max: u64,
-    /// Bytes of the tar, when the archive's manifest is not at hand.
+    /// Maximum size of the tar, in bytes. Applies when the archive's manifest is not available.
     pub unpacked_bytes_max: u64,
-    /// Bytes of all paths and targets of symbolic links.
+    /// Maximum total length of all paths and symbolic link targets, in bytes.
     pub names_bytes_max: u64,
-    /// Digest and size that its tar must have.
+    /// Digest and size that the tar must have.
     pub expected: Option<(Digest, u64)>,
 }
 
 impl Limits {
-    /// Exactly what `manifest` says.
+    /// Limits that require the archive to match `manifest` exactly.
     pub fn of(manifest: &Manifest) -> Self {
         let expected = Some((manifest.unpacked_digest, manifest.unpacked_size));
         Self { unpacked_bytes_max: manifest.unpacked_size, expected, ..Self::of_any() }
     }
 
-    /// The bounds of an archive of `size` bytes without a manifest: reading it costs in proportion
-    /// to what sending it did.
+    /// Limits for an uploaded archive of `size` bytes that has no manifest. They keep the cost of
+    /// reading it proportional to the cost of sending it.
     pub fn of_upload(size: u64) -> Self {
         let unpacked_bytes_max =
             size.saturating_mul(EXPANSION_MAX).clamp(ANY_EXPANSION_BYTES, CONTENT_BYTES_MAX);
         Self { unpacked_bytes_max, ..Self::of_any() }
     }
 
-    /// The bounds of any artifact.
+    /// The limits that apply to every artifact.
     fn of_any() -> Self {
         Self {
             entries_max: tree::ENTRIES_MAX,
@@ -71,49 +74,49 @@ impl Limits {
         }
     }
 
-    /// Bytes of the tar.
+    /// Maximum size of the tar, in bytes.
     fn bytes_max(&self) -> u64 {
         self.expected.map_or(self.unpacked_bytes_max, |(_, size)| size.min(self.unpacked_bytes_max))
     }
 }
 
-/// Figures of an unpacked artifact.
+/// Digest and sizes of an unpacked artifact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unpacked {
     /// SHA-256 of the tar.
     pub digest: Digest,
-    /// Bytes of the tar.
+    /// Size of the tar, in bytes.
     pub size: u64,
-    /// Entries: files, folders and links.
+    /// Number of files, directories and links.
     pub entries: u64,
 }
 
-/// Why an archive was not unpacked. Nothing of it is left.
+/// Why an archive could not be unpacked. No partial result is left on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum UnpackError {
     /// An entry that could do harm is refused.
     #[error("the archive holds `{}`, which is refused: {why}", path.display())]
     Refused { path: PathBuf, why: &'static str },
-    /// Two entries of one name.
+    /// Two entries have the same name.
     #[error("the archive holds `{}` twice, which is refused", .0.display())]
     Duplicate(PathBuf),
-    /// More than the limits allow.
+    /// The archive has more bytes than the limits allow.
     #[error(
         "the archive holds more than the {0} bytes allowed: it does not match its manifest, or is a decompression bomb"
     )]
     TooLarge(u64),
-    /// More than the limits allow.
+    /// The archive has more entries than the limits allow.
     #[error("the archive holds more than the {0} entries allowed")]
     TooMany(u64),
-    /// Longer names than any artifact may have.
+    /// The names together are longer than an artifact allows.
     #[error(
         "the paths and link targets in the archive have more than {0} bytes together, which is refused"
     )]
     TooManyNames(u64),
-    /// Not an archive, or only a part of one.
+    /// The data is not an archive, or is truncated.
     #[error("the archive is damaged: {0}; fetch it again")]
     Damaged(String),
-    /// It does not match its manifest.
+    /// The archive does not match its manifest.
     #[error(
         "the archive unpacks to {found} ({found_size} bytes), its manifest says {expected} ({expected_size} bytes)"
     )]
@@ -131,14 +134,14 @@ pub enum UnpackError {
 
 type Result<T, E = UnpackError> = std::result::Result<T, E>;
 
-/// The longest distance back that a compressed frame may refer to, as a power of two: 8 MiB of
-/// memory. The packer's is 2 MiB.
+/// Base-2 logarithm of the largest zstd window accepted, which takes 8 MiB of memory. The packer
+/// uses 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
 
-/// Unpacks the artifact from `reader` to the new folder `dest`, whose parent must exist. It is
-/// built in `.<name>.partial` beside it, synced, and renamed when all of it has been checked; what
-/// an interrupted call left there is removed by the next. Two calls for one `dest` must not run at
-/// once.
+/// Unpacks the artifact from `reader` into the new directory `dest`, whose parent must exist. The
+/// tree is built in the sibling directory `.<name>.partial`, which is synced and renamed once
+/// everything has been checked. The next call removes the leftovers of an interrupted one. Two
+/// calls for the same `dest` must not run concurrently.
 pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacked> {
     let io = |action, path: &Path| {
         let path = path.to_owned();
@@ -170,16 +173,16 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
     let mut leftover = RemoveOnDrop(Some(partial.clone()));
     let unpacked = lay_out(reader, &partial, limits)?;
     swell_system::crash::point("unpack::before_rename");
-    fs::rename(&partial, dest).map_err(io("rename a finished folder to", dest))?;
+    fs::rename(&partial, dest).map_err(io("rename a finished directory to", dest))?;
     leftover.0 = Some(dest.to_owned());
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(io("sync", parent))?;
     leftover.0 = None;
     Ok(unpacked)
 }
 
-/// Needs no free space, so it cleans up after an archive that filled the disk;
-/// `swell_system::removal` moves folders, which may take some. The modes and depths for which that
-/// is made do not occur here.
+/// Removes a tree without needing free space, so it can clean up after an archive that filled the
+/// disk. `swell_system::removal` renames directories, which may need space. The unusual modes and
+/// depths that it handles do not occur here.
 fn remove_in_place(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
@@ -196,13 +199,14 @@ impl Drop for RemoveOnDrop {
         if let Some(path) = self.0.take()
             && let Err(error) = remove_in_place(&path)
         {
-            tracing::warn!(path = %path.display(), %error, "failed to remove an unfinished folder");
+            tracing::warn!(path = %path.display(), %error, "failed to remove an unfinished directory");
         }
     }
 }
 
-/// Reads an archive without writing: whatever [`unpack`] would refuse is refused here, before it is
-/// deployed. Memory: at most the names, 256 MiB, and about 100 bytes an entry.
+/// Checks an archive without writing it. Refuses everything that [`unpack`] would refuse, so a bad
+/// archive is caught before it is deployed. Memory use is about 100 bytes per entry plus the names,
+/// which take at most 256 MiB.
 pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Unpacked> {
     read_archive(reader, limits, &mut inspect::Seen::default())
 }
@@ -234,7 +238,7 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
         if names.take(&mut entry)? {
             continue;
         }
-        // By its header, before any of it is decompressed.
+        // Check the size in the header, before any of the entry is decompressed.
         if entry.raw_file_position().saturating_add(entry.size()) > limits.bytes_max() {
             return Err(UnpackError::TooLarge(limits.bytes_max()));
         }
@@ -272,7 +276,7 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
     Ok(Unpacked { digest, size, entries })
 }
 
-/// Counts, hashes and bounds what is decompressed.
+/// A reader that counts, hashes and limits the decompressed bytes.
 struct HashedRead<R> {
     inner: R,
     hash: Sha256,
@@ -323,7 +327,8 @@ fn damaged(error: &io::Error) -> UnpackError {
 
 type Entry<'a, R> = tar::Entry<'a, R>;
 
-/// Names too long for a header, given in entries before the one they name.
+/// Names that are too long for a header. They arrive in separate entries, before the entry that
+/// they belong to.
 #[derive(Default)]
 struct LongNames {
     path: Option<Vec<u8>>,
@@ -358,7 +363,7 @@ impl LongNames {
         Ok(true)
     }
 
-    /// Path and link of the entry that follows.
+    /// Returns the path and link target of `entry`, using any long names that preceded it.
     fn of<R: Read>(&mut self, entry: &Entry<'_, R>) -> (Vec<u8>, Vec<u8>) {
         let header = entry.header();
         let path = self.path.take().unwrap_or_else(|| header.path_bytes().into_owned());
@@ -374,18 +379,19 @@ impl LongNames {
     }
 }
 
-/// A file's header, as far as it is kept.
+/// The fields of a file's header that are kept.
 struct FileHeader {
     size: u64,
     executable: bool,
     mtime_secs: u64,
 }
 
-/// Takes entries whose names were checked. Refuses those that conflict with earlier ones.
+/// A destination for entries whose names have been checked. It refuses an entry that conflicts with
+/// an earlier one.
 trait Place {
     fn folder(&mut self, path: Vec<u8>, mtime_secs: u64) -> Result<()>;
 
-    /// Takes all of `content`, with [`each_chunk`].
+    /// Adds a file. Must consume all of `content`, using [`each_chunk`].
     fn file(&mut self, path: &[u8], header: FileHeader, content: &mut dyn Read) -> Result<()>;
 
     fn symbolic_link(&mut self, path: &[u8], target: &[u8]) -> Result<()>;
@@ -393,7 +399,7 @@ trait Place {
     fn hard_link(&mut self, path: &[u8], to: &[u8]) -> Result<()>;
 }
 
-/// Gives the content of a file in parts, and is an error when it is not `size` bytes.
+/// Passes a file's content to `each` in chunks. Fails unless the content has `size` bytes.
 fn each_chunk(
     content: &mut dyn Read,
     size: u64,
@@ -419,7 +425,7 @@ fn refused(path: &[u8], why: &'static str) -> UnpackError {
     UnpackError::Refused { path: as_path(path), why }
 }
 
-const NO_FOLDER: &str = "its folder is no folder that came before it";
+const NO_FOLDER: &str = "its parent is not a directory that came earlier in the archive";
 const NO_FILE: &str = "it links to something that is no file before it";
 
 /// Refuses an entry that could do harm, and passes others to `place`.
@@ -436,7 +442,7 @@ fn add<R: Read>(
         path.pop();
     }
     tree::check_path(&path).map_err(|why| refused(&path, why))?;
-    // What a hard link names was counted where it came.
+    // The target of a hard link was already counted with its own entry.
     let target_len = if kind == EntryType::Symlink { link.len() } else { 0 };
     if !names.take(path.len() + target_len) {
         return Err(UnpackError::TooManyNames(names.bytes_max()));
@@ -466,7 +472,7 @@ fn add<R: Read>(
         }
         EntryType::Char | EntryType::Block => Err(refused(&path, "it is a device")),
         EntryType::Fifo => Err(refused(&path, "it is a fifo")),
-        _ => Err(refused(&path, "an artifact holds only files, folders and links")),
+        _ => Err(refused(&path, "an artifact holds only files, directories and links")),
     }
 }
 

@@ -1,12 +1,11 @@
-//! The hash chain over the events of a backup, which may have gaps. Knows nothing of where they
-//! come from.
+//! Verifies the hash chain over the events of a backup, which may have gaps.
 
 use swell_model::{
     digest::Digest,
     event::{Event, EventSeq, follow_chain},
 };
 
-/// The hash after the events so far; unknown after a gap.
+/// The chain's hash after the events so far. It is `None` after a gap.
 pub(crate) struct Chain(Option<Digest>);
 
 impl Chain {
@@ -15,12 +14,13 @@ impl Chain {
         Self(Some(Digest::default()))
     }
 
-    /// Passes over events that are missing.
+    /// Records a gap of missing events.
     pub fn skip(&mut self) {
         self.0 = None;
     }
 
-    /// Follows the next events. The error is the first that breaks the chain.
+    /// Advances the chain over the next events. The error identifies the first event that breaks
+    /// the chain.
     pub fn follow(&mut self, events: &[Event]) -> Result<(), EventSeq> {
         let previous = self.0.or(events.first().map(|first| first.previous)).unwrap_or_default();
         self.0 = Some(follow_chain(previous, events)?);

@@ -1,5 +1,5 @@
-//! The recovery point and the objects that belong to a state. Blocking, on a thread of the runtime.
-//! Knows nothing of files.
+//! Determines the recovery point of a cluster's state, and the objects that the state needs.
+//! Blocking, and must run on one of the runtime's threads.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,8 +21,8 @@ use swell_model::{
 };
 use swell_storage::View;
 
-/// How many objects are asked for at once: each answer may take a round trip to a bucket or another
-/// server.
+/// Number of objects that are looked up concurrently. Each lookup may take a round trip to a bucket
+/// or another server.
 const STATS_AT_ONCE: usize = 32;
 
 /// Describes the moment that `view` shows.
@@ -44,8 +44,8 @@ pub fn recovery_point(view: &View) -> Result<RecoveryPoint> {
     })
 }
 
-/// The objects that a backup of `view` holds, and the number of lists of the archive that could not
-/// be followed.
+/// Returns the objects that a backup of `view` must hold, and the number of the archive's list
+/// segments that could not be read.
 pub(crate) fn essential_objects(
     view: &View,
     content: &Arc<dyn ContentStore>,
@@ -57,7 +57,7 @@ pub(crate) fn essential_objects(
         let mut reader = SegmentReader::new(Arc::clone(content), Limits::of_background_work());
         match Handle::current().block_on(list::below(&mut reader, vec![summary])) {
             Ok(listed) => objects.extend(listed),
-            // Lost history must not keep the present from being saved.
+            // Lost history must not prevent a backup of the current state.
             Err(error) => {
                 tracing::warn!(%error, "failed to read a list of the archive");
                 unreadable += 1;

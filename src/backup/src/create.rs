@@ -1,5 +1,5 @@
-//! A running server writes a backup, from one view of its state and without holding up anything
-//! else. Knows nothing of who asks.
+//! Writes a backup from a running server. It uses one consistent view of the state, and does not
+//! block any other work.
 
 use std::{
     io::{self, BufWriter, Write},
@@ -40,7 +40,8 @@ use swell_raft::Node;
 use swell_storage::{EventStore, EventsError, View, dump};
 
 const EVENTS_AT_ONCE: usize = 256;
-/// Size and number of the chunks that wait for a client. Beyond them, writing waits.
+/// Size and number of the chunks that are buffered for a client. Writing blocks while the buffer is
+/// full.
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_WAITING: usize = 4;
 /// How long a client or the content store may stall.
@@ -52,12 +53,13 @@ pub struct Backups {
     node: Node,
     content: Arc<dyn ContentStore>,
     seal_key: Arc<Zeroizing<String>>,
-    /// One stream at a time: each takes a processor.
+    /// Allows one stream at a time, because each occupies a processor.
     streams: Arc<Semaphore>,
 }
 
 impl Backups {
-    /// Backups of `node` and `content`. `seal_key` is the content of its file.
+    /// Creates the source of backups of `node` and `content`. `seal_key` is the content of the seal
+    /// key's file.
     pub fn new(node: Node, content: Arc<dyn ContentStore>, seal_key: String) -> Self {
         Self {
             node,
@@ -67,13 +69,14 @@ impl Backups {
         }
     }
 
-    /// Returns the seal key, once the audit says who got it.
+    /// Returns the seal key, after recording in the audit log who received it.
     pub async fn export_seal_key(&self, by: Principal) -> Result<String> {
         self.node.propose(Proposal::new(ClusterAction::ExportSealKey, by)).await?;
         Ok(self.seal_key.as_str().to_owned())
     }
 
-    /// Streams a backup. The stream ends without an error only if the backup is whole and recorded.
+    /// Streams a backup. The stream ends without an error only if the backup is complete and
+    /// recorded.
     pub async fn stream(&self, recipients: Recipients, by: Principal) -> Result<ByteStream> {
         let permit =
             Arc::clone(&self.streams).try_acquire_owned().map_err(|_| BackupError::Busy)?;
@@ -97,8 +100,8 @@ impl Backups {
         Ok(stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).chain(failure).boxed())
     }
 
-    /// Returns the state to back up. The audit lists the attempt first, since a part of a backup
-    /// already holds the seal key.
+    /// Returns the state to back up. The attempt is first recorded in the audit log, because even a
+    /// partial backup contains the seal key.
     pub(crate) async fn begin(&self, by: Principal) -> Result<View> {
         let begun = self.node.propose(Proposal::new(ClusterAction::BeginBackup, by)).await?;
         Ok(self.node.wait_applied(begun.index).await?)
@@ -113,7 +116,7 @@ impl Backups {
         Ok(())
     }
 
-    /// Writes a backup of `view`. Blocks its thread, which must be one of the runtime.
+    /// Writes a backup of `view`. Blocks its thread, which must belong to the runtime.
     pub(crate) fn write(
         &self,
         view: View,
@@ -122,7 +125,8 @@ impl Backups {
     ) -> Result<BackupManifest> {
         let mut writer = Writer::new(out, recipients, &recovery_point(&view)?)?;
         writer.frame(Section::SealKey, self.seal_key.as_bytes())?;
-        // First, since the view does not keep the archiver from removing them.
+        // Write the events first, because holding the view does not keep the archiver from removing
+        // them.
         let cluster = Cluster::load(&view)?;
         self.wait_for_events(&cluster)?;
         write_events(&mut writer, &self.node.events(), &cluster)?;
@@ -140,7 +144,7 @@ impl Backups {
     }
 
     fn wait_for_events(&self, cluster: &Cluster) -> Result<()> {
-        // Events show a moment after the state that they led to.
+        // Events become visible slightly later than the state that they led to.
         let mut shown = self.node.last_event();
         let is_shown = async { shown.wait_for(|shown| *shown >= cluster.last_event).await.is_ok() };
         Handle::current()
@@ -149,11 +153,12 @@ impl Backups {
         Ok(())
     }
 
-    /// An object that is lost is counted: a backup without it is better than none.
+    /// Writes one object. A lost object is only counted, because a backup without it is better than
+    /// none.
     fn write_object(&self, writer: &mut Writer<impl Write>, digest: Digest) -> Result<()> {
         let runtime = Handle::current();
         let found = match runtime.block_on(self.find(digest)) {
-            // While a server is down, a backup matters most.
+            // Continue without the object, because a backup matters most while a server is down.
             Err(StoreError::HolderSilent(_)) => None,
             found => found?,
         };
@@ -178,7 +183,7 @@ impl Backups {
             chunk.chunks(CHUNK_BYTES).try_for_each(|part| writer.frame(Section::Content, part))?;
         }
         if Digest(hash.finalize().into()) != digest {
-            // Sets a damaged copy aside, so that the next backup reads another.
+            // Quarantine the damaged copy, so that the next backup reads another one.
             runtime.block_on(self.content.scrub(digest))?;
             return Err(BackupError::Object(digest));
         }
@@ -189,15 +194,15 @@ impl Backups {
 
     async fn find(&self, digest: Digest) -> Result<Option<Stored>, StoreError> {
         match self.content.stat(digest).await? {
-            // A lease brings back what was deleted since the view was taken.
+            // A lease restores an object that was deleted since the view was taken.
             None if self.content.lease(digest).await? => self.content.stat(digest).await,
             found => Ok(found),
         }
     }
 }
 
-/// Writes the events that led to `cluster`. Checks their chain as a restore will, so that no backup
-/// counts which a restore would refuse.
+/// Writes the events that led to `cluster`. Verifies their chain just as a restore will, so that a
+/// backup fails now if a restore would refuse it.
 pub(crate) fn write_events(
     writer: &mut Writer<impl Write>,
     store: &EventStore,
@@ -211,8 +216,8 @@ pub(crate) fn write_events(
     while after < cluster.last_event {
         let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
             Ok(events) => (events, cluster.last_event),
-            // They are in a segment that the view does not name, so the backup would have them
-            // nowhere.
+            // The events were archived into a segment that the view does not refer to, so the
+            // backup would not contain them at all.
             Err(EventsError::Gone { .. }) if store.forgotten() > after => {
                 return Err(BackupError::Archived);
             }

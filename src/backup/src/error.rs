@@ -1,4 +1,4 @@
-//! Failures of backups, with the way out.
+//! The errors of backups, with advice on how to resolve them.
 
 use std::{io, path::PathBuf};
 

@@ -1,6 +1,6 @@
-//! The file of a backup: frames, compressed with zstd and encrypted with age. A frame is the name
-//! of its section and a payload, each after its length. The last one is the manifest, with the hash
-//! of each section. No path is in it. Knows nothing of what payloads mean.
+//! The file format of a backup: a sequence of frames, compressed with zstd and encrypted with age.
+//! A frame consists of its section's name and a payload, each prefixed with its length. The last
+//! frame is the manifest, which has the hash of each section. The format contains no file paths.
 
 use std::{
     collections::BTreeMap,
@@ -26,11 +26,12 @@ use swell_storage::codec;
 pub(crate) const MAGIC: [u8; 15] = *b"swell backup 1\n";
 
 const FRAME_BYTES_MAX: usize = 32 << 20;
-/// Enough for the most recipients. age itself reads a header of any length into memory.
+/// Maximum size of the age header, which fits the maximum number of recipients. age itself would
+/// read a header of any length into memory.
 const AGE_HEADER_BYTES_MAX: u64 = 32 << 10;
 /// Bounds the memory of decompressing to 8 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
-/// The fastest: a server has other work.
+/// The fastest level, because a server has other work to do.
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// The kind of a frame.
@@ -40,7 +41,7 @@ pub(crate) enum Section {
     Point,
     SealKey,
     Events,
-    /// The last of some events that are left out.
+    /// A gap in the events. The payload identifies the last event that is left out.
     Gap,
     State(Table),
     /// Digest and size of an object, whose content follows.
@@ -87,7 +88,7 @@ pub(crate) struct Hashes(BTreeMap<Section, Sha256>);
 
 impl Hashes {
     pub fn add(&mut self, section: Section, payload: &[u8]) {
-        // Content is compared with the digests of its objects.
+        // Content needs no section hash, because it is verified against the digests of its objects.
         if !matches!(section, Section::Content | Section::Manifest) {
             self.0.entry(section).or_default().update(payload);
         }
@@ -208,7 +209,7 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Reads bytes after their length, which takes `width` bytes.
+    /// Reads a length-prefixed field. The prefix takes `width` bytes.
     fn field(&mut self, width: usize) -> Result<Vec<u8>> {
         let length = self
             .bytes(width)?
@@ -234,7 +235,7 @@ impl Reader {
         }
     }
 
-    /// Checks that the file ends here, and that all of it was as `manifest` says.
+    /// Checks that the file ends here, and that all its sections match `manifest`.
     pub fn finish(mut self, manifest: &BackupManifest) -> Result<()> {
         if self.input.read(&mut [0]).map_err(damaged)? != 0 {
             return Err(damaged("something follows its manifest"));

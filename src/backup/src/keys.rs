@@ -1,5 +1,5 @@
-//! Recovery keys and recipients, in the files and the hybrid post-quantum form of age. Servers hold
-//! only recipients.
+//! Recovery keys and recipients. They use age's key files and its hybrid post-quantum key type.
+//! Servers hold only recipients, which are the public keys.
 
 use std::{
     fs::{self, File},
@@ -22,8 +22,8 @@ const KEY_FILE_BYTES_MAX: usize = 16 << 10;
 pub struct RecoveryKey(pub(crate) pq::Identity);
 
 impl RecoveryKey {
-    /// Writes a new key to `path`, which must not exist, and its public half beside it. Returns the
-    /// path of that.
+    /// Writes a new key to `path`, which must not exist, and its public key next to it. Returns the
+    /// path of the public key.
     pub fn generate(path: &Path) -> Result<PathBuf> {
         let (key, public) = (pq::Identity::generate(), path.with_added_extension("pub"));
         let write = |path: &Path, mode: u32, line: &str| {
@@ -32,7 +32,8 @@ impl RecoveryKey {
                 .map_err(failed("create", path))
         };
         write(path, 0o400, key.to_string().expose_secret())?;
-        // A key beside the public half of another would be trusted to open its backups.
+        // Remove the new key if this fails. Next to another key's public file, it would wrongly
+        // appear to open that key's backups.
         write(&public, 0o644, &key.to_public().to_string())
             .inspect_err(|_| drop(fs::remove_file(path)))?;
         Ok(public)
@@ -52,12 +53,13 @@ impl RecoveryKey {
     }
 }
 
-/// Public keys, of which each opens a backup with its own recovery key.
+/// The public keys that a backup is encrypted to. The recovery key of any one of them opens the
+/// backup.
 #[derive(Debug, Clone)]
 pub struct Recipients(pub(crate) Vec<pq::Recipient>);
 
 impl Recipients {
-    /// Parses public keys. The error repeats none of them, since one may be a secret.
+    /// Parses public keys. The error quotes none of them, because one might be a secret key.
     pub fn parse(keys: &[String]) -> Result<Self> {
         let parsed: Option<Vec<_>> =
             keys.iter().take(RECIPIENTS_MAX + 1).map(|key| key.parse().ok()).collect();

@@ -1,13 +1,13 @@
-//! Backups of a cluster as one encrypted file, and their way back into a data folder. Knows nothing
-//! of HTTP or of certificates.
+//! Backs up a cluster to one encrypted file, and restores such a file into a data directory. This
+//! crate does not deal with HTTP or certificates.
 //!
 //! - `keys`: recovery keys, and the recipients that a backup is encrypted to
-//! - `format`: the file as frames, compressed and encrypted, with a manifest at its end
-//! - `chain`: the hash chain over its events
-//! - `contents`: the recovery point and the objects that belong to a state
-//! - `create`, `schedule`: a running server writes a backup, on request or into a folder
-//! - `restore`: reads a backup, to verify it or to fill a folder
-//! - `error`: failures with the way out
+//! - `format`: the file as compressed and encrypted frames, with a manifest at its end
+//! - `chain`: the hash chain over a backup's events
+//! - `contents`: the recovery point of a state, and the objects that the state needs
+//! - `create`, `schedule`: write a backup from a running server, on request or on a schedule
+//! - `restore`: reads a backup, to verify it or to restore it into a directory
+//! - `error`: errors, with advice on how to resolve them
 
 mod chain;
 mod contents;

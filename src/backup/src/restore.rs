@@ -1,6 +1,6 @@
-//! Reads a backup once from its beginning to its end, checks all of it, and fills a folder on the
-//! way if there is one. Blocking, on a thread of the runtime. Knows nothing of generations and
-//! membership.
+//! Reads a backup in one pass and verifies all of it, optionally restoring it into a directory.
+//! Blocking, and must run on one of the runtime's threads. The caller handles the cluster's
+//! generation and membership.
 
 use std::{fs::File, path::Path, sync::Arc};
 
@@ -30,7 +30,7 @@ use swell_system::{disk_space::check_space, files::failed};
 /// Objects that are listed at once.
 const PAGE: usize = 1000;
 
-/// A backup whose beginning was read.
+/// An opened backup, of which the recovery point and the seal key have been read.
 pub struct Backup {
     reader: Reader,
     pub point: RecoveryPoint,
@@ -53,8 +53,9 @@ impl Backup {
         Ok(Self { reader, point, seal_key })
     }
 
-    /// Checks the hashes of all sections and objects, and the chain of events. After an error,
-    /// `destination` is of no use.
+    /// Reads the rest of the backup, and restores it into `destination` if one is given. Verifies
+    /// the hashes of all sections and objects, and the chain of events. After an error,
+    /// `destination` is unusable.
     pub fn read(mut self, destination: Option<&Destination>) -> Result<BackupManifest> {
         let mut chain = Chain::new();
         let manifest: BackupManifest = loop {
@@ -127,7 +128,7 @@ impl Backup {
         let chunks = stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).boxed();
         let content = Arc::clone(&destination.content);
         let stored = tokio::spawn(async move { content.put(chunks, Some(digest)).await });
-        // A store that takes no more says why below.
+        // If the store stops receiving, its result below gives the reason.
         let read = self.read_object(digest, size, move |chunk| drop(sender.blocking_send(chunk)));
         let stored = Handle::current().block_on(stored)?;
         read?;
@@ -137,12 +138,14 @@ impl Backup {
 }
 
 impl Destination {
-    /// A small file may unpack to any size, and others may live on this disk.
+    /// Fails unless `needed` bytes fit on the disk. A small file can unpack to any size, and other
+    /// programs may share this disk.
     fn check_space(&self, needed: u64) -> Result<()> {
         Ok(check_space(self.folder.events().path(), needed)?)
     }
 
-    /// Reads every table and object back from the folder, and compares them with `manifest`.
+    /// Reads every table and object back from the restored directory, and compares them with
+    /// `manifest`.
     pub fn compare(&self, manifest: &BackupManifest) -> Result<()> {
         let (view, mut hashes) = (self.folder.state().view(), Hashes::default());
         for table in Table::ALL {

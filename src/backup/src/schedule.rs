@@ -1,5 +1,5 @@
-//! Backups that a server writes into a folder at an interval, of which it keeps the newest. Knows
-//! nothing of what is in them.
+//! Scheduled backups. A server writes a backup into a directory at a fixed interval, and keeps only
+//! the newest ones.
 
 use std::{
     fs::{self, File},
@@ -26,16 +26,16 @@ use swell_system::{
     files::{create_folder, failed},
 };
 
-/// The name of a backup, by its time. Files of other names are left alone.
+/// The file name of a backup, as a time format. Files with other names are left alone.
 const NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.backup";
-/// The name of one that lacks objects.
+/// The file name of a backup that lacks some objects.
 const INCOMPLETE_NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.incomplete.backup";
 const UNFINISHED: &str = "swell-unfinished";
 const RETRY_AFTER: Duration = Duration::from_secs(600);
-/// Bytes that are written between two looks at the free space.
+/// Bytes written between two checks of the free space.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The table `[backup]` of a server's file.
+/// The `[backup]` table in a server's configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleSettings {
@@ -56,8 +56,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Checks the settings and reads the recipients. By default a backup a day is kept for two
-    /// weeks.
+    /// Checks the settings and reads the recipients. By default, one backup is written each day and
+    /// kept for two weeks.
     pub fn new(settings: ScheduleSettings) -> Result<Self> {
         let (every, keep) = (
             settings.every.unwrap_or(Millis::from_secs(24 * 3600)).as_duration(),
@@ -102,7 +102,8 @@ impl Schedule {
         let Self { folder, recipients, keep, .. } = self;
         let (unfinished, began) = (folder.join(UNFINISHED), now());
         create_folder(folder).map_err(failed("create", folder))?;
-        // Left by a server that was killed. If it stays, creating it says so.
+        // Remove a file that a killed server left. If the removal fails, creating the file reports
+        // the problem.
         fs::remove_file(&unfinished).ok();
         let file = File::options()
             .write(true)
@@ -114,15 +115,15 @@ impl Schedule {
         let manifest = backups
             .write(view, recipients, out)
             .inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-        // Complete backups may be the last that have what this one lacks, so each kind replaces
-        // only its own.
+        // Complete and incomplete backups are pruned separately, because the complete ones may have
+        // the last copies of what this one lacks.
         let name = if manifest.totals.missing_objects == 0 { NAME } else { INCOMPLETE_NAME };
         let path = folder.join(began.strftime(name).to_string());
         let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
         renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
         tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
-        // The backup is good. A failure would have it written again, in the place of one more old
-        // one each time.
+        // Only warn, because the backup itself is good. An error would cause retries, and each
+        // retry would displace one more old backup.
         if let Err(error) = prune(folder, name, &path, *keep) {
             tracing::warn!(folder = %folder.display(), %error, "failed to list old backups");
         }
@@ -130,7 +131,8 @@ impl Schedule {
     }
 }
 
-/// Leaves the reserve of a disk that the server may share.
+/// A writer that fails rather than use up the disk's reserve, because the server may share that
+/// disk.
 struct WithinSpace<'a> {
     file: &'a File,
     folder: &'a Path,
@@ -160,7 +162,7 @@ fn list(folder: &Path, names: &[&str]) -> io::Result<Vec<(DateTime, PathBuf)>> {
     Ok(backups)
 }
 
-/// A backup that a wrong clock dated in the future does not count.
+/// The age of the newest backup. Ignores backups that a wrong clock dated in the future.
 fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
     list(folder, &[NAME, INCOMPLETE_NAME])
         .ok()?
@@ -168,8 +170,8 @@ fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
         .find_map(|(at, _)| now.duration_since(at).try_into().ok())
 }
 
-/// Keeps `written`, whatever its date, and the newest others with `name`. Fails only if the folder
-/// cannot be listed.
+/// Removes all but `keep` of the backups that match `name`. Keeps `written` regardless of its date,
+/// and the newest of the others. Fails only if the directory cannot be listed.
 fn prune(folder: &Path, name: &str, written: &Path, keep: usize) -> io::Result<()> {
     for (_, path) in
         list(folder, &[name])?.into_iter().filter(|(_, path)| path != written).skip(keep - 1)

@@ -1,4 +1,4 @@
-//! Files that are whole, damaged and forged.
+//! Tests with intact, damaged and forged backup files.
 
 use std::{fs, path::PathBuf, sync::Arc};
 
@@ -166,7 +166,7 @@ fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
     let second = event(2, first.chain_hash());
     let third = event(3, second.chain_hash());
     let store = EventStore::open(&fixture.path("events")).unwrap();
-    // This server never had the second.
+    // This server never had the second event.
     store
         .append([&first])
         .and_then(|()| store.skip_to(second.seq))

@@ -1,4 +1,4 @@
-//! The tree of commands. The arguments of each command stand with its code, in `commands/`.
+//! The tree of commands. Each command's arguments are defined next to its code, in `commands/`.
 
 use clap::{Parser, Subcommand};
 
@@ -68,7 +68,7 @@ pub enum Command {
     Promote(act::PromoteArgs),
     /// Approves a rollout that waits for approval
     Approve(act::ApproveArgs),
-    /// Lets a waiting rollout begin during a freeze, in an emergency
+    /// Lets a waiting rollout start despite a freeze, for an emergency
     OverrideFreeze(act::OverrideFreezeArgs),
     /// Pauses a rollout before its next change
     Pause(act::PauseArgs),
@@ -78,7 +78,7 @@ pub enum Command {
     Abort(act::AbortArgs),
     /// Queues a failed build again and follows it
     Retry(act::RetryArgs),
-    /// Replaces a pipeline's instances by new ones, a few targets at a time
+    /// Replaces a pipeline's instances with new ones, a few targets at a time
     Restart(restart::RestartArgs),
     /// Runs a command of the deployed release on one target
     Run(run::RunArgs),
@@ -98,11 +98,11 @@ pub enum Command {
     Why(why::WhyArgs),
     /// Compares two releases, and lists the commits between them
     Diff(diff::DiffArgs),
-    /// Lists what changed lately and who changed it, newest first
+    /// Lists recent changes and who made them, newest first
     Changes(changes::ChangesArgs),
-    /// Lists events, and follows them
+    /// Lists past events, and optionally follows new ones
     Events(events::EventsArgs),
-    /// Lists who changed what, from where and why, and who was refused
+    /// Lists the audit log: who changed what, from where and why, and which requests were refused
     Audit(audit::AuditArgs),
     /// Prints a link that signs a browser in to the dashboard
     Ui,
@@ -110,10 +110,10 @@ pub enum Command {
     /// Manages pipelines: repositories that are built and deployed
     #[command(subcommand)]
     Pipeline(pipeline::PipelineCommand),
-    /// Manages forges, which send webhooks and get commit statuses
+    /// Manages forges, such as GitHub, which send webhooks and receive commit statuses
     #[command(subcommand)]
     Forge(forge::ForgeCommand),
-    /// Manages how a pipeline learns of pushes to a repository elsewhere
+    /// Manages how a pipeline detects pushes to an external repository
     #[command(subcommand)]
     Trigger(trigger::TriggerCommand),
     /// Manages git repositories hosted by Groundswell
@@ -140,7 +140,7 @@ pub enum Command {
     /// Manages environments: sets of targets, and the policy for changing them
     #[command(subcommand)]
     Env(env::EnvCommand),
-    /// Founds a cluster, lets machines join it, and shows and changes its servers
+    /// Creates a cluster, lets machines join it, and manages its servers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Creates, checks and restores backups of the cluster
@@ -155,9 +155,9 @@ pub enum Command {
     Token(token::TokenCommand),
     /// Stores a token for a server
     Login(login::LoginArgs),
-    /// Shows the role and name that the server knows you by
+    /// Shows the name and role that your token has on the server
     Whoami,
-    /// Gives git your token, as its credential helper
+    /// Passes your token to git, as a credential helper
     #[command(hide = true)]
     GitCredential(git_credential::GitCredentialArgs),
     /// Checks this machine and the server for common problems
@@ -167,7 +167,7 @@ pub enum Command {
     Config(config::ConfigCommand),
     /// Prints a completion script for a shell
     Completion(completion::CompletionArgs),
-    /// Replaces this program by that of a signed bundle, or goes back
+    /// Replaces this program with the one in a signed bundle, or undoes the last upgrade
     Upgrade(upgrade::UpgradeArgs),
     /// Prints the version
     Version,

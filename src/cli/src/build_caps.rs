@@ -1,5 +1,5 @@
-//! The flags by which a runner's operator caps what a pipeline file asks. Knows nothing of how they
-//! are enforced.
+//! The flags with which a runner's operator limits the resources that a pipeline file can request.
+//! The runner enforces the limits; this module only parses them.
 
 use clap::{Args, value_parser};
 
@@ -15,28 +15,28 @@ use swell_model::{
 /// Limits of each build on a runner.
 #[derive(Debug, Clone, Args)]
 pub struct BuildCapsArgs {
-    /// Most CPUs that one build gets [default: those of --cpu]
+    /// Maximum number of CPUs for one build [default: the value of --cpu]
     #[arg(long, value_name = "N", value_parser = cpus)]
     build_cpu_max: Option<f64>,
-    /// Most memory that one build gets, such as 8GiB [default: that of --memory]
+    /// Maximum memory for one build, such as 8GiB [default: the value of --memory]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     build_memory_max: Option<ByteSize>,
-    /// Most disk space that one build gets for its checkout and $OUT
+    /// Maximum disk space for one build's checkout and $OUT
     #[arg(long, default_value = "50GiB", value_name = "SIZE", value_parser = size)]
     build_disk_max: ByteSize,
-    /// Most files, folders and links of one build
+    /// Maximum number of files, directories and links in one build
     #[arg(long, default_value_t = 2_000_000, value_name = "N", value_parser = value_parser!(u64).range(1000..=1_000_000_000))]
     build_inodes_max: u64,
-    /// Most processes and threads of one build
+    /// Maximum number of processes and threads in one build
     #[arg(long, default_value_t = 4096, value_name = "N", value_parser = value_parser!(u64).range(16..=1_000_000))]
     build_pids_max: u64,
-    /// Most time that one build gets for all its phases
+    /// Maximum time for all phases of one build together
     #[arg(long, default_value = "6h", value_name = "DURATION")]
     build_timeout_max: Millis,
-    /// Most disk space of all unpacked images
+    /// Maximum disk space for all unpacked images together
     #[arg(long, default_value = "20GiB", value_name = "SIZE", value_parser = size)]
     image_disk_max: ByteSize,
-    /// Most disk space of the caches that are kept unpacked on this runner
+    /// Maximum disk space for the build caches that this runner keeps unpacked
     #[arg(long, default_value = "50GiB", value_name = "SIZE", value_parser = size)]
     cache_size: ByteSize,
 }
@@ -61,7 +61,7 @@ impl BuildCapsArgs {
     }
 }
 
-/// A size that a build can work in and a volume can have.
+/// Parses a size that is large enough for a build and not too large for a volume.
 fn size(text: &str) -> Result<ByteSize, String> {
     let size = text.parse().ok().filter(|size: &ByteSize| (16 << 20..=8 << 40).contains(&size.0));
     size.ok_or_else(|| "write a size from 16MiB to 8TiB, such as 20GiB".to_owned())

@@ -1,5 +1,5 @@
-//! One result of `swell doctor`. Knows nothing of what is checked: the server's and the machine's
-//! checks look alike.
+//! One result of `swell doctor`. Checks of the server and checks of the local machine share this
+//! type.
 
 use serde::Serialize;
 
@@ -10,7 +10,7 @@ use super::failure::Failure;
 pub struct Check {
     pub name: String,
     pub ok: bool,
-    /// Finding in one line, as shown beside the name.
+    /// The result in one line, shown beside the name.
     pub detail: String,
     /// What to do about a failed check.
     pub hint: Option<String>,
@@ -22,7 +22,7 @@ impl Check {
         Self { name: name.to_owned(), ok: true, detail: detail.into(), hint: None }
     }
 
-    /// A check that passed although something should be done.
+    /// A check that passed with a warning, and the recommended action.
     pub fn warned(name: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { ok: true, ..Self::failed(name, detail, hint) }
     }
@@ -32,7 +32,7 @@ impl Check {
         Self { name: name.to_owned(), ok: false, detail: detail.into(), hint: Some(hint.into()) }
     }
 
-    /// A check that could not be made.
+    /// A check that could not run because of `failure`.
     pub fn from_failure(name: &str, failure: &Failure) -> Self {
         Self::failed(name, failure.detail(), failure.hint_text().unwrap_or_default())
     }

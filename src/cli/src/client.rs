@@ -1,5 +1,6 @@
-//! The HTTP client of the API: sends requests with the token and an idempotency key, and retries
-//! where that is safe, at the next server if there are several. Knows nothing of single resources.
+//! The HTTP client of the API. It sends requests with the token and an idempotency key, and retries
+//! them where that is safe. If several servers are configured, a retry goes to the next one. The
+//! client is independent of the types of resources.
 
 use std::{
     collections::BTreeSet,
@@ -27,32 +28,33 @@ use super::{
 };
 use swell_system::sockets::is_loopback;
 
-/// How often a request is sent to each server. With the delays between, the last try is about two
-/// seconds after the first: short for someone who forgot to start a server, long enough for a
-/// change of leader.
+/// Maximum number of tries of a request per server. With the delays between them, the last try
+/// comes about two seconds after the first. That is short for a user who forgot to start a server,
+/// and long enough for a leader election.
 const TRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST: Duration = Duration::from_millis(150);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long each other server may take to better a stale answer.
+/// Timeout for each of the other servers when the client asks them to replace a stale answer.
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long stale answers are taken as they come after no server had a better one, so that a
-/// command of many reads waits once.
+/// After no server had a fresh answer, the client accepts stale answers for this long without
+/// asking the others. A command that makes many reads therefore waits only once.
 const STALE_ACCEPTED_FOR: Duration = Duration::from_secs(10);
-/// Stale answers that come so long after the last ones belong to another outage, and get another
-/// warning.
+/// A stale answer that comes this long after the previous one counts as a new outage, and prints a
+/// new warning.
 const STALE_WARNED_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// How many probes in a row a server may leave unanswered during an upload. One may be lost on a
-/// link that the upload fills.
+/// Consecutive missed probes after which a server counts as frozen during an upload. A single probe
+/// may be lost because the upload saturates the link.
 const PROBES_MISSED_MAX: u32 = 3;
-/// The longest try of an upload to a server that is alive. A pull may take an hour for each layer.
+/// Timeout for one try of an upload while the server still answers probes. An image pull may take
+/// an hour per layer.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// The page size that lists request.
+/// The page size that the client requests for lists.
 pub const PAGE_ITEMS: usize = 500;
-/// The most pages of one list: ten times those of the largest fleet.
+/// Maximum number of pages read from one list. This is ten times what the largest fleet needs.
 pub const PAGES_MAX: usize = 1000;
 
-/// A client for the servers of one cluster, with one token. It stays with a server for as long as
-/// that one answers.
+/// A client for the servers of one cluster, with one token. It keeps using the same server for as
+/// long as that server answers.
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -61,19 +63,20 @@ pub struct Client {
     present: Arc<AtomicUsize>,
     token: Option<String>,
     timeout: Duration,
-    /// Takes the warning about stale answers.
+    /// Receives the warning about stale answers.
     output: Arc<Output>,
     accepts_stale: bool,
-    /// When the servers last had only stale answers.
+    /// The last time at which no server had a fresh answer.
     all_stale_at: Arc<Mutex<Option<Instant>>>,
 }
 
-/// What a request does, which decides how its tries are judged.
+/// The kind of a request, which determines how timeouts, stale answers and failures are handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RequestKind {
     Read,
     Change,
-    /// A change that takes as long as it is large, also after its last byte.
+    /// A change whose duration grows with its size. The server may keep working after the last
+    /// byte.
     Upload,
 }
 
@@ -82,13 +85,14 @@ pub struct Pages<'a> {
     client: &'a Client,
     path: &'a [&'a str],
     query: Vec<(&'a str, String)>,
-    /// Of the next page, unless that is the first.
+    /// Cursor of the next page. `None` for the first page.
     cursor: Option<String>,
     is_at_end: bool,
 }
 
 impl Pages<'_> {
-    /// Reads a page of at most `limit` items, which may be empty. None after the last.
+    /// Reads the next page, which has at most `limit` items and may be empty. Returns `None` after
+    /// the last page.
     pub async fn read(&mut self, limit: usize) -> Result<Option<Vec<Value>>> {
         if self.is_at_end {
             return Ok(None);
@@ -112,8 +116,8 @@ impl Pages<'_> {
 }
 
 impl Client {
-    /// A client for `servers`, at least one. It trusts `authorities`, or else the system's.
-    /// `timeout` bounds each try of a request.
+    /// Creates a client for `servers`, which must not be empty. It trusts the CA certificates in
+    /// `authorities`, or the system's if there are none. `timeout` limits each try of a request.
     pub fn new(
         servers: Vec<Url>,
         authorities: Vec<Certificate>,
@@ -129,12 +133,13 @@ impl Client {
                 format!("{} is not encrypted, which servers allow only on loopback", shown(url));
             return Err(Failure::usage(detail).hint("write https:// in place of http://"));
         }
-        // HTTP/2 would lose its connection to unanswered pings while a pager holds the output.
+        // While a pager blocks the output, HTTP/2 pings would go unanswered and the connection
+        // would be closed.
         let mut http = reqwest::Client::builder().http1_only();
         if !authorities.is_empty() || servers.iter().all(|url| url.scheme() == "http") {
             http = http.tls_certs_only(authorities);
         }
-        // A redirect or a proxy would receive the token.
+        // Redirects and proxies are disabled because they would receive the token.
         let http = http
             .redirect(redirect::Policy::none())
             .no_proxy()
@@ -161,7 +166,8 @@ impl Client {
         })
     }
 
-    /// The same client, whose reads fail where this one warns that they may be out of date.
+    /// Returns a copy of this client whose reads fail on a stale answer, instead of printing a
+    /// warning.
     pub fn refusing_stale(&self) -> Self {
         Self { accepts_stale: false, ..self.clone() }
     }
@@ -202,7 +208,7 @@ impl Client {
         self.change(path, &[], Some(body)).await
     }
 
-    /// Posts `body`, or sends a DELETE where there is none.
+    /// Sends a POST with `body`, or a DELETE if `body` is `None`.
     pub async fn change(
         &self,
         path: &[&str],
@@ -220,8 +226,8 @@ impl Client {
         .await
     }
 
-    /// Posts bytes; `body` is called for each try, which goes on for as long as its server is
-    /// alive.
+    /// Uploads bytes with a POST. `body` is called once per try. A try continues for as long as the
+    /// server answers probes.
     pub async fn upload(
         &self,
         path: &[&str],
@@ -246,8 +252,8 @@ impl Client {
         self.list(path, query, usize::MAX).await
     }
 
-    /// The first `limit` items of a list, over as many pages as needed. Fails if the list goes on
-    /// after [`PAGES_MAX`].
+    /// The first `limit` items of a list, read from as many pages as needed. Fails if that takes
+    /// more than [`PAGES_MAX`] pages.
     pub async fn list(
         &self,
         path: &[&str],
@@ -262,8 +268,8 @@ impl Client {
             .hint("ask for fewer items, with a filter or a lower --limit"))
     }
 
-    /// Up to `limit` items from the first `pages` pages of a list. Where those are too few and the
-    /// list goes on, also the cursor of the rest.
+    /// Reads up to `limit` items from the first `pages` pages of a list. If those pages have fewer
+    /// items and the list continues, also returns the cursor of the remainder.
     pub async fn search(
         &self,
         path: &[&str],
@@ -282,13 +288,13 @@ impl Client {
         Ok((items, list.cursor))
     }
 
-    /// The pages of a list, of which none is read yet.
+    /// Returns a reader for the pages of a list, without sending a request yet.
     pub fn pages<'a>(&'a self, path: &'a [&'a str], query: &[(&'a str, String)]) -> Pages<'a> {
         Pages { client: self, path, query: query.to_vec(), cursor: None, is_at_end: false }
     }
 
-    /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the
-    /// body.
+    /// Sends a GET whose response is a stream. The timeout covers only the response headers, so the
+    /// caller must limit the time for the body.
     pub async fn stream(
         &self,
         path: &[&str],
@@ -301,7 +307,7 @@ impl Client {
         .await
     }
 
-    /// The same for a POST that does no harm when it is repeated.
+    /// Like `stream`, but sends a POST. The request must be safe to repeat.
     pub async fn download(&self, path: &[&str], body: &Value) -> Result<Response> {
         self.stream_from_any(|server| self.request(server, Method::POST, path, &[]).json(body))
             .await
@@ -351,7 +357,8 @@ impl Client {
         Err(problem::failure(status, &body.unwrap_or_default()))
     }
 
-    /// Goes on to the server after the one at `index`, unless another request has done so.
+    /// Switches from the server at `index` to the next one, unless another request has already
+    /// switched.
     fn leave(&self, index: usize) {
         self.present
             .compare_exchange(
@@ -384,7 +391,8 @@ impl Client {
         request
     }
 
-    /// Asks the servers in turn, each at most `rounds` times, and waits only when all have failed.
+    /// Tries the servers in turn, for at most `rounds` rounds. Backs off only after a round in
+    /// which every server failed.
     async fn tries(
         &self,
         kind: RequestKind,
@@ -414,7 +422,7 @@ impl Client {
                 Err(error) => error,
             };
             is_in_doubt |= error.is_outcome_unknown && kind != RequestKind::Read;
-            // That a server has stopped says nothing of the others.
+            // One stopped server does not mean that the others have stopped, so try them all.
             let is_last_try = if error.failure.code() == "stopped" {
                 stopped.insert(index);
                 stopped.len() == self.servers.len()
@@ -426,7 +434,8 @@ impl Client {
             }
             self.leave(index);
             left -= 1;
-            // A server's own answer says more than that another one is down.
+            // Prefer an earlier server's error response to the less useful "unreachable" of this
+            // server.
             let error: RequestError =
                 answered.take().filter(|_| error.failure.code() == "unreachable").unwrap_or(error);
             if left == 0 {
@@ -438,8 +447,8 @@ impl Client {
                 answered = Some(error);
             }
         };
-        // A refusal of the change itself settles it: under its idempotency key, one that was made
-        // is answered as made.
+        // If the server refused the change itself, the outcome is known. Had an earlier try
+        // succeeded, the idempotency key would have returned that success.
         if is_in_doubt && !matches!(failure.exit(), Exit::Usage | Exit::Conflict) {
             return Err(failure
                 .and_detail("the request may have taken effect, so check before you repeat it"));
@@ -447,8 +456,8 @@ impl Client {
         Err(failure)
     }
 
-    /// Probes `server`, and returns when it no longer answers. The silence of an upload itself
-    /// proves nothing: the server may be at work.
+    /// Probes `server`, and returns when it no longer answers. A silent upload does not show that
+    /// the server is frozen, because the server may still be working on it.
     async fn until_frozen(&self, server: &Url) -> RequestError {
         let mut missed = 0;
         while missed < PROBES_MISSED_MAX {
@@ -464,8 +473,8 @@ impl Client {
         }
     }
 
-    /// Asks each other server once for a better answer than the `stale` one of the server at
-    /// `index`. Warns once an outage that none has one.
+    /// Asks each other server once for a fresh answer, to replace the `stale` answer of the server
+    /// at `index`. If none has one, returns `stale` and prints one warning per outage.
     async fn fresh_or(
         &self,
         stale: Value,
@@ -501,7 +510,7 @@ impl Client {
     }
 }
 
-/// An address as people write it: without a slash at the end.
+/// Formats a server's address for display, without a trailing slash.
 pub fn shown(server: &Url) -> &str {
     server.as_str().trim_end_matches('/')
 }

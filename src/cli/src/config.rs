@@ -1,8 +1,8 @@
-//! Settings of the client, each with its origin: flag, `SWELL_*`, project file, user file, system
-//! file, default. Knows nothing of how they are used.
+//! Loads the client's settings and records the origin of each. In order of precedence, the origins
+//! are: flag, `SWELL_*` variable, project file, user file, system file, default.
 //!
-//! The project file is `.swell.toml`, searched from the working folder up to the repository's root.
-//! It is not `swell.toml`, which describes how the project is built.
+//! The project file is `.swell.toml`. The search for it goes from the working directory up to the
+//! repository's root. It is not `swell.toml`, which describes how the project is built.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use swell_model::units::Millis;
 
 /// The name of the project file.
 pub const PROJECT_FILE: &str = ".swell.toml";
-/// The system's file.
+/// The system-wide configuration file.
 const SYSTEM_FILE: &str = "/etc/swell/config.toml";
 /// The largest configuration file, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -105,7 +105,7 @@ impl fmt::Display for Origin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
     pub key: &'static str,
-    /// The value as written; none where neither a source nor a default gives one.
+    /// The value as written. `None` if no source sets it and it has no default.
     pub value: Option<String>,
     pub origin: Origin,
 }
@@ -114,7 +114,8 @@ pub struct Setting {
 #[derive(Debug, Clone)]
 pub struct Settings(Vec<Setting>);
 
-/// The sources of settings, so that tests need not change the process.
+/// The sources of settings. They are passed in so that tests do not have to change the process's
+/// environment.
 pub struct Sources<'a> {
     pub var: &'a dyn Fn(&str) -> Option<String>,
     /// Where the search for the project file begins.
@@ -123,7 +124,7 @@ pub struct Sources<'a> {
 }
 
 impl Settings {
-    /// Reads the sources of this process.
+    /// Reads the settings from this process's flags, variables and files.
     pub fn load(globals: &Globals) -> Result<Self> {
         let folder =
             std::env::current_dir().map_err(|error| file_error("find", Path::new("."), &error))?;
@@ -188,7 +189,7 @@ impl Settings {
 
     /// The setting `request_timeout`.
     pub fn request_timeout(&self) -> Millis {
-        // It has a default, and `check` has parsed it.
+        // This cannot fail: the setting has a default, and `check` has already parsed it.
         self.value("request_timeout").and_then(|text| text.parse().ok()).unwrap_or_default()
     }
 
@@ -271,7 +272,7 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
     Ok(files)
 }
 
-/// The folder of the user's files: `$XDG_CONFIG_HOME/swell`, else `~/.config/swell`.
+/// The directory of the user's files: `$XDG_CONFIG_HOME/swell`, or otherwise `~/.config/swell`.
 pub fn user_folder(var: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     let absolute = |name: &str| var(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = absolute("XDG_CONFIG_HOME")
@@ -293,7 +294,8 @@ fn project_file(folder: &Path) -> Result<Option<(PathBuf, Values)>> {
     Ok(None)
 }
 
-/// The failure for a named file that does not exist; suggests a file beside it with a similar name.
+/// The failure for an explicitly named file that does not exist. Suggests a file with a similar
+/// name in the same directory.
 pub(super) fn missing(path: &Path) -> Failure {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let folder =
@@ -338,7 +340,7 @@ pub(super) fn read_text(path: &Path) -> Result<Option<String>> {
     fs::read_to_string(path).map(Some).map_err(|error| file_error("read", path, &error))
 }
 
-/// The failure for wrong content of a configuration file.
+/// The failure for invalid content in a configuration file.
 pub(super) fn wrong(path: &Path, detail: impl fmt::Display) -> Failure {
     Failure::new(super::Exit::Usage, "configuration", format!("{}: {detail}", path.display()))
 }

@@ -1,5 +1,4 @@
-//! The context that every command runs in: output, settings, API client, clock. Knows nothing of
-//! single commands.
+//! The context that every command runs in: output, settings, API client and clock.
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
@@ -22,10 +21,11 @@ use swell_system::clock::unix_ms;
 /// Functions that `main` supplies from crates that the client does not depend on.
 #[derive(Clone)]
 pub struct Hooks {
-    /// Packs a folder as an artifact into the writer; every file gets the given modification time,
-    /// in seconds since 1970.
+    /// Packs a directory as an artifact into the writer. Every file gets the given modification
+    /// time, in seconds since 1970.
     pub pack: fn(&Path, &mut dyn io::Write, u64) -> anyhow::Result<()>,
-    /// Checks what this machine can isolate builds with, for `swell doctor`. May block.
+    /// Checks which isolation features this machine offers to builds, for `swell doctor`. May
+    /// block.
     pub isolation: fn() -> Vec<Check>,
     pub recovery: &'static dyn Recovery,
 }
@@ -41,7 +41,7 @@ pub struct Context {
     /// The time zone of displayed times.
     pub zone: TimeZone,
     pub pace: Pace,
-    /// Tells when the user presses Ctrl-C.
+    /// Signals that the user has pressed Ctrl-C.
     pub interrupt: Interrupt,
     pub var: Variables,
 }
@@ -49,14 +49,15 @@ pub struct Context {
 /// Intervals and limits of following a build or rollout.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
-    /// How often to ask although no event came: elapsed time changes without one.
+    /// Polling interval when no event arrives. The elapsed time changes even without events.
     pub poll_every: Duration,
-    /// The least time between two requests, however fast events come.
+    /// Minimum time between two requests, however fast events arrive.
     pub events_pause: Duration,
-    /// How often to ask while there is no stream of events or no server, and while a bake measures
-    /// traffic.
+    /// Polling interval while the event stream or the server is unavailable, and while a bake
+    /// measures traffic.
     pub retry_every: Duration,
-    /// Without a terminal, how often to repeat what it waits for, and the figures of a bake.
+    /// Without a terminal, the interval at which the current wait reason and a bake's metrics are
+    /// printed again.
     pub heartbeat_every: Duration,
     /// How long the server may be unreachable before following ends.
     pub away_max: Duration,
@@ -107,8 +108,8 @@ impl Context {
         self.client_with(token, self.authorities()?.as_deref())
     }
 
-    /// A client for the configured server with another token, which trusts the `authorities` in a
-    /// PEM text or else the system's.
+    /// A client for the configured server that uses `token`. It trusts the CA certificates in the
+    /// PEM text `authorities`, or the system's if that is `None`.
     pub fn client_with(&self, token: Option<String>, authorities: Option<&str>) -> Result<Client> {
         let authorities = authorities.map(trust::parse).transpose()?.unwrap_or_default();
         Client::new(
@@ -120,7 +121,7 @@ impl Context {
         )
     }
 
-    /// The authorities that were named or stored for the configured server, as PEM.
+    /// The CA certificates that were configured or stored for the server, as PEM.
     pub fn authorities(&self) -> Result<Option<String>> {
         trust::file(&self.settings, &self.var).map(|path| trust::read(&path)).transpose()
     }

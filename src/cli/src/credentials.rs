@@ -1,5 +1,5 @@
-//! Tokens: finds the one for a server, and stores those of `swell login`. A token is only sent to
-//! the server that it was given for. Knows nothing of HTTP.
+//! Finds the token for a server, and stores the tokens of `swell login`. A token is only sent to
+//! the server that it was given for.
 
 use std::{
     collections::BTreeMap,
@@ -19,14 +19,16 @@ use swell_security::running_server;
 /// Stored tokens, by address of the server.
 type Stored = BTreeMap<String, String>;
 
-/// The token for the configured server, if there is one.
+/// The token for the configured server, if there is one. The first of these sources wins:
 ///
-/// The first of: `--token-file` or `token_file`; SWELL_TOKEN; the one that `swell login` stored for
-/// this address; on the server's own machine, the admin token in its data folder, if this user may
-/// read it.
+/// 1. `--token-file` or `token_file`
+/// 2. SWELL_TOKEN
+/// 3. the token that `swell login` stored for this address
+/// 4. on the server's own machine, the admin token in its data directory, if this user may read it
 ///
-/// The first two name no server, so one that the project file chose gets the stored token in their
-/// place, or the command fails.
+/// The first two sources are not tied to a server. They are therefore never sent to a server that
+/// the project file chose. Such a server gets the stored token instead, and the command fails if
+/// there is none.
 pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
     let addr = settings.value("addr").unwrap_or_default();
     let from_file =
@@ -53,8 +55,8 @@ pub fn is_chosen_by_project(settings: &Settings) -> bool {
     settings.get("addr").is_some_and(|setting| matches!(setting.origin, Origin::Project(_)))
 }
 
-/// The token that all servers in `addr` share: it may go to any of them, so it must have been given
-/// for each.
+/// The token that all servers in `addr` share. A request may go to any of them, so the token must
+/// have been given for each.
 fn common_token(
     addr: &str,
     token_for: impl Fn(&str) -> Result<Option<String>>,
@@ -74,15 +76,15 @@ fn known_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<
         return Ok(Some(token));
     }
     let named = var("SWELL_DATA").map(PathBuf::from);
-    // The server of `swell dev` has its data folder below that of `swell dev`.
+    // `swell dev` keeps its server's data in a subdirectory of its own data directory.
     let of_dev =
         named.iter().cloned().chain([default_data_dir("dev")]).map(|folder| folder.join("server"));
     let folders = named.iter().cloned().chain(of_dev).chain([default_data_dir("server")]);
     Ok(folders.into_iter().find_map(|folder| local(&folder, addr)))
 }
 
-/// The admin token of the server with the data folder `folder`, if it is running on this machine
-/// and listens at `addr`.
+/// The admin token of the server whose data directory is `folder`, if that server is running on
+/// this machine and listens at `addr`.
 fn local(folder: &Path, addr: &str) -> Option<String> {
     let url = reqwest::Url::parse(addr).ok()?;
     let is_here = swell_system::sockets::is_loopback(url.host_str()?);
@@ -94,7 +96,8 @@ fn local(folder: &Path, addr: &str) -> Option<String> {
 /// file.
 pub fn store(addr: &str, token: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf> {
     let path = stored_file(var).ok_or_else(|| {
-        Failure::usage("no home folder to store the token in").hint("set HOME, or use SWELL_TOKEN")
+        Failure::usage("no home directory to store the token in")
+            .hint("set HOME, or use SWELL_TOKEN")
     })?;
     let mut stored = read_stored(&path)?;
     stored.extend(addr.split(',').map(|addr| (normal(addr), token.to_owned())));
@@ -124,7 +127,7 @@ fn read_stored(path: &Path) -> Result<Stored> {
     })
 }
 
-/// The text of a file that must not be readable by other users.
+/// Reads a file that must not be readable by other users.
 fn read_secret(path: &Path) -> Result<String> {
     let mode =
         fs::metadata(path).map_err(|error| file_error("read", path, &error))?.permissions().mode()
@@ -153,7 +156,7 @@ pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&new, path));
     if renamed.is_err() {
-        // The first error is the one to report.
+        // Ignore a failed cleanup, so that the original error is reported.
         fs::remove_file(&new).ok();
     }
     renamed?;

@@ -1,11 +1,11 @@
 //! How a command ends: the exit codes that all commands share, and failures that say what failed,
-//! why, and what to do next. Knows nothing of HTTP.
+//! why, and what to do next.
 
 use std::{fmt, io, process::ExitCode};
 
 use serde_json::{Value, json};
 
-/// The exit codes, shared by all commands. Their comments are their meanings in
+/// The exit codes, shared by all commands. The comment on each variant becomes its description in
 /// docs/reference/commands.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -18,13 +18,13 @@ pub enum Exit {
     Usage = 2,
     /// The rollout failed and was rolled back.
     RolledBack = 3,
-    /// Rolling back failed; a person is needed.
+    /// The rollback failed, and a person must intervene.
     RollbackFailed = 4,
-    /// The rollout waits for approval, and goes on by itself once it has that.
+    /// The rollout is waiting for approval. It continues automatically once it is approved.
     AwaitsApproval = 5,
     /// The command stopped waiting; the work continues.
     TimedOut = 6,
-    /// A lock or the present state forbids the change; the message says which.
+    /// A lock or the current state forbids the change; the message says which.
     Conflict = 7,
     /// The token is missing or does not allow the request, or the server is not trusted.
     NotAllowed = 8,
@@ -62,7 +62,7 @@ struct Inner {
     hint: Option<String>,
     /// The problem (RFC 9457) that the server answered with.
     problem: Option<Value>,
-    /// The fault is the server's, not the request's.
+    /// Whether the server is at fault, rather than the request.
     is_server_fault: bool,
 }
 
@@ -102,7 +102,7 @@ impl Failure {
         self
     }
 
-    /// Says whether the fault is the server's, not the request's.
+    /// Sets whether the server is at fault, rather than the request.
     pub fn server_fault(mut self, is_server_fault: bool) -> Self {
         self.0.is_server_fault = is_server_fault;
         self
@@ -113,8 +113,8 @@ impl Failure {
         self.0.exit == Exit::Unreachable || self.0.is_server_fault
     }
 
-    /// Says that only the wait failed, and that the change which the clause `made` describes
-    /// stands.
+    /// Marks this as a failure of the wait only. The message then says that the change, described
+    /// by the clause `made`, has taken effect.
     pub fn after_change(mut self, made: &str) -> Self {
         self.0.detail = format!("{made}, but waiting for the end failed: {}", self.0.detail);
         self
@@ -148,7 +148,7 @@ impl Failure {
         self.0.hint.as_deref().filter(|hint| !hint.is_empty())
     }
 
-    /// The choices that the server offers where one is missing.
+    /// The values that the server offers for a missing or ambiguous argument.
     pub fn choices(&self) -> Vec<String> {
         let choices = self
             .0
@@ -168,8 +168,8 @@ impl Failure {
         self.0.problem.as_ref()?.get(name)?.as_str()
     }
 
-    /// Whether the reader of standard output is gone (`swell … | head`): no message is printed
-    /// then.
+    /// Whether the reader of standard output has closed it, as in `swell … | head`. No message is
+    /// printed in that case.
     pub fn is_closed_output(&self) -> bool {
         self.0.code == CLOSED_OUTPUT
     }
@@ -205,7 +205,8 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// For standard input and output; for files, [`file_error`] names the path.
+/// Converts errors of standard input and output. For files, use [`file_error`], which names the
+/// path.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         let code = if error.kind() == io::ErrorKind::BrokenPipe { CLOSED_OUTPUT } else { "io" };
@@ -213,7 +214,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// A file that could not be read or written; `action` is the verb.
+/// The failure for a file that could not be read or written. `action` is the verb for the message,
+/// such as "read".
 pub fn file_error(action: &str, path: &std::path::Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Usage, "file", format!("failed to {action} `{}`: {error}", path.display()))
 }

@@ -1,8 +1,9 @@
-//! Parsers of flags' values that the model has no type for. Each error says what to write.
+//! Parsers for flag values that have no type in the model. Each error message shows the expected
+//! form.
 
 use swell_model::{fleet::PortRange, units::Millis};
 
-/// `NAME=VALUE`, with a name that is not empty.
+/// Parses `NAME=VALUE`. The name must not be empty.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
@@ -10,8 +11,8 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `HOST:PORT` of a server. An address with a scheme is refused here: agents and gateways would try
-/// to resolve it for ever.
+/// Parses the `HOST:PORT` of a server. Refuses an address with a scheme, which agents and gateways
+/// would try to resolve forever.
 pub fn host_port(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err("write HOST:PORT, such as 10.0.0.1:7400, without http://".to_owned());
@@ -26,8 +27,8 @@ pub fn host_port(text: &str) -> Result<String, String> {
     }
 }
 
-/// An election time-out. Beyond 2 s an election may outlast the 10 s for which requests and
-/// sessions wait for a leader.
+/// Parses an election timeout. Above 2 s, an election could take longer than the 10 s that requests
+/// and sessions wait for a leader.
 pub fn election_timeout(text: &str) -> Result<Millis, String> {
     let timeout =
         text.parse().ok().filter(|timeout| (Millis(500)..=Millis::from_secs(2)).contains(timeout));
@@ -40,7 +41,7 @@ pub fn cpus(text: &str) -> Result<f64, String> {
     number.ok_or_else(|| "write a number of CPUs from 0.1 to 4096".to_owned())
 }
 
-/// `FIRST-LAST`, from 1024 on, with at least two ports.
+/// Parses `FIRST-LAST`. The range must start at 1024 or above and contain at least two ports.
 pub fn port_range(text: &str) -> Result<PortRange, String> {
     let parsed = text.split_once('-').and_then(|(first, last)| {
         Some(PortRange { first: first.parse().ok()?, last: last.parse().ok()? })

@@ -1,5 +1,5 @@
-//! The options that every command takes. Knows nothing of commands, so that settings and context
-//! can use it.
+//! The options that every command takes. This module does not depend on the commands, so that the
+//! settings and the context can use it.
 
 use std::path::PathBuf;
 
@@ -9,26 +9,25 @@ use super::output::ColorChoice;
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Globals {
-    /// Print the result as JSON; server, agent, gateway and dev log as JSON
+    /// Print the result as JSON; server, agent, gateway and dev write their logs as JSON
     #[arg(long, global = true)]
     pub json: bool,
     /// Addresses of servers, such as https://10.0.0.1:7400,https://10.0.0.2:7400
     #[arg(long, global = true, value_name = "URL")]
     pub addr: Option<String>,
-    /// PEM file of the authorities that servers are verified by
+    /// PEM file of the CA certificates that verify the servers
     #[arg(long, global = true, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Configuration file to read in place of the default one
+    /// Configuration file to read instead of the default one
     #[arg(long = "config", global = true, value_name = "FILE")]
     pub config_file: Option<PathBuf>,
-    /// Whether `--config` and SWELL_CONFIG name the file of a server, which holds no settings of a
-    /// client
+    /// Whether `--config` and SWELL_CONFIG name a server's file, which has no client settings
     #[arg(skip)]
     pub is_config_of_server: bool,
     /// File that holds the token
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// When to use colors
+    /// When to use colors in the output
     #[arg(long, global = true, value_name = "WHEN", value_enum)]
     pub color: Option<ColorChoice>,
     /// Print only the result and errors, no progress

@@ -1,5 +1,4 @@
-//! The top-level help, with the commands in groups by purpose. Knows the commands only by their
-//! names.
+//! The top-level help, with the commands grouped by purpose. It refers to commands only by name.
 
 use clap::Command;
 
@@ -61,8 +60,8 @@ fn overview(root: &Command) -> String {
     format!("{header}Commands:{header:#}\n{}\n\n", lines.join("\n"))
 }
 
-/// One section for each group, and one for the options. Each is the help of a command of its own,
-/// so clap aligns and wraps it.
+/// One section for each group, and one for the options. Each section is rendered as the help of a
+/// temporary command, so that clap aligns and wraps it.
 fn descriptions(root: &Command) -> String {
     let header = root.get_styles().get_header();
     let section = |title: &str, content: Command| {

@@ -1,11 +1,11 @@
-//! Formats numbers, times and sizes for people, and finds the name that a mistyped one most likely
-//! means. Pure: the current time is an argument.
+//! Formats numbers, times and sizes for people, and suggests corrections for mistyped names. The
+//! functions are pure: the current time is an argument.
 
 use jiff::{Timestamp as Moment, tz::TimeZone};
 
 use swell_model::units::{ByteSize, Millis};
 
-/// The similarity from which a name is suggested for another (Jaro-Winkler, 0 to 1).
+/// Minimum similarity for a name to be suggested (Jaro-Winkler, 0 to 1).
 const SIMILARITY_MIN: f64 = 0.8;
 
 /// The name most similar to `unknown`, if any is similar enough to be suggested.
@@ -37,8 +37,8 @@ fn two(large: u64, large_unit: char, small: u64, small_unit: char) -> String {
     }
 }
 
-/// The time from `at_ms` to `now_ms`: `3m20s ago`, `now`. A time in the future, by another
-/// machine's clock, counts as now.
+/// The time from `at_ms` to `now_ms`, such as `3m20s ago` or `now`. A time in the future, which
+/// another machine's clock can produce, is shown as `now`.
 pub fn ago(at_ms: u64, now_ms: u64) -> String {
     let passed = now_ms.saturating_sub(at_ms);
     if passed < 1000 { "now".to_owned() } else { format!("{} ago", duration(passed)) }
@@ -118,7 +118,7 @@ pub fn printable(text: &str) -> String {
 
 /// Skips a control sequence (`ESC [ … letter`) or an operating system command (`ESC ] … BEL`).
 fn skip_escape(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) {
-    // One that does not end hides no more than the rest of its line.
+    // An unterminated sequence hides at most the rest of its line.
     let mut next = || chars.next_if(|c| *c != '\n');
     match next() {
         Some('[') => while next().is_some_and(|c| !('\u{40}'..='\u{7e}').contains(&c)) {},

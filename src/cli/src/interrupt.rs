@@ -1,4 +1,5 @@
-//! Ctrl-C, received by one listener for the whole process, so that none is lost between two waits.
+//! Handles Ctrl-C with one listener for the whole process, so that no signal is lost between two
+//! waits.
 
 use std::sync::{Arc, Once};
 
@@ -7,7 +8,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failure::{Exit, Failure, Result};
 
-/// Ctrl-C. Until the first call of [`Interrupt::pressed`], it ends the process as usual.
+/// Reports Ctrl-C. Until the first call of [`Interrupt::pressed`], Ctrl-C ends the process as
+/// usual.
 #[derive(Debug, Clone)]
 pub struct Interrupt {
     pressed: CancellationToken,
@@ -35,14 +37,15 @@ impl Interrupt {
         self.pressed.cancelled().await;
     }
 
-    /// Runs `work` until it ends, or until Ctrl-C or SIGTERM. It is dropped then, so that it
-    /// removes what it has begun.
+    /// Runs `work` until it finishes, or until Ctrl-C or SIGTERM arrives. On a signal, `work` is
+    /// dropped so that it cleans up its partial results.
     ///
-    /// For the last work of a command: afterward, neither signal ends the process.
+    /// Use this only for the last step of a command, because neither signal ends the process
+    /// afterward.
     pub async fn cancelable<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
-            // The handler of Ctrl-C is in place before the work begins.
+            // Poll in order, so that the Ctrl-C handler is installed before the work begins.
             biased;
             () = self.pressed() => {}
             _ = terminate.recv() => {}

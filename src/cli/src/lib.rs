@@ -2,8 +2,8 @@
 //! server.
 //!
 //! `main` reads the command line with [`parse`], runs the roles (`server`, `agent` …) itself and
-//! hands every other command to [`run`]. Knows the API over HTTP and nothing of servers, storage or
-//! actors.
+//! hands every other command to [`run`]. This crate uses only the HTTP API, and does not depend on
+//! the server's code, storage or actors.
 //!
 //! The command line:
 //! - `args`, `globals`: the tree of commands, and the options that all of them take
@@ -14,22 +14,22 @@
 //! - `start`: parses, runs the command and turns its result into an exit code
 //!
 //! The commands:
-//! - `commands`: a file for each command or noun
-//! - `follow`: follows a build or rollout to its end
+//! - `commands`: one file for each command or group of subcommands
+//! - `follow`: follows a build or rollout until it ends
 //!
 //! Shared by all commands:
-//! - `context`: what a command runs in: output, settings, client, clock
-//! - `client`, `response`, `retry`, `sse`: requests to the API, the result of one try, waits
-//!   between retries, and streams of events
-//! - `views`, `problem`: reading the API's answers and errors
-//! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the authorities of
-//!   servers
+//! - `context`: the output, settings, client and clock that a command uses
+//! - `client`, `response`, `retry`, `sse`: API requests, the result of one try, backoff between
+//!   retries, and event streams
+//! - `views`, `problem`: parsing the API's responses and errors
+//! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the CA certificates
+//!   of servers
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
-//! - `output`, `human`, `suggest`: what is printed, numbers and times for people, and names for
-//!   mistyped ones
-//! - `traffic`, `once`: shares and figures of traffic as text, and reports that say each thing once
-//! - `recovery`: the work on backups and data folders that `main` supplies
-//! - `new_file`: files that commands write, never over another and never half
+//! - `output`, `human`, `suggest`: printing, formatting of numbers and times, and suggestions for
+//!   mistyped names
+//! - `traffic`, `once`: traffic shares and metrics as text, and removal of repetitions from reports
+//! - `recovery`: the operations on backups and data directories that `main` supplies
+//! - `new_file`: writes output files atomically, without overwriting existing ones
 //! - `interrupt`: Ctrl-C and SIGTERM
 
 pub mod args;

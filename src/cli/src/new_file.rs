@@ -1,4 +1,5 @@
-//! Files that commands write: never over another, and never half. Knows nothing of what they hold.
+//! Writes the output files of commands. An existing file is not overwritten, and a partly written
+//! file never appears under its final name.
 
 use std::{
     fs::{self, File},
@@ -13,10 +14,11 @@ use crate::{
     human,
 };
 
-/// How long a server may be silent within a backup.
+/// How long a server may send nothing during the download of a backup.
 const STALL_MAX: Duration = Duration::from_secs(600);
 
-/// A private file that gets its name once it is whole and on disk.
+/// A file that only its owner can read. It gets its final name once it is complete and synced to
+/// disk.
 pub struct NewFile<'a> {
     path: &'a Path,
     unfinished: PathBuf,
@@ -24,7 +26,7 @@ pub struct NewFile<'a> {
 }
 
 impl<'a> NewFile<'a> {
-    /// Fails if something is at `path`.
+    /// Starts a new file. Fails if `path` already exists.
     pub fn create(path: &'a Path) -> Result<Self> {
         if path.symlink_metadata().is_ok() {
             return Err(
@@ -45,7 +47,8 @@ impl<'a> NewFile<'a> {
         self.file.write_all(bytes).map_err(|error| file_error("write", self.path, &error))
     }
 
-    /// Appends the body of an answer, a `what`, and returns its size in bytes.
+    /// Appends the body of `response`, and returns its size in bytes. `what` names the content in
+    /// error messages.
     pub async fn receive(&mut self, mut response: reqwest::Response, what: &str) -> Result<u64> {
         let mut size = 0;
         loop {
@@ -60,7 +63,7 @@ impl<'a> NewFile<'a> {
         }
     }
 
-    /// Syncs it and gives it its name.
+    /// Syncs the file and renames it to its final name.
     pub fn finish(self) -> Result<()> {
         let renamed = self.file.sync_all().and_then(|()| fs::rename(&self.unfinished, self.path));
         let synced = renamed.and_then(|()| File::open(self.path.with_file_name("."))?.sync_all());
@@ -70,7 +73,7 @@ impl<'a> NewFile<'a> {
 
 impl Drop for NewFile<'_> {
     fn drop(&mut self) {
-        // Gone already if it was finished.
+        // After `finish`, the temporary file no longer exists, so an error is expected.
         fs::remove_file(&self.unfinished).ok();
     }
 }

@@ -1,10 +1,11 @@
-//! Keeps a report from saying the same thing twice. The server's answers give a cause in several
-//! places, since programs read only one of them. Pure.
+//! Keeps a report from saying the same thing twice. The server's responses repeat a cause in
+//! several fields, because a program may read only one of them. Does no I/O.
 
-/// Lines of the longest passage whose repetitions are folded, such as a stack trace.
+/// Maximum length in lines of a repeated passage, such as a stack trace, that is collapsed.
 const PASSAGE_LINES_MAX: usize = 40;
 
-/// Shorter clauses, such as a target's name or a number, may be repeated.
+/// Minimum length of a clause whose repetition is removed. Shorter clauses, such as a target's name
+/// or a number, may be repeated.
 const CLAUSE_BYTES_MIN: usize = 12;
 
 /// What a report has said so far.
@@ -12,12 +13,12 @@ const CLAUSE_BYTES_MIN: usize = 12;
 pub struct Once(String);
 
 impl Once {
-    /// A report that began with `text`.
+    /// Starts tracking a report that has already said `text`.
     pub fn after(text: &str) -> Self {
         Self(format!("{text}\n"))
     }
 
-    /// `text`, unless it is empty or was said before. From now on it counts as said.
+    /// Returns `text` unless it is empty or was said before, and records it as said.
     pub fn say<'t>(&mut self, text: &'t str) -> Option<&'t str> {
         let is_new = !self.0.contains(text);
         is_new.then(|| {
@@ -26,12 +27,12 @@ impl Once {
         })
     }
 
-    /// `: text`, to follow a subject, or nothing if that was said before.
+    /// Returns `: text` to append to a subject, or an empty string if `text` was said before.
     pub fn cause(&mut self, text: &str) -> String {
         self.say(text).map(|text| format!(": {text}")).unwrap_or_default()
     }
 
-    /// The clauses of `text`, which colons separate, that were not said before.
+    /// Splits `text` at colons, and returns the clauses that were not said before.
     pub fn new_clauses(&mut self, text: &str) -> Option<String> {
         let is_new = |clause: &&str| clause.len() < CLAUSE_BYTES_MIN || self.say(clause).is_some();
         Some(text.split(": ").filter(is_new).collect::<Vec<_>>().join(": "))
@@ -39,7 +40,8 @@ impl Once {
     }
 }
 
-/// `lines` with a note in place of the repetitions of a line or a passage, where that is shorter.
+/// Replaces the repetitions of a line or passage in `lines` with a note, if that makes the text
+/// shorter.
 pub fn folded(mut lines: &[&str]) -> Vec<String> {
     let mut shown = Vec::new();
     while !lines.is_empty() {
@@ -48,7 +50,7 @@ pub fn folded(mut lines: &[&str]) -> Vec<String> {
         };
         let passages =
             (1..=PASSAGE_LINES_MAX.min(lines.len() / 2)).map(|length| (length, repeats(length)));
-        // The shortest of the passages that save the most lines.
+        // Choose the passage that saves the most lines. In a tie, choose the shortest.
         let best = passages
             .rev()
             .max_by_key(|(length, more)| length * more)

@@ -1,5 +1,6 @@
-//! Standard output for the result, standard error for everything else; with or without color, as
-//! text or JSON. Tables and lists of fields. Knows nothing of what is printed.
+//! Prints the output of commands, as text or JSON and with or without color. The result goes to
+//! standard output, and everything else to standard error. This module also lays out tables and
+//! lists of fields.
 
 use std::{
     borrow::Cow,
@@ -55,9 +56,9 @@ impl FromStr for ColorChoice {
 /// The color of a word. Color never carries meaning alone: the word says the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
-    /// Green: as it should be.
+    /// Green: success or a healthy state.
     Good,
-    /// Red: not as it should be.
+    /// Red: failure or an unhealthy state.
     Bad,
     /// Yellow: in progress, or worth attention.
     Notice,
@@ -74,7 +75,7 @@ pub struct Output {
     /// Standard error is a terminal on which progress is redrawn in place.
     pub live: bool,
     color: bool,
-    /// With `--json`, the command prints an object a line.
+    /// With `--json`, the command prints one object per line.
     is_stream: AtomicBool,
     out: Mutex<Box<dyn Write + Send>>,
     err: Mutex<Box<dyn Write + Send>>,
@@ -91,7 +92,7 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Those of this process.
+    /// Inspects the terminals and variables of this process.
     pub fn of_process() -> Self {
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Self {
@@ -101,7 +102,8 @@ impl Terminal {
         }
     }
 
-    /// Whether to use color: by the choice, else by NO_COLOR, else when both streams are terminals.
+    /// Whether to use color. An explicit `choice` wins, then NO_COLOR. Otherwise color is used if
+    /// both streams are terminals.
     pub fn color(self, choice: ColorChoice) -> bool {
         match choice {
             ColorChoice::Always => true,
@@ -118,7 +120,7 @@ impl Output {
         Self::new(json, quiet, terminal, choice, Box::new(io::stdout()), Box::new(io::stderr()))
     }
 
-    /// Other streams, for tests.
+    /// Creates an output that writes to the given streams, for tests.
     pub fn new(
         json: bool,
         quiet: bool,
@@ -162,12 +164,12 @@ impl Output {
         self.print(&format!("{line}\n"))
     }
 
-    /// Sets whether the command prints an object a line with `--json`.
+    /// Sets whether the command prints one object per line with `--json`.
     pub fn set_stream(&self, is_stream: bool) {
         self.is_stream.store(is_stream, Ordering::Relaxed);
     }
 
-    /// Prints a failure as JSON; in a stream, as the `result` that ends it.
+    /// Prints a failure as JSON. In a stream of objects, it becomes the final `result` object.
     pub fn json_failure(&self, failure: &Failure) -> Result<()> {
         let mut value = failure.to_json();
         if !self.is_stream.load(Ordering::Relaxed) {
@@ -235,9 +237,9 @@ impl Output {
 /// The sequences that [`Output::paint`] writes.
 const COLORS: [&str; 5] = ["\u{1b}[0m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
 
-/// Spells out control characters, so that no text of a developer or a target commands the reader's
-/// terminal. The spelling is that of JSON, which so keeps its meaning. Line breaks and tabs stay,
-/// and with `color` our own colors.
+/// Escapes control characters, so that text from a developer or a target cannot control the
+/// reader's terminal. The escapes are those of JSON, so JSON output keeps its meaning. Line breaks
+/// and tabs are kept. With `color`, this program's own color sequences are kept too.
 pub(crate) fn harmless(text: &str, color: bool) -> Cow<'_, str> {
     let (mut spelled, mut done) = (String::new(), 0);
     for (at, c) in text.char_indices().filter(|(_, c)| c.is_control() && !matches!(c, '\n' | '\t'))
@@ -262,8 +264,8 @@ pub fn tone_of(state: &str) -> Tone {
     }
 }
 
-/// A table without borders, never cut or wrapped, so that it can be searched. Without rows, the
-/// text `nothing`.
+/// Formats a table without borders. Cells are never truncated or wrapped, so that the output can be
+/// searched. Returns the text `nothing` if there are no rows.
 pub fn table<const N: usize>(
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -296,7 +298,8 @@ pub fn table<const N: usize>(
     parts.zip(escapes).fold(first, |text, (part, escape)| text + &escape + part)
 }
 
-/// Replaces an escape sequence while a table is laid out: the word joiner (U+2060) has no width.
+/// Placeholder for an escape sequence while a table is laid out. The word joiner (U+2060) has no
+/// width.
 const ESCAPE: char = '\u{2060}';
 
 /// The cell with [`ESCAPE`] in place of each escape sequence; the sequences go to `escapes`.

@@ -1,5 +1,5 @@
-//! Times that people type to look back: a time of day, a date, or an age. Pure: the current time
-//! and zone are arguments.
+//! Parses the past times that people type: a time of day, a date, or an age. The functions are
+//! pure: the current time and zone are arguments.
 
 use std::str::FromStr;
 
@@ -15,11 +15,11 @@ use swell_model::units::Millis;
 /// A time as it was typed.
 #[derive(Debug, Clone, Copy)]
 pub enum PastTime {
-    /// `2h`: so long ago.
+    /// `2h`: this long ago.
     Age(Millis),
-    /// `02:14`: the last time that the local clock showed this.
+    /// `02:14`: the most recent moment at which the local clock showed this time.
     Clock(Time),
-    /// `2027-01-01 02:14`, in local time. A date alone is its midnight.
+    /// `2027-01-01 02:14`, in local time. A date alone means midnight at its start.
     Local(DateTime),
     /// RFC 3339, such as `2027-01-01T02:14:00Z`.
     Exact(Timestamp),
@@ -43,7 +43,7 @@ impl FromStr for PastTime {
 }
 
 impl PastTime {
-    /// The time in milliseconds since 1970. An earlier time counts as the start of that year.
+    /// The time in milliseconds since 1970. A time before 1970 becomes 0.
     pub fn resolve(self, now_ms: u64, zone: &TimeZone) -> Result<u64> {
         let at = self
             .signed_ms(now_ms, zone)

@@ -1,12 +1,11 @@
-//! Maps a server's error answers (RFC 9457 problems) to failures with exit codes. Knows nothing of
-//! commands.
+//! Maps a server's error responses (RFC 9457 problems) to failures with exit codes.
 
 use reqwest::StatusCode;
 use serde_json::Value;
 
 use super::failure::{Exit, Failure};
 
-/// How many characters are shown of an answer that is no problem.
+/// Maximum number of characters shown from an error response that is not an RFC 9457 problem.
 const SHOWN_CHARS_MAX: usize = 200;
 
 /// The failure for an error answer.
@@ -39,10 +38,11 @@ pub fn of_problem(status: StatusCode, problem: Value) -> Failure {
         .server_fault(status.is_server_error())
 }
 
-/// The exit code for a problem's code, else for its status.
+/// The exit code for a problem. It depends on the problem's code, or otherwise on the HTTP status.
 pub fn exit_of(status: StatusCode, code: &str) -> Exit {
     match code {
-        // Sent as conflicts, but the command must be corrected: nothing holds a lock.
+        // The server sends these as conflicts. They are usage errors here, because no lock is
+        // involved and the user must correct the command.
         "ambiguous" | "invalid_file" | "no_log" | "no_release" | "not_deployed" => {
             return Exit::Usage;
         }

@@ -1,4 +1,5 @@
-//! The work on backups and data folders that `main` does for the commands, which know no storage.
+//! The interface for operations on backups and data directories. `main` implements it, because the
+//! commands do not depend on the storage code.
 
 use std::path::{Path, PathBuf};
 
@@ -22,33 +23,35 @@ pub struct BackupFile {
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct NewGeneration {
     pub generation: u64,
-    /// Id of its only server.
+    /// Id of the new generation's only server.
     pub server: u64,
-    /// Objects that the cluster needs and the folder lacks.
+    /// Number of objects that the cluster needs but the data directory lacks.
     pub missing_objects: u64,
 }
 
-/// Work without a server. Each method blocks its thread, which must be one of the runtime.
+/// Operations that need no running server. Each method blocks, and must be called on a thread of
+/// the async runtime.
 pub trait Recovery: Sync {
-    /// Writes a new recovery key, and returns the file with its public half.
+    /// Writes a new recovery key, and returns the path of its public key file.
     fn generate_key(&self, path: &Path) -> Result<PathBuf>;
 
     /// Reads and checks all of a backup, and writes nothing.
     fn verify(&self, backup: &BackupFile) -> Result<BackupManifest>;
 
-    /// Restores into a temporary folder in `below`, and removes it again.
+    /// Restores a backup into a temporary directory inside `below`, and then removes that
+    /// directory.
     fn rehearse(&self, backup: &BackupFile, below: &Path) -> Result<BackupManifest>;
 
-    /// Returns the folder that [`Recovery::begin_generation`] would change, and the moment from
-    /// which it would go on.
+    /// Returns the directory that [`Recovery::begin_generation`] would change, and the point in the
+    /// cluster's history from which it would continue.
     fn plan(
         &self,
         backup: Option<&BackupFile>,
         server: MemberArgs,
     ) -> Result<(PathBuf, RecoveryPoint)>;
 
-    /// Makes `server` the only one of a new generation: from `backup`, or else from what its folder
-    /// holds.
+    /// Makes `server` the only server of a new generation. The state comes from `backup`, or
+    /// otherwise from the server's data directory.
     fn begin_generation(
         &self,
         backup: Option<&BackupFile>,

@@ -1,5 +1,5 @@
-//! What one try of a request ends with: an answer, or a failure and whether to try again. Knows
-//! nothing of other tries and servers.
+//! The outcome of one try of a request: a response, or a failure and whether to retry. Retries and
+//! the choice of server are in `client`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{
     problem,
 };
 
-/// The way out for a client that cannot verify its server.
+/// The hint for a client that cannot verify its server's certificate.
 pub const TRUST: &str = "use the address that the server advertises, and trust its cluster with `swell login --ca-hash HASH` or --ca-file";
 /// The longest wait before another try, whatever the server asks for.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
@@ -96,10 +96,11 @@ pub async fn whole(mut response: Response) -> reqwest::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// Every change carries an idempotency key, so a request whose connection broke may be sent again.
+/// The error for a failed connection. Every change carries an idempotency key, so a request whose
+/// connection broke may be sent again.
 pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     let cause = innermost(error);
-    // The type of the error is hidden in several layers of `io::Error`.
+    // Match on the text, because the error's type is hidden inside several layers of `io::Error`.
     if cause.contains("invalid peer certificate") {
         let failure = Failure::new(
             Exit::NotAllowed,
@@ -130,13 +131,14 @@ pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     }
 }
 
-/// For a stale answer that the command cannot use.
+/// The error for a stale answer that the command cannot use.
 pub fn stale(addr: &str) -> RequestError {
     let detail =
         format!("{addr} is out of touch with a leader, and this command needs the current state");
     let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
         .hint("retry in a few seconds; `swell cluster status` shows the servers");
-    // The answer came at once, and an election takes seconds.
+    // Wait as long as allowed before the retry. A stale answer arrives at once, but an election
+    // takes seconds.
     RequestError {
         failure,
         retryable: true,
@@ -145,7 +147,7 @@ pub fn stale(addr: &str) -> RequestError {
     }
 }
 
-/// For a server that stayed silent.
+/// The failure for a server that did not answer in time.
 pub fn no_answer(addr: &str, within: Duration) -> Failure {
     Failure::new(
         Exit::Unreachable,
@@ -154,7 +156,7 @@ pub fn no_answer(addr: &str, within: Duration) -> Failure {
     )
 }
 
-/// The text of the first cause of `error`.
+/// The message of the root cause of `error`.
 pub fn innermost(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

@@ -1,4 +1,4 @@
-//! Exponential backoff with jitter and an upper bound. Knows nothing of what is retried.
+//! Exponential backoff with jitter and an upper bound.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! A role's configuration file: the names of its flags as keys, with `_` for `-`. Each value
-//! becomes the default of its flag, so that flags and `SWELL_*` take precedence and clap validates
-//! all values alike. Knows nothing of how the settings are used.
+//! Reads a role's configuration file. Its keys are the names of the role's flags, with `_` instead
+//! of `-`. Each value becomes the default of its flag. Flags and `SWELL_*` variables therefore take
+//! precedence, and clap validates all values in the same way.
 
 use std::{
     any::TypeId,
@@ -18,10 +18,11 @@ use super::{
     roles::{GATEWAY_TABLES, SERVER_TABLES, Tuning},
 };
 
-/// The folder of the roles' configuration files, named `ROLE.toml`.
+/// The directory of the roles' configuration files, which are named `ROLE.toml`.
 pub const FOLDER: &str = "/etc/swell";
 
-/// The sources of a role's settings, so that tests need not change the process.
+/// The sources of a role's settings. They are passed in so that tests do not have to change the
+/// process's environment.
 pub struct RoleSources<'a> {
     pub var: &'a dyn Fn(&str) -> Option<String>,
     pub folder: &'a Path,
@@ -34,8 +35,8 @@ pub struct RoleFile {
 }
 
 impl RoleFile {
-    /// Reads the file named by `--config` or SWELL_CONFIG, which must exist, else
-    /// `folder/ROLE.toml`, if it exists.
+    /// Reads the file named by `--config` or SWELL_CONFIG, which must exist. If neither is set,
+    /// reads `folder/ROLE.toml` if it exists.
     pub fn read(role: &str, globals: &Globals, sources: &RoleSources<'_>) -> Result<Self> {
         let named = globals
             .config_file
@@ -51,8 +52,8 @@ impl RoleFile {
         Ok(Self { path, table })
     }
 
-    /// The command line with this file's values as defaults of `role`'s flags, and the settings
-    /// that have no flag.
+    /// Returns `command` with this file's values as the defaults of `role`'s flags. Also returns
+    /// the settings that have no flag.
     pub fn apply(
         self,
         mut command: Command,
@@ -123,10 +124,11 @@ fn variable(sources: &RoleSources<'_>, name: &str) -> Option<String> {
 /// The flags that a file of `role` may set. Hidden flags are internal.
 pub fn flags(command: &Command, role: &str) -> Vec<Arg> {
     let own = command.find_subcommand(role).into_iter().flat_map(Command::get_arguments);
-    // A server owns the tokens and sends none.
+    // A server verifies tokens but sends none, so it has no token file.
     let shared =
         command.get_arguments().filter(|arg| role != "server" && arg.get_id() == TOKEN_FILE);
-    // An agent that drained at every start would never run anything.
+    // `drain` is not allowed in a file, because an agent that drained at every start would never
+    // run anything.
     let own = own.filter(|arg| arg.get_id() != "drain");
     own.chain(shared)
         .filter(|arg| !arg.is_hide_set() && arg.get_long().is_some())
@@ -156,8 +158,8 @@ fn with_default(command: Command, role: &str, arg: &Arg, values: Vec<String>) ->
     if id == TOKEN_FILE {
         return command.mut_arg(id, set);
     }
-    // A command that prepares a server's folder has some of its flags, and must mean the same by
-    // them.
+    // Commands that prepare a server's data directory share some of the server's flags. They must
+    // get the same defaults from the file.
     let of_server = |leaf: Command| {
         let is_offline =
             role == "server" && leaf.get_arguments().any(|arg| arg.get_id() == "peer_listen");
@@ -211,8 +213,8 @@ fn form(arg: &Arg) -> Form {
     }
 }
 
-/// The arguments that a value of the file stands for; else what is wrong with it, and what to
-/// write.
+/// Converts a value from the file into command-line arguments. The error has a description of the
+/// problem and a hint on what to write.
 fn arguments(arg: &Arg, value: &Value) -> Result<Vec<String>, (String, String)> {
     let key = name(arg);
     let form = form(arg);

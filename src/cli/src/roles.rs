@@ -1,4 +1,4 @@
-//! The arguments of the roles that `main` runs. Knows nothing of how they run.
+//! The command-line arguments of the roles. `main` runs the roles themselves.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -15,8 +15,8 @@ use swell_model::{
     units::{ByteSize, Millis},
 };
 
-/// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state
-/// folder.
+/// The default data directory of a role. It is below `/var/lib/swell` for root, and below the
+/// user's state directory otherwise.
 pub fn default_data_dir(role: &str) -> PathBuf {
     data_dir(role, nix::unistd::geteuid().is_root(), |name| {
         std::env::var_os(name).map(PathBuf::from)
@@ -24,7 +24,7 @@ pub fn default_data_dir(role: &str) -> PathBuf {
 }
 
 fn data_dir(role: &str, is_root: bool, var: impl Fn(&str) -> Option<PathBuf>) -> PathBuf {
-    // `swell dev` never uses the folder of an installed service, also when root runs it.
+    // `swell dev` never uses the directory of an installed service, even when root runs it.
     if is_root && role != "dev" {
         return PathBuf::from("/var/lib/swell").join(role);
     }
@@ -37,7 +37,7 @@ fn data_dir(role: &str, is_root: bool, var: impl Fn(&str) -> Option<PathBuf>) ->
 /// Options of `swell dev`
 #[derive(Debug, Clone, Args)]
 pub struct DevArgs {
-    /// Folder for all data
+    /// Directory for all data
     #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Address that the API listens on
@@ -49,31 +49,31 @@ pub struct DevArgs {
     /// Address of the gateway's own /readyz and /metrics
     #[arg(long, default_value = "127.0.0.1:7481", value_name = "ADDR")]
     pub gateway_admin: SocketAddr,
-    /// Number of servers to run; each takes two ports from that of --listen on
+    /// Number of servers to run; each uses two consecutive ports, starting at the port of --listen
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
     pub servers: u16,
     /// Number of targets to run, spread over two zones; 0 if you start agents yourself
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=100))]
     pub agents: u16,
-    /// First port for services; each target uses the next 200
+    /// First port for services; each target gets a range of 200 ports
     #[arg(long, default_value_t = 20_000, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=45_000))]
     pub first_port: u16,
-    /// Configuration file of all agents, whose `[policy]` grants services more
+    /// Configuration file for all agents, such as to grant services more permissions in `[policy]`
     #[arg(long, value_name = "FILE")]
     pub agent_config: Option<PathBuf>,
-    /// Configuration file of the runner, such as for its `[network]`
+    /// Configuration file for the runner, such as to set `[network]`
     #[arg(long, value_name = "FILE")]
     pub runner_config: Option<PathBuf>,
     #[command(flatten)]
     pub prometheus: PrometheusArgs,
 }
 
-/// The Prometheus that gates query
+/// The Prometheus server that rollout gates query
 #[derive(Debug, Clone, Args)]
 pub struct PrometheusArgs {
-    // The URL may hold a password. So help shows no value of it, and it has no parser: clap quotes
-    // a value that it refuses.
-    /// Base URL of the Prometheus that gates query, such as http://prometheus:9090
+    // The URL may contain a password, so the help hides its value. The flag also has no parser,
+    // because clap's error message would quote a refused value.
+    /// Base URL of the Prometheus server that rollout gates query, such as http://prometheus:9090
     #[arg(
         long,
         env = "SWELL_PROMETHEUS",
@@ -82,7 +82,7 @@ pub struct PrometheusArgs {
         value_name = "URL"
     )]
     pub prometheus: Option<String>,
-    /// File with a bearer token for that Prometheus
+    /// File with a bearer token for the Prometheus server
     #[arg(long, env = "SWELL_PROMETHEUS_TOKEN_FILE", value_name = "FILE")]
     pub prometheus_token_file: Option<PathBuf>,
 }
@@ -90,27 +90,27 @@ pub struct PrometheusArgs {
 /// The keys of a server's configuration file that have no flag.
 pub const SERVER_TABLES: [&str; 6] = ["registry", "vault", "backup", "content", "webhook", "git"];
 
-/// The folder, name and addresses of a server
+/// The data directory, name and addresses of a server
 #[derive(Debug, Clone, Args)]
 pub struct MemberArgs {
-    /// Folder for state and artifacts
+    /// Directory for state and artifacts
     #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Name under which this server founds or joins a cluster [default: its host name]
+    /// Name under which this server creates or joins a cluster [default: its host name]
     #[arg(long, env = "SWELL_NAME", value_name = "NAME")]
     pub name: Option<ServerName>,
     /// Address that the API listens on
     #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
     pub listen: SocketAddr,
-    /// Address at which others reach the API [default: that of --listen; for 0.0.0.0, the host
+    /// Address at which others reach the API [default: the value of --listen; for 0.0.0.0, the host
     /// name]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub advertise: Option<String>,
-    /// Address to listen on for other servers [default: that of --listen, with port 7401]
+    /// Address to listen on for other servers [default: the IP address of --listen, with port 7401]
     #[arg(long, value_name = "ADDR")]
     pub peer_listen: Option<SocketAddr>,
-    /// Address at which other servers reach this one [default: that of --peer-listen; for 0.0.0.0,
-    /// the host of --advertise]
+    /// Address at which other servers reach this one [default: the value of --peer-listen; for
+    /// 0.0.0.0, the host of --advertise]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub peer_advertise: Option<String>,
 }
@@ -120,28 +120,28 @@ pub struct MemberArgs {
 pub struct ServerArgs {
     #[command(flatten)]
     pub member: MemberArgs,
-    /// Token of `swell cluster token --role server` with which to join a cluster; ignored once
-    /// joined
+    /// Token from `swell cluster token --role server` to join a cluster with; ignored once this
+    /// server has joined
     #[arg(long, env = "SWELL_JOIN", hide_env_values = true, value_name = "TOKEN")]
     pub join: Option<String>,
-    /// PEM file of a certificate for clients that reach the API by a host name [default: one of the
-    /// cluster's CA]
+    /// PEM file of a certificate for clients that reach the API by a host name [default: a
+    /// certificate from the cluster's CA]
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
-    /// PEM file of that certificate's key
+    /// PEM file of the private key for --tls-cert
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// Requests a second that one token may send; 0 for no limit
+    /// Maximum requests per second from one token; 0 for no limit
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub token_rate: u32,
-    /// Requests of one kind that one token may have under way; 0 for no limit
+    /// Maximum concurrent requests of one kind from one token; 0 for no limit
     #[arg(long, default_value_t = 64, value_name = "N")]
     pub token_concurrency: u32,
-    /// Most space of all caches of builds in the content store; 0 saves none
+    /// Maximum space for all build caches in the content store; 0 stores no caches
     #[arg(long, default_value = "20GiB", value_name = "SIZE")]
     pub cache_size: ByteSize,
-    /// Silence of the leader after which another is elected, 500ms to 2s; raise it on all servers
-    /// for slow disks or links
+    /// Time without word from the leader before a new one is elected, 500ms to 2s; raise it on all
+    /// servers for slow disks or links
     #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = election_timeout)]
     pub election_timeout: Millis,
     #[command(flatten)]
@@ -152,19 +152,20 @@ pub struct ServerArgs {
     /// Start a runner beside the server, as a child process
     #[arg(long)]
     pub runner: bool,
-    // `requires = "runner"` would not see values of the configuration file, which are defaults to
-    // clap: `ServerArgs::check` does.
-    /// Configuration file of that runner [default: /etc/swell/runner.toml, if it exists]
+    // `ServerArgs::check` verifies that `--runner` is set. `requires = "runner"` would miss values
+    // from the configuration file, which clap treats as defaults.
+    /// Configuration file of the runner that --runner starts [default: /etc/swell/runner.toml, if
+    /// it exists]
     #[arg(long, value_name = "FILE")]
     pub runner_config: Option<PathBuf>,
-    /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
+    /// Run builds as plain processes if this machine forbids containers; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
 }
 
 impl ServerArgs {
-    /// Checks settings that depend on each other, wherever each comes from. The error says what to
-    /// change.
+    /// Checks settings that depend on each other, whether they come from flags, variables or the
+    /// file. The error says what to change.
     pub fn check(&self) -> Result<(), String> {
         if self.tls_cert.is_some() != self.tls_key.is_some() {
             return Err(
@@ -194,7 +195,7 @@ pub struct RunnerArgs {
     /// CPUs that builds may use [default: all]
     #[arg(long, value_name = "N", value_parser = cpus)]
     pub cpu: Option<f64>,
-    /// Memory that builds may use, such as 8GiB [default: three quarters]
+    /// Memory that builds may use, such as 8GiB [default: three quarters of this machine's memory]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<ByteSize>,
     #[command(flatten)]
@@ -203,16 +204,16 @@ pub struct RunnerArgs {
     /// `shrink` when this runner may be stopped
     #[arg(long, value_name = "PROGRAM")]
     pub scale_hook: Option<PathBuf>,
-    /// Time without a build after which a runner with a scale hook leaves its pool
+    /// Idle time after which a runner with a scale hook leaves its pool
     #[arg(long, default_value = "10m", value_name = "TIME")]
     pub scale_idle: Millis,
-    /// Take no builds, and call the scale hook to start a machine for each build that waits
+    /// Take no builds; instead call the scale hook to start a machine for each waiting build
     #[arg(long)]
     pub launcher: bool,
     /// Join, take one build and exit; the servers revoke this runner when the build ends
     #[arg(long)]
     pub once: bool,
-    /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
+    /// Run builds as plain processes if this machine forbids containers; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
     /// The table `[git]` of the configuration file.
@@ -229,11 +230,11 @@ pub enum RunnerCommand {
     Label {
         /// Name of the runner
         name: String,
-        /// Labels that it gets, besides `os` and `arch`
+        /// New labels of the runner, in addition to `os` and `arch`
         #[arg(value_name = "NAME=VALUE", value_parser = key_value)]
         labels: Vec<(String, String)>,
     },
-    /// Assigns a runner no further builds, and waits until those that it has have ended
+    /// Stops assigning builds to a runner, and waits until its running builds have finished
     Drain {
         /// Name of the runner
         name: String,
@@ -259,14 +260,14 @@ pub struct Upstream {
     /// Token from `swell cluster token` to join with; ignored once this machine has joined
     #[arg(long, env = "SWELL_JOIN", hide_env_values = true, value_name = "TOKEN")]
     pub join: Option<String>,
-    /// Address of a server, besides those that the cluster names; repeat it for each [default with
-    /// --token-file: 127.0.0.1:7400]
+    /// Address of a server, in addition to those learned from the cluster; repeat it for each
+    /// server [default with --token-file: 127.0.0.1:7400]
     #[arg(long = "server", env = "SWELL_SERVERS", value_delimiter = ',', value_name = "HOST:PORT", value_parser = host_port)]
     pub servers: Vec<String>,
     /// Name of this machine in the cluster [default: its host name]
     #[arg(long, env = "SWELL_NAME", value_name = "NAME")]
     pub name: Option<String>,
-    /// Folder for the role's data
+    /// Directory for the role's data
     #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
 }
@@ -276,7 +277,8 @@ pub struct Upstream {
 pub struct AgentArgs {
     #[command(flatten)]
     pub upstream: Upstream,
-    /// Leave the routes, stop all instances and exit; stop the running agent first
+    /// Take this target out of the routes, stop all instances and exit; stop the running agent
+    /// first
     #[arg(long)]
     pub drain: bool,
     /// Region of this machine
@@ -294,30 +296,30 @@ pub struct AgentArgs {
     /// Ports for services whose port is `auto`
     #[arg(long, default_value = "20000-29999", value_name = "FIRST-LAST", value_parser = port_range)]
     pub ports: PortRange,
-    /// Disk space that releases leave free, such as 1GiB
+    /// Disk space that must stay free when releases are stored, such as 1GiB
     #[arg(long, default_value = "0", value_name = "SIZE")]
     pub reserve: ByteSize,
     /// Port on which other agents fetch pieces of artifacts from this one; 0 turns that off
     #[arg(long, default_value = "7402", value_name = "PORT")]
     pub peer_port: u16,
-    /// Most bytes a second that this agent sends to other agents [default: 50MiB, and 1GiB for a
-    /// cache]
+    /// Maximum bytes per second that this agent sends to other agents [default: 50MiB, and 1GiB for
+    /// a cache]
     #[arg(long, value_name = "SIZE")]
     pub upload_rate: Option<ByteSize>,
     /// Make this agent a cache for its region, with a store of this size, such as 50GiB
     #[arg(long, value_name = "SIZE")]
     pub cache: Option<ByteSize>,
-    /// Folder for the data of services, with a folder for each pipeline [default:
+    /// Directory for the data of services, with a subdirectory for each pipeline [default:
     /// /var/lib/swell/data]
     #[arg(long, value_name = "DIR")]
     pub service_data: Option<PathBuf>,
-    /// Folder in which agents claim user ids; only for `swell dev`
+    /// Directory in which agents claim user ids; only for `swell dev`
     #[arg(long, hide = true, value_name = "DIR")]
     pub id_claims: Option<PathBuf>,
     /// Settings of the configuration file that have no flag.
     #[arg(skip)]
     pub tuning: Tuning,
-    /// Run services without control groups where this machine forbids them; only for `swell dev`
+    /// Run services without control groups if this machine forbids them; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
 }
@@ -333,24 +335,24 @@ pub struct GatewayArgs {
     /// Address to serve HTTPS on, such as 0.0.0.0:443; repeat it for each address
     #[arg(long, value_name = "ADDR")]
     pub https: Vec<SocketAddr>,
-    /// PEM files of a certificate with its issuers, and of its key; repeat it for each certificate
+    /// PEM files of a certificate chain and of its private key; repeat it for each certificate
     #[arg(long = "cert", value_name = "CHAIN=KEY", value_parser = key_value)]
     pub certs: Vec<(String, String)>,
-    /// Serve plain HTTP also for hosts that have a certificate, instead of redirecting to HTTPS
+    /// Serve plain HTTP even for hosts that have a certificate, instead of redirecting to HTTPS
     #[arg(long)]
     pub no_redirect: bool,
-    /// File that gets a line of JSON for each request; - for standard output
+    /// File to log each request to, as a line of JSON; - for standard output
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,
-    /// Host name, with or without a path, and its service, such as
-    /// shop.example.com/api=shop/production/api; repeat it for each
+    /// Route from a host name, with an optional path, to a service, such as
+    /// shop.example.com/api=shop/production/api; repeat it for each route
     #[arg(long = "host", value_name = "HOST=SERVICE", value_parser = key_value)]
     pub hosts: Vec<(String, String)>,
-    /// Environment whose services are all served, as SERVICE.PIPELINE.ENVIRONMENT; repeat it for
-    /// each environment
+    /// Serve every service of this environment under the host name SERVICE.PIPELINE.ENVIRONMENT;
+    /// repeat it for each environment
     #[arg(long = "env", value_name = "NAME")]
     pub environments: Vec<EnvironmentName>,
-    /// Serve every service of every environment in that way
+    /// Serve every service of every environment, as --env does for one
     #[arg(long)]
     pub all_envs: bool,
     /// Service that receives every request, whatever its host
@@ -377,7 +379,7 @@ pub const GATEWAY_TABLES: [&str; 4] = ["listener", "trust_forwarded", "table_fil
 /// The settings of a role's configuration file that have no flag, unparsed.
 #[derive(Debug, Clone, Default)]
 pub struct Tuning {
-    /// The file, for messages.
+    /// Path of the file, for error messages.
     pub file: PathBuf,
     /// Values of [`GATEWAY_TABLES`], or an agent's `policy`.
     pub keys: toml::Table,

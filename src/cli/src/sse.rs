@@ -1,5 +1,5 @@
-//! Follows events over server-sent events, and resumes from a cursor after lost connections and
-//! server restarts. Knows nothing of what the events mean.
+//! Follows the event log over server-sent events. After a lost connection or a server restart, it
+//! resumes from a cursor. It does not interpret the events.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(35);
 pub const AWAY_MAX: Duration = Duration::from_secs(600);
 /// The longest line, in bytes.
 const LINE_BYTES_MAX: usize = 4 << 20;
-/// How many items are buffered for a slow reader; then the server has to wait.
+/// Number of items buffered for a slow reader. When the buffer is full, the server has to wait.
 const ITEMS_MAX: usize = 256;
 
 /// An event, or a change of the connection.
 #[derive(Debug)]
 pub enum Item {
     Event(Value),
-    /// The first connection is there: from now on no event is missed.
+    /// The first connection is established. From now on, no event is missed.
     Begun,
     /// The connection broke; it is being restored.
     Lost(Failure),
@@ -34,7 +34,7 @@ pub enum Item {
     Back,
     /// The server no longer has the events after the cursor.
     Gap,
-    /// Following has ended for good.
+    /// Following has ended permanently.
     End(Failure),
 }
 
@@ -51,8 +51,8 @@ impl Drop for Feed {
 }
 
 impl Feed {
-    /// Follows the events of `subject` (all without one) after the event `after` (without one, from
-    /// now on).
+    /// Follows the events of `subject`, or all events if it is `None`. Starts after the event
+    /// `after`, or with new events if that is `None`.
     pub fn start(client: Client, subject: Option<String>, after: Option<String>) -> Self {
         let (sender, items) = mpsc::channel(ITEMS_MAX);
         let task = tokio::spawn(run(client, subject, after, sender)).abort_handle();
@@ -132,7 +132,8 @@ async fn connect(
     client.stream(&["v1", "events"], &query, headers).await
 }
 
-/// Reads until the connection ends, and returns why; none if the reader is gone.
+/// Reads until the connection ends, and returns the reason. Returns `None` if the receiver was
+/// dropped.
 async fn read(
     mut response: reqwest::Response,
     after: &mut Option<String>,
@@ -172,7 +173,8 @@ async fn read(
             {
                 return None;
             }
-            // After the event was delivered: one that was not is requested again.
+            // Advance the cursor only after the event was delivered, so that an undelivered event
+            // is requested again.
             if !frame.id.is_empty() {
                 *after = Some(frame.id);
             }
@@ -188,8 +190,8 @@ struct Frame {
     data: String,
 }
 
-/// Splits a stream of bytes into events, as
-/// <https://html.spec.whatwg.org/multipage/server-sent-events.html> has it.
+/// Splits a stream of bytes into events, as specified in
+/// <https://html.spec.whatwg.org/multipage/server-sent-events.html>.
 #[derive(Debug, Default)]
 struct Parser {
     rest: Vec<u8>,

@@ -161,7 +161,7 @@ pub(super) async fn dispatch(context: &Context, command: Command) -> Result<Exit
     }
 }
 
-/// Whether the command prints an object a line with `--json`.
+/// Whether the command prints one object per line with `--json`.
 fn is_stream(command: &Command) -> bool {
     match command {
         Command::Events(args) => args.follow,

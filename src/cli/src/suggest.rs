@@ -7,8 +7,8 @@ use super::{client::Client, failure::Failure, human};
 /// How many names are compared.
 const NAMES_MAX: usize = 1000;
 
-/// Adds the name that was probably meant to a failure that says that a resource does not exist. The
-/// server's `subject` names the kind, so a mistyped pipeline is never answered with an environment.
+/// Adds a suggested name to a "not found" failure. The server's `subject` gives the kind of
+/// resource, so an environment is never suggested for a mistyped pipeline.
 pub async fn suggest(client: &Client, failure: Failure) -> Failure {
     if failure.code() != "not_found" {
         return failure;
@@ -24,7 +24,7 @@ pub async fn suggest(client: &Client, failure: Failure) -> Failure {
         "repository" => "repositories",
         _ => return failure,
     };
-    // Without a list there is no suggestion; the failure itself is what matters.
+    // If the list cannot be read, report the original failure without a suggestion.
     let items = client.list(&["v1", collection], &[], NAMES_MAX).await.unwrap_or_default();
     let names =
         items.iter().filter_map(|item| item.get("name").and_then(Value::as_str).map(str::to_owned));

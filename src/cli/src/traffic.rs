@@ -1,5 +1,5 @@
-//! Shares of traffic and the figures of releases as text, for every command that shows them. The
-//! server judges; this only words it. Pure.
+//! Formats traffic shares and the metrics of releases, for every command that shows them. The
+//! server does the judging; this module only turns the results into text, and does no I/O.
 
 use crate::{human, output::table};
 use swell_api::{
@@ -10,7 +10,7 @@ use swell_api::{
 
 /// A share that the server gave in percent: `5%`, `16.6%`, `0.002%`.
 pub fn share(percent: f64) -> String {
-    // Rounds down, so that only all of the traffic reads 100%.
+    // Round down, so that 100% is shown only for all of the traffic.
     format!("{}%", if percent < 1.0 { percent } else { (percent * 10.0 + 1e-6).floor() / 10.0 })
 }
 
@@ -35,7 +35,7 @@ pub fn is_on_trial(split: &SplitView) -> bool {
     split.phase == SplitState::Trial
 }
 
-/// `shop@5 has 5% of the traffic`
+/// Formats a split as `shop@5 has 5% of the traffic`.
 pub fn sentence(split: &SplitView) -> String {
     if split.phase == SplitState::Withdrawn {
         return format!("all traffic is back on {}", split.old_release);
@@ -50,37 +50,37 @@ pub fn sentence(split: &SplitView) -> String {
     format!("{} has {} of the traffic{regions}", split.new_release, share(split.share))
 }
 
-/// `shop@4 stays warm for 9m12s`. None unless it does.
+/// A sentence such as `shop@4 stays warm for 9m12s`. `None` if no release is kept warm.
 pub fn warm(split: &SplitView, now_ms: u64) -> Option<String> {
     let left = split.warm_until?.checked_sub(now_ms)?;
     Some(format!("{} stays warm for {}", split.old_release, human::duration(left)))
 }
 
-/// The division of traffic by `rollout`. None if it has moved none.
+/// The traffic split of `rollout`. `None` if the rollout has moved no traffic.
 pub fn split(rollout: &RolloutView) -> Option<&SplitView> {
     rollout.traffic.as_ref().map(|traffic| &traffic.split)
 }
 
-/// Whether the figures of `rollout` change without an event.
+/// Whether `rollout` is in a bake, during which its metrics change without an event.
 pub fn is_baking(rollout: &RolloutView) -> bool {
     split(rollout).is_some_and(is_on_trial)
         && rollout.gate.as_ref().is_some_and(|at| at.gate == GateKind::Bake)
 }
 
-/// Where the traffic is by the doing of `rollout`. None if it has moved none.
+/// Describes where `rollout` has moved the traffic. `None` if it has moved none.
 pub fn position(rollout: &RolloutView) -> Option<String> {
     let returned =
         rollout.traffic_returned.then(|| format!("all traffic is back on {}", rollout.release));
     returned.or_else(|| split(rollout).map(sentence))
 }
 
-/// The new release and the old one in the present bake.
+/// The metrics of the new and the old release in the running bake.
 pub fn arms(rollout: &RolloutView) -> Option<[&ArmView; 2]> {
     let traffic = rollout.traffic.as_ref()?;
     Some([traffic.new.as_ref()?, traffic.old.as_ref()?])
 }
 
-/// `shop@5: 23 requests, 11 failed (48%), p99 180 ms`
+/// Formats one release's metrics as `shop@5: 23 requests, 11 failed (48%), p99 180 ms`.
 pub fn arm(ArmView { release, requests, errors, p99_ms, .. }: &ArmView) -> String {
     let share =
         if *errors > 0 { format!(" ({})", error_share(*errors, *requests)) } else { String::new() };
@@ -88,14 +88,14 @@ pub fn arm(ArmView { release, requests, errors, p99_ms, .. }: &ArmView) -> Strin
     format!("{release}: {}, {errors} failed{share}{p99}", human::count(*requests, "request"))
 }
 
-/// The share and the figures of both releases in one line. None until the present bake has had a
-/// request.
+/// The traffic share and the metrics of both releases in one line. `None` until the running bake
+/// has seen a request.
 pub fn figures(rollout: &RolloutView) -> Option<String> {
     let [new, old] = arms(rollout).filter(|[new, old]| new.requests + old.requests > 0)?;
     Some(format!("at {} of the traffic, {}; {}", share(split(rollout)?.share), arm(new), arm(old)))
 }
 
-/// The figures of both releases as an indented table.
+/// The metrics of both releases as an indented table.
 pub fn comparison(arms: [&ArmView; 2]) -> String {
     let row = |arm: &ArmView| {
         let failed = format!("{} ({})", arm.errors, error_share(arm.errors, arm.requests));

@@ -1,5 +1,5 @@
-//! The authorities by which the client verifies servers: those of `ca_file`, else those that
-//! `swell login` stored, else the system's. Knows nothing of tokens.
+//! The CA certificates with which the client verifies servers. It uses those in `ca_file` if that
+//! is set, otherwise those that `swell login` stored, otherwise the system's.
 
 use std::{
     fs,
@@ -22,7 +22,7 @@ use swell_system::error_chain::chain;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The file of the authorities for the configured servers. None where the system's apply.
+/// The file of CA certificates for the configured servers. `None` if the system's CAs apply.
 pub fn file(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     let encrypted: Vec<Url> =
         settings.servers().into_iter().filter(|server| server.scheme() == "https").collect();
@@ -33,7 +33,7 @@ pub fn file(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Option
         .or_else(|| stored_file(first, var).filter(|path| path.exists()))
 }
 
-/// Reads a file of authorities.
+/// Reads a file of CA certificates.
 pub fn read(path: &Path) -> Result<String> {
     fs::read_to_string(path).map_err(|error| file_error("read", path, &error))
 }
@@ -50,7 +50,7 @@ pub fn parse(pem: &str) -> Result<Vec<Certificate>> {
     })
 }
 
-/// Stores the authorities in `pem` for each of `servers`.
+/// Stores the CA certificates in `pem` for each of `servers`.
 pub fn store(servers: &[Url], pem: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<()> {
     let mut files = servers.iter().filter_map(|server| stored_file(server, var));
     files.try_for_each(|path| {
@@ -66,8 +66,8 @@ fn stored_file(server: &Url, var: &dyn Fn(&str) -> Option<String>) -> Option<Pat
     )))
 }
 
-/// Fetches the certificate of a cluster's CA from the first of `servers` that proves to be
-/// certified by the CA with this hash.
+/// Fetches the certificate of the cluster's CA. Uses the first of `servers` that proves that the CA
+/// with this hash issued its certificate.
 pub async fn fetch(servers: &[Url], hash: Digest, token: &str) -> Result<String> {
     let mut failure =
         Failure::usage("--ca-hash is for a server with TLS").hint("write --addr https://HOST:PORT");

@@ -1,6 +1,6 @@
-//! Reads the API's answers into the types of `swell_api`, from which text is made. `--json` never
-//! prints those types: it prints the server's answer, or an object that the command makes of
-//! answers.
+//! Parses the API's responses into the types of `swell_api`, from which commands produce text.
+//! `--json` never prints those types. It prints the server's raw response, or an object that the
+//! command assembles from responses.
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;

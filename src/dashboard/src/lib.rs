@@ -1,5 +1,5 @@
-//! The files of the dashboard, which the build script makes from `ui/`. Must not know how they are
-//! served.
+//! The files of the dashboard, which the build script generates from `ui/`. This crate must not
+//! depend on how they are served.
 
 /// Name and uncompressed bytes of each file, ordered by name. Every name but `index.html` contains
 /// a hash of the content.

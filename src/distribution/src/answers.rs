@@ -1,5 +1,5 @@
-//! Answers the requests of neighbors, and in a cache those of its region. Knows nothing of
-//! connections.
+//! Answers the requests of neighbors. In a regional cache, it also answers the targets of the
+//! region.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -32,24 +32,25 @@ use swell_model::{
 };
 use swell_system::error_chain::chain;
 
-/// Uploads are paced in chunks of this size. A shorter one costs as much, so that tiny requests
-/// cannot flood.
+/// Uploads are paced in chunks of this size. A shorter chunk is charged the same, so tiny requests
+/// cannot be used to flood.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Uploads that one key may have running or waiting. Fewer than [`UPLOADS_MAX`], so that a slow
-/// neighbor cannot take them all.
+/// Maximum running or waiting uploads for one neighbor's key. It is below [`UPLOADS_MAX`], so that
+/// a slow neighbor cannot take all slots.
 const NEIGHBOR_UPLOADS_MAX: usize = UPLOADS_MAX - 1;
 
-/// The same for a cache, whose readers fetch several artifacts at once.
+/// Maximum running or waiting uploads for one reader of a cache. It is higher because readers fetch
+/// several artifacts at once.
 const READER_UPLOADS_MAX: usize = 8;
 
-/// Every refusal takes this long, which bounds the requests of a connection.
+/// Delay before every refusal. It limits the request rate of a connection.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
 type PeerResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 enum Refusal {
-    /// Also for a request that makes no sense. The connection is closed.
+    /// The request is not permitted, or is malformed. The connection is closed.
     Forbidden,
     Missing,
     Busy,
@@ -64,7 +65,7 @@ enum Wanted {
     Announcements,
 }
 
-/// The places for uploads of one kind.
+/// The slots for one kind of upload.
 struct Uploads {
     slots: Arc<Semaphore>,
     each_key: Quota<Digest>,
@@ -105,7 +106,7 @@ impl Answers {
         }
     }
 
-    /// Answers a request of the machine that proved `key`.
+    /// Answers a request from the machine that authenticated with `key`.
     pub async fn answer(self: Arc<Self>, key: Digest, request: Parts) -> PeerResponse {
         let answered = match route(&request) {
             Some(("swarm", digest, wanted)) => self.for_neighbor(key, digest, wanted).await,
@@ -175,15 +176,15 @@ impl Answers {
             return Err(Refusal::Forbidden);
         };
         let (reader, is_early) = (Reader { name, key }, is_early(&request.headers));
-        // Also when the servers cannot say: a stranger must not keep a connection on which it makes
-        // the cache ask them.
+        // Also refuse if the servers cannot be asked. An unknown machine must not keep a connection
+        // open on which it makes the cache query the servers.
         if !cache.permits(&reader, digest).await.unwrap_or(false) {
             return Err(Refusal::Forbidden);
         }
         let places =
             (self.lanes.enter(is_early).ok_or(Refusal::Busy)?, self.to_readers.begin(key).await?);
-        // A task of its own, so that a piece is not pulled twice when the reader that asked first
-        // hangs up.
+        // Use a separate task, so that a piece is not pulled twice if the first reader to ask for
+        // it disconnects.
         let read = tokio::spawn(async move {
             let cached = cache.get(&reader, digest).await?.ok_or(Refusal::Failed)?;
             let bytes = match wanted {
@@ -197,7 +198,7 @@ impl Answers {
         Ok(self.upload(bytes, places))
     }
 
-    /// Sends `bytes` at the permitted rate. `places` are free again when that ends, and after
+    /// Sends `bytes` at the permitted rate. `places` are released when the upload ends, or after
     /// [`PIECE_WITHIN`] at the latest.
     fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> PeerResponse {
         let (answers, length) = (Arc::clone(self), bytes.len());
@@ -206,7 +207,7 @@ impl Answers {
                 for chunk in bytes.chunks(CHUNK_BYTES) {
                     let place = body.reserve().await.ok()?;
                     answers.pacer.pay(CHUNK_BYTES).await;
-                    // A copy, so that a connection that is stuck does not keep the whole piece in
+                    // Copy the chunk, so that a stuck connection does not keep the whole piece in
                     // memory.
                     place.send(Bytes::copy_from_slice(chunk));
                 }
@@ -247,7 +248,7 @@ impl From<FetchError> for Refusal {
     fn from(error: FetchError) -> Self {
         match error.of_source() {
             Some(SourceError::Busy) => return Self::Busy,
-            // Any stranger can cause these, so they must not fill the log.
+            // Any unknown machine can cause these errors, so they must not fill the log.
             Some(_) => tracing::debug!(error = chain(&error), "no server answered the cache"),
             None => tracing::warn!(error = chain(&error), "the cache failed to serve a target"),
         }
@@ -267,7 +268,7 @@ fn route(request: &Parts) -> Option<(&str, Digest, Wanted)> {
     (request.method == Method::GET).then_some((area, digest, wanted))
 }
 
-/// An answer whose body a task of its own writes.
+/// A response whose body is written by a separate task.
 fn streamed<F: Future<Output = ()> + Send + 'static>(
     write: impl FnOnce(mpsc::Sender<Bytes>) -> F,
 ) -> PeerResponse {

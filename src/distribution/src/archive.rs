@@ -1,6 +1,6 @@
-//! The pieces of one artifact on the disk, in the files `HEX` and `HEX.manifest`. Every piece is
-//! checked when it is written, when it is read, and when the files are opened again, so nothing
-//! needs to be synced. Knows nothing of where pieces come from.
+//! The pieces of one artifact on disk, in the files `HEX` and `HEX.manifest`. Every piece is
+//! verified when it is written, when it is read, and when the files are reopened. Nothing therefore
+//! needs to be synced.
 
 use std::{
     collections::BTreeSet,
@@ -32,11 +32,11 @@ use swell_model::{
 };
 use swell_system::{disk_space, files::failed};
 
-/// A folder of archives. Its methods block.
+/// A directory of archives. Its methods block.
 #[derive(Debug, Clone)]
 pub(crate) struct Folder {
     pub path: PathBuf,
-    /// Space that stays free on its disk.
+    /// Space that must stay free on the directory's disk.
     pub reserve: ByteSize,
 }
 
@@ -45,13 +45,13 @@ impl Folder {
         self.path.join(digest.hex())
     }
 
-    /// The artifacts of which it has a file.
+    /// The artifacts that have a file in the directory.
     pub fn list(&self) -> BTreeSet<Digest> {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.path().file_stem()?.to_str()?.parse().ok()).collect()
     }
 
-    /// Removes the files of an artifact. Their space is free at once, also while an upload still
+    /// Removes the files of an artifact. Their space is freed immediately, even if an upload still
     /// has them open.
     pub fn remove(&self, digest: Digest) {
         let archive = self.file_of(digest);
@@ -69,7 +69,8 @@ impl Folder {
         }
     }
 
-    /// Fails unless `needed` bytes fit, with the reserve left over. Creates the folder.
+    /// Fails unless `needed` bytes fit without using the reserve. Creates the directory if it is
+    /// missing.
     pub fn check_space(&self, needed: u64) -> Result<(), FetchError> {
         fs::DirBuilder::new()
             .recursive(true)
@@ -90,8 +91,8 @@ impl Folder {
         })
     }
 
-    /// Opens the archive's file. A new one takes all its space at once, and only if `spare` more
-    /// bytes would fit beside it.
+    /// Opens the archive's file. A new file is allocated in full, and only if another `spare` bytes
+    /// would still fit.
     pub fn allocate(
         &self,
         ArtifactRef { digest, size, .. }: ArtifactRef,
@@ -119,19 +120,19 @@ impl Folder {
     }
 }
 
-/// An open archive. Its blocking methods say so.
+/// An open archive. Methods that block are documented as blocking.
 pub(crate) struct Archive {
     pub artifact: ArtifactRef,
     pub path: PathBuf,
-    /// The pieces that are on the disk and were right when they were last checked.
+    /// The pieces that are on disk and were intact when they were last checked.
     pub pieces: watch::Sender<PieceSet>,
     file: File,
     manifest: OnceLock<(Manifest, Bytes)>,
 }
 
 impl Archive {
-    /// Takes over `file`, from [`Folder::allocate`], with the pieces that an earlier process left
-    /// in it. Blocking.
+    /// Opens the archive in `file`, which comes from [`Folder::allocate`]. Recovers the pieces that
+    /// an earlier process left in it. Blocking.
     pub fn open(folder: &Folder, artifact: ArtifactRef, file: File) -> Self {
         let count = piece_ranges(artifact.size.0, piece_length(artifact.size.0)).len() as u32;
         let (path, pieces) =
@@ -150,8 +151,8 @@ impl Archive {
         self.manifest.get().map(|(_, bytes)| bytes.clone())
     }
 
-    /// Keeps the manifest. Returns false if `bytes` are not the one that the release names.
-    /// Blocking.
+    /// Stores the manifest. Returns false if `bytes` are not the manifest that the release refers
+    /// to. Blocking.
     pub fn set_manifest(&self, bytes: Bytes) -> Result<bool, FetchError> {
         let Some(manifest) = self.parse(&bytes)? else { return Ok(false) };
         if self.manifest.set((manifest, bytes.clone())).is_ok() {
@@ -172,7 +173,7 @@ impl Archive {
         Ok(Some(manifest))
     }
 
-    /// The place of `piece` in the archive. Empty for a piece that does not exist.
+    /// The byte range of `piece` in the archive. Empty for a piece that does not exist.
     pub fn range(&self, piece: u32) -> Range<u64> {
         let (size, length) = (self.artifact.size.0, piece_length(self.artifact.size.0));
         (u64::from(piece) * length).min(size)..((u64::from(piece) + 1) * length).min(size)
@@ -197,8 +198,8 @@ impl Archive {
         Ok(true)
     }
 
-    /// Reads a piece. One that is missing or damaged gives `None`, and counts as missing from then
-    /// on. Blocking.
+    /// Reads a piece. Returns `None` if it is missing or damaged, and then marks it as missing.
+    /// Blocking.
     pub fn read(&self, piece: u32) -> Option<Bytes> {
         let range = self.range(piece);
         let mut bytes = vec![0; (range.end - range.start) as usize];
@@ -216,14 +217,14 @@ impl Archive {
         is_right.then(|| bytes.into())
     }
 
-    /// Reads every piece, and returns whether all are right.
+    /// Reads every piece, and returns whether all are intact.
     fn check_pieces(&self) -> bool {
         let count = self.pieces.borrow().total();
         (0..count).filter(|piece| self.read(*piece).is_none()).count() == 0
     }
 
-    /// Checks the digest of the whole. Returns `None` if pieces were damaged on the disk, which
-    /// then count as missing. Blocking.
+    /// Verifies the digest of the whole archive. Returns `None` if pieces were damaged on disk, and
+    /// marks them as missing. Blocking.
     pub fn check_whole(&self) -> Result<Option<Manifest>, FetchError> {
         let hashed =
             File::open(&self.path).and_then(|file| hash::of(file.take(self.artifact.size.0)));

@@ -1,5 +1,5 @@
 //! The store of a regional cache. It pulls each piece from the servers when the first target asks
-//! for it, and it asks the servers who may have what. Knows nothing of the peer port.
+//! for it. It also asks the servers whether a target may have an artifact.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -25,30 +25,30 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// Time for which a server's permission is believed. A revoked agent gets pieces for at most this
+/// How long a permission from a server is cached. A revoked agent can get pieces for at most this
 /// long after its session has ended.
 const PERMITTED_FOR: Duration = Duration::from_secs(2);
 
-/// Questions for permission that are open at the servers at once.
+/// Maximum concurrent permission requests to the servers.
 const ASKING_MAX: usize = 32;
 
-/// An artifact that nobody has asked for since this agent started counts as idle for at least this
-/// long.
+/// Minimum idle time assumed for an artifact that has not been requested since this agent started.
 const UNUSED_FOR: Duration = Duration::from_secs(86_400);
 
-/// The most artifacts of a store. Each keeps a file open.
+/// Maximum number of artifacts in the store. Each keeps a file open.
 const ARTIFACTS_MAX: usize = 1024;
 
 /// An artifact of the store, ready to be read.
 pub(crate) struct Cached {
     pub archive: Arc<Archive>,
-    /// One for each piece, held while it is pulled.
+    /// One lock for each piece, held while that piece is pulled.
     pulling: Vec<tokio::sync::Mutex<()>>,
 }
 
 struct Entry {
     size: u64,
-    /// None for an artifact that was not used since the agent started.
+    /// The time of the last use, and the open artifact. `None` if it has not been used since the
+    /// agent started.
     used: Option<(Instant, Arc<Cached>)>,
     written_at: SystemTime,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// Takes over the artifacts that are on the disk. Blocking.
+    /// Opens the store, and adopts the artifacts that are already on disk. Blocking.
     pub fn open(state: Arc<State>, capacity: ByteSize) -> Self {
         let folder =
             Folder { path: state.options.data_dir.join("cache"), reserve: state.options.reserve };
@@ -101,7 +101,8 @@ impl Cache {
             upstream.ask(servers, |server| async move { server.permits(digest).await }).await?;
         if is_permitted {
             let mut permitted = lock(&self.permitted);
-            // Only when the map would grow, so that the cost for each entry is constant.
+            // Drop expired entries only when the map would grow, which keeps the amortized cost per
+            // entry constant.
             if permitted.len() == permitted.capacity() {
                 permitted.retain(|_, at| at.elapsed() < PERMITTED_FOR);
             }
@@ -127,8 +128,8 @@ impl Cache {
         blocking(move || cache.add(digest, manifest)).await
     }
 
-    /// Reads a piece, after pulling it if it is missing or damaged. However many targets ask, the
-    /// servers send it once.
+    /// Reads a piece, pulling it first if it is missing or damaged. The servers send it only once,
+    /// however many targets ask.
     pub async fn piece(
         &self,
         cached: &Cached,
@@ -204,7 +205,7 @@ impl Cache {
         fits && self.folder.check_space(size).is_ok()
     }
 
-    /// Removes the artifact that was used longest ago. Returns false if all are in use.
+    /// Evicts the least recently used artifact. Returns false if all are in use.
     fn remove_oldest(&self) -> bool {
         let mut entries = lock(&self.entries);
         let idle_time = |entry: &Entry| match &entry.used {

@@ -1,5 +1,5 @@
-//! The agent's handle on distribution. It decides which archives exist, and must not know how their
-//! pieces arrive.
+//! The agent's interface to distribution. It decides which archives are kept, and must not depend
+//! on how their pieces are fetched.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +31,8 @@ pub struct Distributor {
     answers: Arc<Answers>,
 }
 
-/// A whole archive whose digest was just checked. It stays on the disk, and early fetches wait,
-/// until this is dropped.
+/// A complete archive whose digest was just verified. Until this is dropped, the archive stays on
+/// disk and early fetches are paused.
 pub struct Obtained {
     pub manifest: Manifest,
     path: PathBuf,
@@ -63,7 +63,8 @@ impl Drop for Need {
 }
 
 impl Distributor {
-    /// Reads the store of a cache, and starts nothing yet. Blocking.
+    /// Creates the distributor without starting any task. In a regional cache, this reads the
+    /// cache's store. Blocking.
     pub fn open(options: Options) -> Self {
         let state = Arc::new(State::new(options));
         let cache = state.options.cache.map(|capacity| Cache::open(Arc::clone(&state), capacity));
@@ -92,20 +93,20 @@ impl Distributor {
         tokio::select! { never = serve => never, never = sweep => never }
     }
 
-    /// Follows `plan` from now on. Machines that it does not list get no further piece.
+    /// Applies `plan`. Machines that the plan does not list get no further pieces.
     pub fn set_plan(&self, plan: DistributionPlan) {
         self.state.plan.send_replace(Some(Arc::new(plan)));
         self.state.sweep_due.notify_one();
     }
 
-    /// Names the artifacts of the releases that should run. Their pieces are kept between attempts,
+    /// Sets the artifacts of the releases that should run. Their pieces are kept between attempts,
     /// until they are unpacked.
     pub fn set_desired(&self, desired: Vec<(PipelineName, Digest)>) {
         *lock(&self.state.desired) = desired;
         self.state.sweep_due.notify_one();
     }
 
-    /// Waits for news that the servers should have, and takes it. Cancel safe.
+    /// Waits for reports that should be sent to the servers, and takes them. Cancel safe.
     pub async fn reports(&self) -> Vec<FetchReport> {
         self.state.news.take().await
     }
@@ -118,7 +119,8 @@ impl Distributor {
     pub async fn obtain(&self, artifact: ArtifactRef) -> Result<Obtained, Arc<FetchError>> {
         let (download, mut failure, need) = {
             let mut downloads = lock(&self.state.downloads);
-            // The servers replace a manifest that they have lost.
+            // The download may be for an outdated manifest, because the servers replace a manifest
+            // that they have lost.
             if let Some(outdated) =
                 downloads.get(&artifact.digest).filter(|known| known.artifact != artifact)
             {
@@ -162,7 +164,7 @@ async fn completed(download: &Download) -> Option<Arc<Archive>> {
 /// Starts the early fetches of the plan, and removes the archives that neither the plan nor a
 /// pipeline wants. Blocking.
 fn sweep(state: &Arc<State>) {
-    // Until a server has spoken, an agent that was restarted keeps all its pieces.
+    // A restarted agent keeps all its pieces until a server has sent a plan.
     let Some(plan) = state.plan.borrow().clone() else { return };
     let (_disk, is_unpacked) = (lock(&state.disk), &state.options.is_unpacked);
     let desired = lock(&state.desired).clone();
@@ -174,7 +176,8 @@ fn sweep(state: &Arc<State>) {
     for (_, planned) in plan.artifacts() {
         let (digest, is_unpacked) =
             (planned.artifact.digest, is_unpacked(&planned.pipeline, planned.artifact.digest));
-        // An archive that is unpacked already is still offered to the neighbors.
+        // An archive that is already unpacked is still offered to the neighbors, if its file
+        // exists.
         let is_wanted = !is_unpacked || state.folder.file_of(digest).exists();
         let mut downloads = lock(&state.downloads);
         let is_complete = is_wanted
@@ -184,7 +187,7 @@ fn sweep(state: &Arc<State>) {
                 .is_complete();
         *complete.entry(planned.rollout).or_insert(true) &= is_unpacked || is_complete;
     }
-    // Said again with every plan, since a new session may be with another server.
+    // Report this again with every plan, because a new session may be with another server.
     for (rollout, _) in complete.into_iter().filter(|(_, is_complete)| *is_complete) {
         state.news.add(Some(rollout), |report| report.is_complete = true);
     }

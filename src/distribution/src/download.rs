@@ -1,5 +1,6 @@
-//! The task that fetches one artifact: at once if a pipeline waits for it, and otherwise only while
-//! no pipeline waits for another. Must not know where pieces come from.
+//! The task that fetches one artifact. It fetches immediately if a pipeline is waiting for the
+//! artifact. Otherwise it fetches only while no pipeline is waiting for another artifact. It must
+//! not depend on where pieces come from.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -14,7 +15,8 @@ use super::{
 use swell_model::distribution::{ArtifactRef, Urgency};
 use swell_system::error_chain::chain;
 
-/// The pause after an early fetch failed, unless a pipeline comes to need the artifact sooner.
+/// Delay before a failed early fetch is retried. The retry comes sooner if a pipeline starts to
+/// need the artifact.
 const EARLY_RETRY_AFTER: Duration = Duration::from_secs(15);
 
 /// Starts the task for `artifact`.
@@ -62,7 +64,7 @@ async fn keep_complete(
             let _turn = if is_needed { None } else { state.early_turns.acquire().await.ok() };
             exchange::complete(state, download, &archive, !is_needed).await?;
         }
-        // The sweep reports the rollouts that now lack nothing.
+        // Wake the sweep, which reports the rollouts whose artifacts are now complete.
         state.sweep_due.notify_one();
         drop(pieces.wait_for(|pieces| !pieces.is_complete()).await);
     }

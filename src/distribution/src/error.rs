@@ -1,4 +1,4 @@
-//! Why an artifact did not arrive. Knows nothing of what is tried next.
+//! The errors of fetching an artifact.
 
 use std::path::PathBuf;
 
@@ -14,13 +14,13 @@ pub enum FetchError {
     /// One source failed. Another one, or a later attempt, may succeed.
     #[error("failed to fetch from {name}")]
     Source { name: String, source: SourceError },
-    /// The manifest is the one that the release names, and is invalid.
+    /// The manifest has the digest that the release names, but is invalid.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
-    /// The manifest is the one that the release names, and does not describe its archive.
+    /// The manifest has the digest that the release names, but describes another archive.
     #[error("the manifest of {0} describes another archive")]
     WrongManifest(Digest),
-    /// The archive and its contents do not fit.
+    /// The archive and its unpacked contents do not fit on the disk.
     #[error(
         "the release needs {needed} on the disk of {}, which has {available} beyond its reserve ({} free of {})",
         folder.display(), ByteSize(space.free), ByteSize(space.capacity)
@@ -35,7 +35,7 @@ pub enum FetchError {
 /// The failure of one request.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// No connection could be made, or the other side has another key.
+    /// No connection could be made, or the other side has an unexpected key.
     #[error("the connection could not be made")]
     Unreachable(#[source] reqwest::Error),
     #[error("the connection broke, or the answer took too long")]
@@ -46,13 +46,13 @@ pub enum SourceError {
     Busy,
     #[error("it fell silent")]
     Silent,
-    /// A manifest or a piece does not have the hash that it must have.
+    /// A manifest or a piece does not match its expected hash.
     #[error("it sent bytes that do not match their SHA-256")]
     WrongBytes,
 }
 
 impl FetchError {
-    /// The failure of the source, unless the fault lies with this machine or with the artifact.
+    /// The source's error, or `None` if the fault lies with this machine or with the artifact.
     pub fn of_source(&self) -> Option<&SourceError> {
         if let Self::Source { source, .. } = self { Some(source) } else { None }
     }

@@ -1,5 +1,5 @@
-//! Makes the requests that the selector chooses, and tells it what neighbors announce and how
-//! requests end. Decides nothing itself.
+//! Sends the requests that the selector chooses, and feeds it the neighbors' announcements and the
+//! outcomes of requests. The selector makes all the decisions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,24 +26,28 @@ use swell_model::distribution::{
 };
 use swell_system::error_chain::chain;
 
-/// The selector is asked at least this often, for what falls due by time alone.
+/// Maximum interval between polls of the selector, so that its time-based decisions are carried
+/// out.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Requests to the servers that may fail, without any piece arriving in between, before the attempt
+/// Failed requests to the servers, with no piece arriving in between, after which the attempt
 /// fails.
 const UPSTREAM_FAILURES_MAX: u32 = 4;
 
-/// The first and the longest pause before a neighbor is asked again for its announcements.
+/// Initial and maximum delay before reconnecting to a neighbor's announcements.
 const LISTEN_AGAIN_AFTER: (Duration, Duration) =
     (Duration::from_millis(50), Duration::from_secs(2));
 
-/// Announcements that wait for the selector. Beyond that, neighbors are not read.
+/// Maximum announcements queued for the selector. While the queue is full, the neighbors' streams
+/// are not read.
 const ANNOUNCEMENTS_MAX: usize = 64;
 
-/// A neighbor that sends more at once is flooding: the longest bitmap has 512 bytes.
+/// A neighbor that sends more than this many bytes at once is flooding. The longest bitmap has 512
+/// bytes.
 const CHUNK_BYTES_MAX: usize = 4096;
 
-/// The pieces of a neighbor, by its target number. None if no connection to it can be made.
+/// A neighbor's target number and the pieces that it has. The pieces are `None` if the neighbor is
+/// unreachable.
 type Announcement = (u32, Option<PieceSet>);
 
 /// The parts that every request of one artifact needs. Cheap to clone.
@@ -138,8 +142,8 @@ impl Exchange {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// Takes role, neighbors and caches from the present plan. An artifact that is in no plan is
-    /// fetched from upstream.
+    /// Updates the role, neighbors and caches from the current plan. An artifact that is not in the
+    /// plan is fetched from upstream.
     fn follow_plan(&mut self) {
         let Transfers { state, download, .. } = self.transfers.clone();
         let (plan, digest, dropped) =
@@ -268,11 +272,12 @@ impl Exchange {
         match outcome {
             Outcome::Received => self.upstream_failures = 0,
             Outcome::Failed => {
-                // Failures of caches lead to the servers, so only theirs count.
+                // Count only failures of servers, because a failure of a cache just falls back to
+                // the servers.
                 let are_servers =
                     self.sources(request.source).iter().any(|source| source.target.is_none());
                 self.upstream_failures += u32::from(are_servers);
-                // The source may have been dropped.
+                // The source may have been dropped for sending wrong bytes.
                 self.follow_plan();
             }
             Outcome::Busy => {}
@@ -282,8 +287,8 @@ impl Exchange {
 }
 
 impl Transfers {
-    /// Fetches one piece, and reports how that went. Drops a cache or a neighbor that sends wrong
-    /// bytes.
+    /// Fetches one piece, and reports the outcome. A cache or neighbor that sends wrong bytes is no
+    /// longer used for this artifact.
     async fn copy(&self, source: Remote, piece: u32) -> Result<FetchedBytes, FetchError> {
         let (digest, copied) = (
             self.archive.artifact.digest,
@@ -307,8 +312,8 @@ impl Transfers {
         copied
     }
 
-    /// Follows the pieces of a neighbor until `stop`. The first attempt outlives `stop`, so that
-    /// even a short fetch finds a blocked port.
+    /// Listens to a neighbor's announcements until `stop`. The first connection attempt continues
+    /// after `stop`, so that even a short fetch detects a blocked port.
     async fn listen(
         self,
         target: u32,
@@ -343,7 +348,7 @@ impl Transfers {
     }
 }
 
-/// Passes the newest bitmap of `stream` on, until the stream ends.
+/// Forwards the newest bitmap of `stream` to the selector, until the stream ends.
 async fn forward(
     mut stream: reqwest::Response,
     target: u32,
@@ -360,7 +365,8 @@ async fn forward(
             announce.send((target, Some(PieceSet::from_bytes(total, newest)))).await.ok();
         }
         buffer.drain(..whole);
-        // A neighbor that floods is read no more than twice as fast as an honest one writes.
+        // Limit the rate, so that a flooding neighbor is read at most twice as fast as an honest
+        // one writes.
         sleep(Duration::from_millis(ANNOUNCE_EVERY_MS / 2)).await;
     }
 }

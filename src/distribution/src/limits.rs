@@ -1,4 +1,4 @@
-//! Bounds on what other machines can make this one do. Knows nothing of HTTP.
+//! Rate limits and quotas on the work that other machines can cause on this one.
 
 use std::{
     collections::HashMap,
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use swell_model::units::ByteSize;
 
-/// Time for one piece of 1 to 16 MiB, on both sides.
+/// Timeout for transferring one piece of 1 to 16 MiB. Both the sender and the receiver apply it.
 pub(crate) const PIECE_WITHIN: Duration = Duration::from_secs(60);
 
 /// Sending may catch up by this much after a delay, so that a coarse timer does not lower the rate.
@@ -46,13 +46,13 @@ impl Pacer {
     }
 }
 
-/// Bounds how many places each holder has at once, so that no single one takes them all.
+/// Limits how many slots each holder can have at once, so that no single holder takes them all.
 pub(crate) struct Quota<K> {
     each_max: usize,
     taken: Arc<Mutex<HashMap<K, usize>>>,
 }
 
-/// One place of a [`Quota`], until it is dropped.
+/// One slot of a [`Quota`]. It is released when dropped.
 pub(crate) struct Place<K: Eq + Hash> {
     holder: K,
     taken: Arc<Mutex<HashMap<K, usize>>>,
@@ -63,7 +63,7 @@ impl<K: Eq + Hash + Copy> Quota<K> {
         Self { each_max, taken: Arc::default() }
     }
 
-    /// None if `holder` has all that it may have.
+    /// Takes a slot for `holder`. Returns `None` if the holder has reached its limit.
     pub fn take(&self, holder: K) -> Option<Place<K>> {
         let mut taken = lock(&self.taken);
         let count = taken.entry(holder).or_default();

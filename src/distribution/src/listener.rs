@@ -1,5 +1,5 @@
-//! Accepts connections on the peer port, within bounds, and learns the key of each. Must not know
-//! what is asked on them.
+//! Accepts connections on the peer port, enforces limits on them, and determines each client's key.
+//! It must not depend on the requests that the connections carry.
 
 use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -18,34 +18,34 @@ use super::{answers::Answers, limits::Quota, state::Options};
 use swell_security::certificate::PublicKey;
 use swell_system::sockets;
 
-/// The most connections of a target's peer port, and of a cache's.
+/// Maximum connections on the peer port of a target, and of a cache.
 const CONNECTIONS_MAX: (usize, usize) = (512, 4096);
 
 /// The most connections from one address.
 const CONNECTIONS_EACH_MAX: usize = 64;
 
-/// A connection keeps its place for at least this long. So the bounds on connections also bound the
-/// handshakes of each second.
+/// Minimum time for which a connection occupies its slot. The limits on connections then also limit
+/// the handshakes per second.
 const PLACE_KEPT_FOR: Duration = Duration::from_secs(1);
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 
-/// Time after which a connection is closed that sends no request, or that takes no bytes.
+/// Timeout after which a connection is closed if it sends no request or reads no bytes.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 
-/// The largest head of a request, and the most that is buffered for an answer.
+/// Maximum size of a request's headers and of the response buffer, in bytes.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// The most unsent bytes in the kernel. Without this bound it would take whole pieces, and the
-/// bound on uploads would mean nothing.
+/// Maximum unsent bytes in the kernel's buffer. Without this limit the kernel would accept whole
+/// pieces, which would defeat the limit on uploads.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// The pause after the port could not be opened.
+/// Delay before another attempt to open the port.
 const LISTEN_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// After so many connections that were refused, or could not be accepted, comes a pause. That keeps
-/// a flood from taking a processor. With a pause after each, honest neighbors would wait in the
-/// kernel behind the flood until they give up.
+/// Number of refused or failed connections after which the listener pauses. The pause keeps a flood
+/// from occupying a processor. With a pause after every connection, honest neighbors would time out
+/// in the kernel's backlog behind the flood.
 const REFUSALS_AT_ONCE: u32 = 32;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(1);
 

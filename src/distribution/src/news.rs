@@ -1,5 +1,5 @@
-//! The reports that wait for the agent's session. They are merged while they wait, so they stay
-//! small.
+//! The reports that are waiting to be sent over the agent's session. Pending reports on the same
+//! rollout are merged, which keeps the queue small.
 
 use std::{collections::VecDeque, sync::Mutex};
 
@@ -8,8 +8,8 @@ use tokio::sync::Notify;
 use super::limits::lock;
 use swell_model::{distribution::FetchReport, ids::RolloutId};
 
-/// The most rollouts with a waiting report, and the most machines of each list in a report. Beyond
-/// that the oldest are forgotten.
+/// Maximum number of rollouts with a pending report, and of machines in each list of a report.
+/// Beyond it, the oldest report is dropped, and a list is truncated.
 const LISTED_MAX: usize = 64;
 
 #[derive(Default)]

@@ -1,5 +1,4 @@
-//! One source of pieces, which is a server, a cache or a neighbor. None of them is trusted. Knows
-//! nothing of which one to ask.
+//! The client for one source of pieces: a server, a cache or a neighbor. No source is trusted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,17 +21,18 @@ use swell_security::PeerKey;
 /// The header in which a target gives its name to a cache.
 pub(crate) const TARGET_HEADER: &str = "swell-target";
 
-/// Time for a connection and its handshake. A firewall that drops packets costs this much.
+/// Timeout for connecting, including the handshake. A firewall that drops packets causes a delay
+/// this long.
 const CONNECT_WITHIN: Duration = Duration::from_secs(4);
 
-/// Time for which an unused connection is kept. The peer port closes it later than this.
+/// How long an idle connection is kept. This is shorter than the peer port's own idle timeout.
 const IDLE_FOR: Duration = Duration::from_secs(10);
 
-/// Time without a byte after which a request fails. A machine that lost its power closes no
-/// connection.
+/// Idle timeout of a request. It is needed because a machine that loses power does not close its
+/// connections.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A target that has proved its key to a cache.
+/// A target that has authenticated to a cache with its key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Reader {
     pub name: TargetName,
@@ -41,9 +41,9 @@ pub(crate) struct Reader {
 
 #[derive(Clone)]
 enum Kind {
-    /// A cache names the reader for which it asks.
+    /// A server. A cache that asks a server names the reader on whose behalf it asks.
     Server(Option<Reader>),
-    /// The asking target gives its own name.
+    /// A cache. The requesting target sends its own name.
     Cache(TargetName),
     Neighbor,
 }
@@ -51,9 +51,9 @@ enum Kind {
 /// A source with its connections. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Remote {
-    /// The name of its target, or the address of a server.
+    /// The name of the source's target, or the address of a server.
     pub name: String,
-    /// The number of its target. None for a server.
+    /// The number of the source's target. `None` for a server.
     pub target: Option<u32>,
     kind: Kind,
     base_url: String,
@@ -71,12 +71,12 @@ impl Remote {
         }
     }
 
-    /// None if no HTTP client can be made.
+    /// Creates the client for a cache. Returns `None` if the HTTP client cannot be built.
     pub fn cache(key: &PeerKey, cache: &Peer, own_name: TargetName) -> Option<Self> {
         Self::agent(key, cache, "cache", Kind::Cache(own_name))
     }
 
-    /// None if no HTTP client can be made.
+    /// Creates the client for a neighbor. Returns `None` if the HTTP client cannot be built.
     pub fn neighbor(key: &PeerKey, neighbor: &Peer) -> Option<Self> {
         Self::agent(key, neighbor, "swarm", Kind::Neighbor)
     }
@@ -98,8 +98,8 @@ impl Remote {
         })
     }
 
-    /// Fetches a piece into `archive`, and before it the manifest if that is still missing. Returns
-    /// the piece's size under this source.
+    /// Fetches a piece into `archive`, after fetching the manifest if that is still missing.
+    /// Returns the piece's size, attributed to this kind of source.
     pub async fn copy_piece(
         &self,
         archive: &Arc<Archive>,
@@ -135,7 +135,7 @@ impl Remote {
             .map_err(|error| self.failed(error))
     }
 
-    /// Asks a server whether its reader may have the artifact.
+    /// Asks a server whether this client's reader may have the artifact.
     pub async fn permits(&self, digest: Digest) -> Result<bool, FetchError> {
         match send(self.request(Method::HEAD, digest, "manifest", false)).await {
             Ok(_) => Ok(true),

@@ -1,5 +1,5 @@
-//! The options of distribution, and the state that its tasks share. Must not know how those tasks
-//! work.
+//! The options of distribution, and the state that its tasks share. This module must not depend on
+//! how those tasks work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ use swell_model::{
 use swell_security::PeerKey;
 use swell_session::Servers;
 
-/// Artifacts that are fetched early at once. Each takes two connections to every neighbor.
+/// Maximum number of concurrent early fetches. Each takes two connections to every neighbor.
 const EARLY_AT_ONCE: usize = 4;
 
 /// Says whether a pipeline has an artifact unpacked on this target. It may block.
@@ -38,26 +38,27 @@ pub struct Options {
     pub name: TargetName,
     pub key: PeerKey,
     pub servers: Servers,
-    /// The agent's data folder. Archives are kept in `archives/`, and those of a cache in `cache/`.
+    /// The agent's data directory. Archives are kept in `archives/`, and a regional cache keeps its
+    /// own in `cache/`.
     pub data_dir: PathBuf,
     /// Space that stays free on the disk of `data_dir`.
     pub reserve: ByteSize,
     /// The address of the peer port. None turns it off.
     pub listen: Option<SocketAddr>,
-    /// The most bytes a second that it sends to other agents.
+    /// Maximum bytes per second that this agent sends to other agents.
     pub upload_rate: ByteSize,
-    /// The size of its store, if it is a regional cache.
+    /// The capacity of the store, if this agent is a regional cache.
     pub cache: Option<ByteSize>,
-    /// An artifact that is unpacked already is not fetched early.
+    /// Checks whether an artifact is already unpacked, in which case it is not fetched early.
     pub is_unpacked: IsUnpacked,
 }
 
 /// One artifact that is planned or needed. A task fetches it until `stop`.
 pub(crate) struct Download {
     pub artifact: ArtifactRef,
-    /// None until the archive has its space on the disk.
+    /// `None` until the archive's disk space is allocated.
     pub archive: watch::Sender<Option<Arc<Archive>>>,
-    /// The error of the last attempt that somebody waited for.
+    /// The error of the last attempt that a pipeline was waiting for.
     pub failure: watch::Sender<Option<Arc<FetchError>>>,
     /// The neighbors and caches that sent wrong bytes of this artifact.
     pub dropped: Mutex<BTreeSet<u32>>,
@@ -75,9 +76,9 @@ pub(crate) struct State {
     pub options: Options,
     pub upstream: Upstream,
     pub folder: Folder,
-    /// Held while files of `folder` are made or removed. Locked before `downloads`.
+    /// Held while files in `folder` are created or removed. Take it before `downloads`.
     pub disk: Mutex<()>,
-    /// None until a server has sent one.
+    /// The current plan, or `None` until a server has sent one.
     pub plan: watch::Sender<Option<Arc<DistributionPlan>>>,
     /// The artifacts of the releases that should run.
     pub desired: Mutex<Vec<(PipelineName, Digest)>>,
@@ -110,7 +111,7 @@ impl State {
         }
     }
 
-    /// The present plan; an empty one before a server has sent any.
+    /// The current plan, or an empty one if no server has sent any yet.
     pub fn present_plan(&self) -> Arc<DistributionPlan> {
         self.plan.borrow().clone().unwrap_or_default()
     }
@@ -120,8 +121,8 @@ impl State {
         self.present_plan().entries(digest).next().map(|(_, planned)| planned.rollout)
     }
 
-    /// Ends the downloads that nobody needs and that `is_planned` does not keep. Removes every
-    /// archive that then has no download and is not `spared`. The caller holds `disk`. Blocking.
+    /// Cancels each download that no pipeline needs, unless it `is_planned`. Then removes every
+    /// archive that has no download and is not `spared`. The caller must hold `disk`. Blocking.
     pub fn remove_unless(
         &self,
         is_planned: impl Fn(Digest) -> bool,
@@ -141,8 +142,9 @@ impl State {
             .for_each(|digest| self.folder.remove(*digest));
     }
 
-    /// Runs `work` on the folder. If it lacks space and `is_needed`, the archives that were only
-    /// fetched early give theirs up, provided that this is enough. Blocking.
+    /// Runs `work` on the archive directory. If `work` runs out of space and `is_needed` is set,
+    /// removes the archives that were only fetched early and tries again. Nothing is removed unless
+    /// that would free enough space. Blocking.
     pub fn with_space<T>(
         &self,
         is_needed: bool,

@@ -1,5 +1,4 @@
-//! Tries several caches or servers in turn, and remembers which of them failed lately. Knows
-//! nothing of what is asked.
+//! Tries several caches or servers in turn, and remembers which of them failed recently.
 
 use std::{
     collections::BTreeMap,
@@ -14,8 +13,8 @@ use super::{
 };
 use swell_session::Servers;
 
-/// The first and the longest time for which a source that failed is tried last. It doubles with
-/// each further failure.
+/// Initial and maximum time for which a failed source is tried last. The time doubles with each
+/// further failure.
 const PASSED_OVER_FOR: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 #[derive(Default)]
@@ -24,10 +23,10 @@ struct Health {
     passed_over_until: Option<Instant>,
 }
 
-/// The way to the machines that have every piece.
+/// Access to the caches and servers, which can supply every piece.
 pub(crate) struct Upstream {
     servers: Servers,
-    /// By the name of the source. Only sources whose last answer was a failure have an entry.
+    /// The failure history by source name. Only sources whose last request failed have an entry.
     health: Mutex<BTreeMap<String, Health>>,
 }
 
@@ -36,7 +35,8 @@ impl Upstream {
         Self { servers, health: Mutex::default() }
     }
 
-    /// The servers, that of the session first. A cache names the `reader` for which it asks.
+    /// The servers, starting with the one that has the agent's session. A cache passes the `reader`
+    /// on whose behalf it asks.
     pub fn servers(&self, reader: Option<&Reader>) -> impl Iterator<Item = Remote> {
         self.servers
             .urls()
@@ -44,8 +44,8 @@ impl Upstream {
             .map(move |url| Remote::server(self.servers.http(), url, reader.cloned()))
     }
 
-    /// Makes `request` of each of `sources` until one succeeds or is busy. Otherwise it returns the
-    /// error of the last one.
+    /// Sends `request` to each of `sources` in turn, until one succeeds or is busy. If all fail,
+    /// returns the last error.
     pub async fn ask<T, F: Future<Output = Result<T, FetchError>>>(
         &self,
         mut sources: Vec<Remote>,

@@ -1,5 +1,5 @@
-//! The access log: one line of JSON for each request, written by a thread of its own so that no
-//! request waits for a disk.
+//! The access log: one line of JSON for each request. A dedicated thread writes it, so no request
+//! waits for the disk.
 
 use std::{
     fs::{self, File},
@@ -20,13 +20,13 @@ use serde::Serialize;
 
 use swell_model::{ids::ReleaseId, routing::table::ServiceKey};
 
-/// The most lines that wait to be written. Further ones are dropped and counted.
+/// Maximum number of queued lines. Further lines are dropped and counted.
 const WAITING_MAX: usize = 16_384;
 
-/// The most bytes of a text that a client chose.
+/// Maximum logged length of a client-controlled string, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// One request. It has no query, which may hold secrets.
+/// The log line of one request. It omits the query string, which may hold secrets.
 #[derive(Debug, Serialize)]
 pub struct Line {
     time: String,
@@ -35,9 +35,9 @@ pub struct Line {
     host: String,
     path: String,
     status: u16,
-    /// The length of the answer's body, if its head says that.
+    /// The length of the response body, if `Content-Length` gives it.
     bytes: Option<u64>,
-    /// The time until the head of the answer.
+    /// Milliseconds until the response headers were ready.
     ms: f64,
     pub service: Option<ServiceKey>,
     pub release: Option<ReleaseId>,
@@ -48,7 +48,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// The line of a request that has just come.
+    /// Starts the line for a request that has just arrived.
     pub fn begin<B>(request: &Request<B>, client: IpAddr) -> Self {
         let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
         let field = |name| {
@@ -75,7 +75,7 @@ impl Line {
     }
 }
 
-/// The writer ends when all clones are dropped.
+/// A handle to the access log. The writer thread exits when all clones are dropped.
 #[derive(Debug, Clone)]
 pub struct AccessLog {
     lines: SyncSender<Line>,
@@ -83,7 +83,7 @@ pub struct AccessLog {
 }
 
 impl AccessLog {
-    /// Appends to the file at `path`, or with `-` to standard output.
+    /// Appends to the file at `path`, or writes to standard output if `path` is `-`.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         let file = (path != Path::new("-")).then(|| append(&path)).transpose()?;
         let ((lines, waiting), dropped) = (sync_channel(WAITING_MAX), Arc::<AtomicU64>::default());
@@ -94,7 +94,7 @@ impl AccessLog {
         Ok(Self { lines, dropped })
     }
 
-    /// Completes `line` by its answer, and hands it to the writer.
+    /// Completes `line` from the response, and queues it for the writer.
     pub fn add<B>(&self, line: Line, answer: &Response<B>) {
         let bytes = answer
             .headers()
@@ -130,7 +130,7 @@ fn write(waiting: &Receiver<Line>, path: &Path, mut file: Option<File>, dropped:
         let text = lines.join("\n") + "\n";
         let inode = |found: io::Result<fs::Metadata>| found.ok().map(|found| found.ino());
         let written = match &mut file {
-            // Another file has its path now, or none, as after logrotate.
+            // Reopen the file if it was moved or deleted, for example by logrotate.
             Some(file) if inode(file.metadata()) != inode(fs::metadata(path)) => append(path)
                 .and_then(|new| {
                     *file = new;

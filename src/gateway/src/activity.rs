@@ -1,6 +1,5 @@
-//! Whether an HTTP/2 connection is in use. Its client can answer pings for ever, while it asks
-//! nothing or reads no answer; over HTTP/1 the time limits of heads and of TCP end both. Knows
-//! nothing of routes.
+//! Detects an unused HTTP/2 connection. A client can keep answering pings forever while it sends no
+//! request or reads no response. In HTTP/1, the header and TCP timeouts already cover both cases.
 
 use std::{
     pin::Pin,
@@ -21,22 +20,24 @@ use super::{body::BoxError, endpoint::now_ms, response_body::ResponseBody};
 #[derive(Debug, Default)]
 pub struct Activity {
     open: AtomicUsize,
-    /// Of these, how many do not wait for the client to read. They have time limits of their own.
+    /// Number of open requests that are not waiting for the client to read. Those requests have
+    /// their own timeouts.
     working: AtomicUsize,
-    /// When the client last got a part of an answer, as [`now_ms`].
+    /// When the client last received part of a response, on the clock of [`now_ms`].
     moved_ms: AtomicU64,
 }
 
 impl Activity {
-    /// Counts a request until its answer is dropped.
+    /// Counts a request until its response is dropped.
     pub fn begin(self: &Arc<Self>) -> OpenRequest {
         self.open.fetch_add(1, SeqCst);
         self.working.fetch_add(1, SeqCst);
         OpenRequest { activity: Arc::clone(self), is_working: true }
     }
 
-    /// Returns once, counted from now, there was no request for `without_requests`, or only answers
-    /// that were not read for `unread`. It is late by a quarter of the shorter time at most.
+    /// Returns once the connection has had no request for `without_requests`, or only unread
+    /// responses for `unread`. Time before this call does not count. May return late by up to a
+    /// quarter of the shorter duration.
     pub async fn until_unused(&self, without_requests: Duration, unread: Duration) {
         let began_ms = now_ms();
         loop {
@@ -62,7 +63,7 @@ pub struct OpenRequest {
 }
 
 impl OpenRequest {
-    /// The body of its answer, whose head is ready.
+    /// Wraps the response body, once the response headers are ready.
     pub fn answer(mut self, body: ResponseBody) -> CountedBody {
         self.set_working(false);
         CountedBody { body, request: self }
@@ -86,8 +87,8 @@ impl Drop for OpenRequest {
     }
 }
 
-/// A body that tells [`Activity`] who it waits for: it is asked for a frame only once the client
-/// has room for one.
+/// A body that tells [`Activity`] whether it is waiting for the instance or for the client. This
+/// works because a body is polled only when the client has room for another frame.
 #[derive(Debug)]
 pub struct CountedBody {
     body: ResponseBody,

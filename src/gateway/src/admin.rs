@@ -1,5 +1,5 @@
-//! The admin endpoints of a gateway: `/livez`, `/readyz`, `/metrics` (Prometheus text format 0.0.4)
-//! and `/routes` (the table in force, as JSON). Reads only; knows nothing of forwarding.
+//! The read-only admin endpoints of a gateway: `/livez`, `/readyz`, `/metrics` (Prometheus text
+//! format 0.0.4) and `/routes` (the current routing table, as JSON).
 
 use std::{
     fmt::Display,

@@ -1,16 +1,17 @@
-//! Which instance gets a request: own zone first, then own region, the less loaded of two random
-//! ones, an ejected one only when no other is left. Knows nothing of HTTP or of arms.
+//! Chooses the instance for a request. Instances in the gateway's zone come first, then those in
+//! its region. Among the nearest, the less loaded of two random instances wins. An ejected instance
+//! is used only if no other is left.
 //!
-//! Two random choices: Mitzenmacher, *The Power of Two Choices in Randomized Load Balancing*, 2001.
-//! It spreads load almost as well as comparing all of them, and many gateways do not all choose the
-//! same one.
+//! Two random choices (Mitzenmacher, *The Power of Two Choices in Randomized Load Balancing*, 2001)
+//! spread load almost as well as comparing all instances. They also keep many gateways from
+//! choosing the same instance at once.
 
 use std::{net::SocketAddr, sync::Arc};
 
 use super::{endpoint::Endpoint, measure::ReleaseMeter};
 use swell_model::{ids::ReleaseId, routing::table::Instance};
 
-/// The location of a gateway. A part is empty if the gateway names none.
+/// The location of a gateway. A field is empty if it is not configured.
 #[derive(Debug, Clone, Default)]
 pub struct Place {
     pub region: String,
@@ -44,7 +45,7 @@ impl Place {
 pub struct Candidate {
     pub release: Arc<ReleaseId>,
     pub endpoint: Arc<Endpoint>,
-    /// Counts of the release.
+    /// The request counters of the instance's release.
     pub meter: Arc<ReleaseMeter>,
     /// Whether its target is lost.
     pub is_lost: bool,
@@ -52,7 +53,7 @@ pub struct Candidate {
     pub is_new: bool,
 }
 
-/// A pool of instances, by [`Distance`].
+/// A pool of instances, grouped by [`Distance`].
 #[derive(Debug, Default)]
 pub struct Candidates([Vec<Arc<Candidate>>; 3]);
 
@@ -73,8 +74,8 @@ impl Candidates {
     }
 }
 
-/// Chooses as [`pick_untried`] does, or else an instance that was tried before. `None` only if all
-/// pools are empty.
+/// Like [`pick_untried`], but falls back to an instance that was already tried. Returns `None` only
+/// if all pools are empty.
 pub fn pick<'p>(
     pools: &[&'p Candidates],
     tried: &[SocketAddr],
@@ -83,9 +84,9 @@ pub fn pick<'p>(
     pick_untried(pools, tried, now_ms).or_else(|| pick_among(pools, |_| true))
 }
 
-/// Chooses an instance that is not among `tried`, preferring earlier pools. Ejected instances are
-/// used when no other is left, so the last one stays in use. A retry avoids lost targets: most of
-/// them may be gone.
+/// Chooses an instance that is not in `tried`, preferring earlier pools. An ejected instance is
+/// used if no other is left, so the last instance always stays in use. A retry avoids instances on
+/// lost targets, because most of those may be gone.
 pub fn pick_untried<'p>(
     pools: &[&'p Candidates],
     tried: &[SocketAddr],
@@ -116,7 +117,7 @@ fn less_loaded_of_two(
     if allowed(&list[first]) && allowed(&list[second]) {
         return Some(less_loaded(&list[first], &list[second]));
     }
-    // All are compared only when a draw met one that is not allowed.
+    // Filter the whole list only if a random draw hit an instance that is not allowed.
     let rest: Vec<&Arc<Candidate>> = list.iter().filter(|c| allowed(c)).collect();
     match rest.len() {
         0 => None,

@@ -1,5 +1,5 @@
-//! A client's body on its way to an instance: bounded, timed, and kept whole for another attempt
-//! until it is read. Knows nothing of routes or retries.
+//! A client's request body on its way to an instance. The body has a size limit and an idle
+//! timeout. Until an attempt starts reading it, it remains available for another attempt.
 
 use std::{
     pin::Pin,
@@ -23,7 +23,7 @@ use super::{
 /// Any error of a body.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a body ended before its end.
+/// Why a body ended early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     #[error("the body is longer than the gateway accepts; send less or raise `request_body_max`")]
@@ -31,12 +31,12 @@ pub enum BodyError {
     /// Nothing arrived for longer than `idle_timeout`.
     #[error("the body stalled for too long; send faster or raise `idle_timeout`")]
     Stalled,
-    /// Its sender closed the connection or sent what is not a body.
+    /// The sender closed the connection or sent invalid data.
     #[error("the body broke off: its sender closed the connection or sent invalid data")]
     BrokenOff,
 }
 
-/// Wakes up when a body has stalled for too long. Costs nothing while frames are ready.
+/// An idle timer for a body. It costs nothing while frames are ready.
 #[derive(Debug)]
 pub struct Idle {
     limit: Duration,
@@ -49,13 +49,13 @@ impl Idle {
         Self { limit, sleep: None }
     }
 
-    /// Polled when there is no frame; ready when the time is over.
+    /// Call this when no frame is available. It is ready once the timeout has passed.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let limit = self.limit;
         self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(cx)
     }
 
-    /// Called when a frame has come.
+    /// Restarts the timeout. Call this when a frame has arrived.
     pub fn reset(&mut self) {
         self.sleep = None;
     }
@@ -78,9 +78,9 @@ pub struct ClientBody {
 /// The time that an upload has spent waiting for its client.
 #[derive(Debug, Default)]
 struct Waiting {
-    /// When the present wait began, as [`now_us`].
+    /// When the current wait began, on the clock of [`now_us`].
     since_us: Option<u64>,
-    /// The sum of the waits that are over.
+    /// The total of the earlier waits, in microseconds.
     earlier_us: u64,
 }
 
@@ -91,8 +91,7 @@ impl Waiting {
 }
 
 impl ClientBody {
-    /// A body of which at most `bytes_max` bytes are passed on and which may stall for
-    /// `idle_limit`.
+    /// Wraps `body` with a size limit of `bytes_max` and an idle timeout of `idle_limit`.
     pub fn new(body: Incoming, bytes_max: u64, idle_limit: Duration) -> Arc<Self> {
         let size = body.size_hint();
         Arc::new(Self {
@@ -107,18 +106,18 @@ impl ClientBody {
         })
     }
 
-    /// Whether no attempt has read any of it.
+    /// Whether no attempt has started reading the body.
     pub fn is_untouched(&self) -> bool {
         lock(&self.untouched).is_some()
     }
 
-    /// Whether it was read to its end.
+    /// Whether the body was read to its end.
     pub fn is_read(&self) -> bool {
         self.is_read.load(Relaxed)
     }
 
-    /// When the instance was last sent all that there is, as [`now_ms`]: the time of the last
-    /// frame, or now while the client owes the next.
+    /// The start of the response timeout, on the clock of [`now_ms`]. This is the time of the last
+    /// frame, or the current time while the client has yet to send the next frame.
     pub fn sent_ms(&self) -> u64 {
         let waits_for_client = lock(&self.waiting).since_us.is_some();
         if waits_for_client && self.failure().is_none() {
@@ -133,14 +132,14 @@ impl ClientBody {
         lock(&self.waiting).total_us(now_us())
     }
 
-    /// Notes that a frame came.
+    /// Records that a frame has arrived.
     fn moved(&self) {
         let (mut waiting, now_us) = (lock(&self.waiting), now_us());
         self.moved_ms.store(now_us / 1000, Relaxed);
         *waiting = Waiting { since_us: None, earlier_us: waiting.total_us(now_us) };
     }
 
-    /// Why it ended early, if it did.
+    /// Why the body ended early, if it did.
     pub fn failure(&self) -> Option<BodyError> {
         match self.failure.load(Relaxed) {
             1 => Some(BodyError::TooLong),
@@ -165,7 +164,7 @@ impl ClientBody {
 #[derive(Debug)]
 pub enum RequestBody {
     Empty,
-    /// In memory, so that every attempt sends the same.
+    /// Held in memory, so that every attempt can send it.
     Buffered(Option<Bytes>),
     /// Passed on as it arrives.
     Streamed(Box<Streamed>),
@@ -235,7 +234,8 @@ impl Streamed {
             Some(body) => body,
             none => match lock(&self.source.untouched).take() {
                 Some(body) => none.insert(body),
-                // Another attempt took it: this one must not look complete.
+                // Another attempt took the body. Fail, so that this attempt's body does not look
+                // complete.
                 None => return Poll::Ready(Some(Err(BodyError::BrokenOff))),
             },
         };

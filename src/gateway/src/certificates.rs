@@ -1,5 +1,5 @@
-//! The certificates that a gateway serves, chosen by the name that a client asks for. `keeper`
-//! knows where they come from.
+//! The certificates that a gateway serves, selected by the server name (SNI) that a client sends.
+//! `keeper` loads and refreshes them.
 
 pub mod keeper;
 
@@ -13,32 +13,35 @@ use rustls::{
 
 use swell_model::units::Timestamp;
 
-/// The path below which an authority asks for the answer to its challenge (RFC 8555, 8.3).
+/// The path prefix under which a certificate authority fetches the answer to its challenge (RFC
+/// 8555, 8.3).
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
-/// One source of a certificate, for metrics.
+/// The status of one certificate source, for metrics.
 #[derive(Debug, Clone)]
 pub struct Status {
-    /// The path of a file, or a host that the cluster orders for.
+    /// The path of a certificate file, or a host for which the cluster orders certificates.
     pub source: String,
-    /// The end of the certificate in use.
+    /// When the certificate in use expires.
     pub not_after: Timestamp,
-    /// Whether a person should look: its file cannot be used, or it ends soon.
+    /// Whether the certificate needs attention, because its file is unusable or it expires soon.
     pub has_problem: bool,
 }
 
 #[derive(Debug, Default)]
 struct Live {
-    /// By host name or wildcard.
+    /// Certificates by host name or wildcard.
     by_name: HashMap<String, Arc<CertifiedKey>>,
-    /// For clients that name no host: that of the first file.
+    /// The certificate for clients that send no server name. It comes from the first file.
     unnamed: Option<Arc<CertifiedKey>>,
-    /// The thumbprints of the cluster's accounts, by the hosts that it orders for.
+    /// The thumbprint of the cluster's ACME account, for each host that the cluster orders
+    /// certificates for.
     thumbprints: HashMap<String, String>,
     statuses: Vec<Status>,
 }
 
-/// The certificates in use. A change applies to the next handshake, and no connection is touched.
+/// The certificates in use. A change applies from the next handshake on, and does not affect open
+/// connections.
 #[derive(Debug, Default)]
 pub struct Certificates(ArcSwap<Live>);
 
@@ -52,8 +55,8 @@ impl Certificates {
             .cloned()
     }
 
-    /// The answer to a request for `path` at `host`, if it is the challenge of an order of this
-    /// cluster.
+    /// Returns the answer to an ACME challenge, if `path` is a challenge path and the cluster
+    /// orders certificates for `host`.
     pub fn challenge_answer(&self, host: &str, path: &str) -> Option<String> {
         let is_token = |token: &&str| {
             (1..=512).contains(&token.len())

@@ -1,6 +1,6 @@
-//! Streams for answers that come before the end of their request, such as a 401 to an upload.
-//! Whoever closes a connection with unread bytes resets it, and the other side then fails to write
-//! before it has read the answer (RFC 9112, 9.6).
+//! Stream wrappers for responses that are sent before the request has ended, such as a 401 to an
+//! upload. Closing a connection with unread bytes resets it. The other side then gets a write error
+//! before it has read the response (RFC 9112, 9.6).
 
 use std::{
     io::{self, ErrorKind, IoSlice},
@@ -19,11 +19,11 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-/// The longest time for which the rest of an upload is read and dropped.
+/// Maximum time spent reading and discarding the rest of an upload.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 
-/// A connection to an instance on which writing never fails because the instance has closed it.
-/// Reading then finds its answer, or the end.
+/// A connection to an instance that ignores write errors caused by the instance closing it. The
+/// next read then returns the instance's response, or the end of the stream.
 #[derive(Debug)]
 pub struct Answerable(pub TcpStream);
 
@@ -79,13 +79,13 @@ impl AsyncWrite for Answerable {
     }
 }
 
-/// A client's connection that, when it is shut down in the middle of an upload, reads on until the
-/// client closes it too.
+/// A client connection with a lingering close. If it is shut down during an upload, it keeps
+/// reading until the client closes too.
 #[derive(Debug)]
 pub struct Lingering<T> {
     io: T,
     is_uploading: Arc<AtomicBool>,
-    /// Set once its own side is shut down.
+    /// The deadline for lingering. Set once the write side is shut down.
     until: Option<Pin<Box<Sleep>>>,
 }
 

@@ -1,9 +1,9 @@
-//! `If-Modified-Since`, which the gateway answers in place of the instance. Knows nothing of
-//! releases.
+//! Evaluates `If-Modified-Since` in the gateway instead of the instance.
 //!
-//! Files have the time of their commit, which goes backward with a rollback and differs between the
-//! arms of a split. An instance would then call its older page "not modified", and browsers would
-//! keep the bad one. So only the very same date counts, as by default in nginx.
+//! Deployed files carry the time of their commit. That time goes backward with a rollback, and
+//! differs between the arms of a split. An instance would then report its older page as "not
+//! modified", and browsers would keep the bad page. The gateway therefore accepts only an exact
+//! match of the date, as nginx does by default.
 
 use hyper::{
     HeaderMap, Method, Response, StatusCode,
@@ -12,15 +12,15 @@ use hyper::{
 
 use super::response_body::ResponseBody;
 
-/// Removes the date from a request, and returns it if it decides the answer: an entity tag comes
-/// first (RFC 9110, 13.1.3).
+/// Removes `If-Modified-Since` from a request and returns its date. Returns `None` if the request
+/// also has an entity tag, which takes precedence (RFC 9110, 13.1.3).
 pub fn take_date(method: &Method, headers: &mut HeaderMap) -> Option<HeaderValue> {
     let date = matches!(*method, Method::GET | Method::HEAD)
         .then(|| headers.remove(header::IF_MODIFIED_SINCE))??;
     (!headers.contains_key(header::IF_NONE_MATCH)).then_some(date)
 }
 
-/// Turns `answer` into a 304 if it has the `date` of the client's copy.
+/// Turns `answer` into a 304 if its `Last-Modified` equals `date`, the date of the client's copy.
 pub fn apply(date: &HeaderValue, answer: &mut Response<ResponseBody>) {
     if answer.status() == StatusCode::OK
         && answer.headers().get(header::LAST_MODIFIED) == Some(date)

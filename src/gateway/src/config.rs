@@ -1,5 +1,5 @@
-//! Configuration of a gateway: listeners, servers, and every bound with the reason for its value.
-//! Knows nothing of the command line or of files.
+//! The configuration of a gateway: its listeners, its servers, and its limits with the reasons for
+//! their values. The caller parses the command line and reads the file.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -17,51 +17,53 @@ use swell_model::{
 };
 use swell_session::Servers;
 
-/// Configuration of a gateway. Every part has a default, but by default nothing is served.
+/// Configuration of a gateway. Every field has a default, but by default nothing is served.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GatewayConfig {
-    /// Shown to people; need not be unique.
+    /// Display name of the gateway. It need not be unique.
     pub name: String,
-    /// Instances of the same region are preferred, and the region's share of a split applies. Empty
-    /// for none.
+    /// The gateway's region, or empty for none. Instances in this region are preferred, and this
+    /// region's share of a split applies.
     pub region: String,
-    /// Instances of the same zone are preferred.
+    /// The gateway's zone. Instances in this zone are preferred.
     pub zone: String,
-    /// Where it accepts requests; at least one. The default is `127.0.0.1:7480`, routed by host.
+    /// Where the gateway accepts requests. At least one listener is required. The default is
+    /// `127.0.0.1:7480`, routed by host.
     #[serde(rename = "listener")]
     pub listeners: Vec<Listener>,
-    /// The services of listeners that route by host.
+    /// Maps hosts to services, for the listeners that route by host.
     #[serde(skip)]
     pub hosts: Hosts,
-    /// Address of the admin endpoints; `None` for none. Loopback unless set.
+    /// Address of the admin endpoints, or `None` to disable them. The default is on loopback.
     pub admin: Option<SocketAddr>,
-    /// File of the last table, so that the gateway serves after a restart without any server;
-    /// `None` to keep it in memory only.
+    /// File in which the last routing table is saved, so that a restarted gateway can serve without
+    /// any server. `None` keeps the table in memory only.
     pub table_file: Option<PathBuf>,
     /// Servers that send routes; `None` when tables are applied by the caller
     /// ([`super::TableHandle::apply`]).
     #[serde(skip)]
     pub servers: Option<Servers>,
-    /// Keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and `Forwarded` of
-    /// requests, for a gateway behind a load balancer that sets them. Otherwise they are replaced,
-    /// since any client could have written them.
+    /// Whether to keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and
+    /// `Forwarded` headers of requests. Set this for a gateway behind a load balancer that sets
+    /// them. Otherwise the headers are replaced, since any client could have forged them.
     pub trust_forwarded: bool,
-    /// PEM files of certificates, each with that of its key.
+    /// Pairs of PEM files: a certificate chain and its private key.
     #[serde(skip)]
     pub certificate_files: Vec<(PathBuf, PathBuf)>,
-    /// Folder in which the certificates in use are kept, sealed, for a restart. `None` to keep them
-    /// in memory only.
+    /// Directory in which the certificates in use are saved, encrypted, for a restart. `None` keeps
+    /// them in memory only.
     #[serde(skip)]
     pub data_dir: Option<PathBuf>,
-    /// Whether plain requests for a host that has a certificate are redirected to the first
-    /// listener with TLS.
+    /// Whether plain HTTP requests for a host that has a certificate are redirected to the first
+    /// TLS listener.
     #[serde(skip)]
     pub redirects: bool,
     /// File of the access log, or `-` for standard output.
     #[serde(skip)]
     pub access_log: Option<PathBuf>,
-    /// Sockets that listen already. Each takes the place of the listener with its address.
+    /// Inherited sockets that are already listening. Each is used for the listener with the same
+    /// address.
     #[serde(skip)]
     pub inherited: Arc<[TcpListener]>,
     pub limits: Limits,
@@ -94,7 +96,8 @@ impl Default for GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// Services whose routes it asks the servers for: at least those that requests can come for.
+    /// The services whose routes the gateway requests from the servers. They include every service
+    /// that a request can reach.
     pub fn serves(&self) -> ServedServices {
         if self.hosts.all_environments {
             return ServedServices::All;
@@ -109,10 +112,10 @@ impl GatewayConfig {
         )
     }
 
-    /// Checks what the types cannot say.
+    /// Validates the rules that the types cannot express.
     ///
     /// # Errors
-    /// What is wrong, and what to write.
+    /// A message that says what is wrong and how to correct it.
     pub fn check(&self) -> Result<(), String> {
         if self.listeners.is_empty() {
             return Err("there is no listener; add a [[listener]] with an address".into());
@@ -149,51 +152,54 @@ impl GatewayConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listener {
-    /// Port 0 takes any free one.
+    /// The address to listen on. Port 0 selects any free port.
     pub address: SocketAddr,
-    /// Service of every request to this address, whatever its host; `None` to route by host.
+    /// The service that gets every request to this address, regardless of its host. `None` routes
+    /// by host.
     #[serde(default)]
     pub service: Option<ServiceKey>,
-    /// Whether it speaks HTTPS.
+    /// Whether the listener serves HTTPS.
     #[serde(default)]
     pub tls: bool,
 }
 
-/// Bounds of a gateway.
+/// The limits and timeouts of a gateway.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Connections of clients at once, over all listeners. At the bound none is accepted until one
-    /// ends; the others wait in the kernel's backlog.
+    /// Maximum concurrent client connections across all listeners. At the limit, new connections
+    /// wait in the kernel's backlog until one ends.
     pub connections_max: usize,
-    /// Time for a client to send a request's head, and time that a kept-alive connection may be
-    /// idle.
+    /// Timeout for a client to send a request's headers. It is also the idle timeout of a
+    /// keep-alive connection.
     pub header_read_timeout: Millis,
-    /// Header fields of a request; more are answered with 431.
+    /// Maximum number of header fields in a request. A request with more gets a 431.
     pub headers_max: usize,
-    /// Size of a request's head; more is answered with 431. At least 8 KiB.
+    /// Maximum size of a request's headers, at least 8 KiB. A larger request gets a 431.
     pub header_bytes_max: ByteSize,
-    /// Size of a request's body, streamed; more is answered with 413.
+    /// Maximum size of a request's body, which is streamed. A larger request gets a 413.
     pub request_body_max: ByteSize,
     /// Bodies of idempotent requests up to this size are buffered, so that the request can be
     /// retried.
     pub replay_body_max: ByteSize,
-    /// Time to connect to an instance. Within a network a connection takes a millisecond; a second
-    /// means that it is gone.
+    /// Timeout for connecting to an instance. Connecting takes a millisecond within a network, so a
+    /// second means that the instance is gone.
     pub connect_timeout: Millis,
-    /// Time until an instance's answer begins, from the last byte of the request that was sent;
-    /// then 504.
+    /// Timeout for the start of an instance's response, measured from the last request byte sent.
+    /// The client then gets a 504.
     pub response_timeout: Millis,
-    /// Time that a body (either way) or a tunnel may stall.
+    /// Idle timeout for request bodies, response bodies and tunnels.
     pub idle_timeout: Millis,
-    /// Idle connections kept open to each instance. Each thread gets an equal share, rounded up.
+    /// Maximum idle connections kept open to each instance. Each thread gets an equal share,
+    /// rounded up.
     pub upstream_idle_max: usize,
-    /// Time that they are kept: less than the 2 s after which gunicorn closes them (Node.js and
-    /// uvicorn: 5 s), so that no request meets a connection that is being closed.
+    /// How long an idle connection to an instance is kept. The default is below the 2 s after which
+    /// gunicorn closes such connections (Node.js and uvicorn: 5 s). No request is then sent on a
+    /// connection that is being closed.
     pub upstream_idle_timeout: Millis,
-    /// Attempts of one request, the first included.
+    /// Maximum attempts for one request, including the first.
     pub attempts_max: usize,
-    /// Concurrent requests on one HTTP/2 connection.
+    /// Maximum concurrent requests on one HTTP/2 connection.
     pub http2_streams_max: u32,
     /// Time for requests in flight to finish when the gateway stops.
     pub drain_timeout: Millis,

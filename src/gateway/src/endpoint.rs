@@ -1,5 +1,5 @@
-//! One address that requests are sent to: its load, and whether it is ejected for failing too
-//! often. Keyed by address, so it outlives tables; knows nothing of services or releases.
+//! The state of one address that requests are sent to: its load, and whether it is ejected for
+//! failing too often. Endpoints are keyed by address, so they survive updates of the routing table.
 
 use std::{
     net::SocketAddr,
@@ -15,9 +15,10 @@ use std::{
 
 use hyper::{Version, http::uri::Authority};
 
-/// Failures in a row after which an address is ejected: gets no requests while others are there.
+/// Consecutive failures after which an address is ejected. An ejected address gets no requests
+/// while other addresses are available.
 pub const FAILURES_BEFORE_EJECTION: u32 = 5;
-/// How long the first ejection takes; each further one takes twice as long.
+/// Duration of the first ejection. Each further ejection lasts twice as long as the previous one.
 pub const EJECTION_BASE: Duration = Duration::from_secs(5);
 /// The longest ejection.
 pub const EJECTION_MAX: Duration = Duration::from_secs(60);
@@ -25,31 +26,33 @@ pub const EJECTION_MAX: Duration = Duration::from_secs(60);
 /// Microseconds since the first call. Monotonic.
 pub fn now_us() -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
-    // From one millisecond on: zero means "never" in counters.
+    // Start at one millisecond, because zero means "never" in the stored times.
     START.get_or_init(Instant::now).elapsed().as_micros() as u64 + 1000
 }
 
-/// The same in milliseconds.
+/// The monotonic clock of `now_us`, in milliseconds.
 pub fn now_ms() -> u64 {
     now_us() / 1000
 }
 
-/// An address and the record of requests to it.
+/// An address, with its requests in flight and its recent failures.
 #[derive(Debug)]
 pub struct Endpoint {
     pub address: SocketAddr,
-    /// The same as the authority of a URI.
+    /// The address in the form of a URI authority.
     pub authority: Authority,
     in_flight: AtomicUsize,
     failures_in_row: AtomicU32,
     ejections: AtomicU32,
     ejected_until_ms: AtomicU64,
-    /// The highest major version of HTTP in which it has answered; 0 before its first answer.
+    /// The highest major HTTP version in which the endpoint has responded, or 0 before its first
+    /// response.
     http_version: AtomicU8,
 }
 
 impl Endpoint {
-    /// An address without a record; `None` if it cannot be in a URI (an IPv6 zone index).
+    /// Creates an endpoint with no history. Returns `None` if a URI cannot contain the address, as
+    /// with an IPv6 zone index.
     pub fn new(address: SocketAddr) -> Option<Self> {
         let authority = address.to_string().parse().ok()?;
         Some(Self {
@@ -63,7 +66,7 @@ impl Endpoint {
         })
     }
 
-    /// Requests and tunnels that have begun and not ended.
+    /// Number of requests and tunnels in flight.
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(SeqCst)
     }
@@ -79,7 +82,7 @@ impl Endpoint {
         self.ejected_until_ms.load(Relaxed) > now_ms
     }
 
-    /// Records the protocol of an answer.
+    /// Records the HTTP version of a response.
     pub fn answered_in(&self, version: Version) {
         let major = if version == Version::HTTP_2 { 2 } else { 1 };
         if self.http_version.load(Relaxed) < major {
@@ -87,14 +90,16 @@ impl Endpoint {
         }
     }
 
-    /// Whether it has never answered in HTTP/2. None before its first answer.
+    /// Whether all of the endpoint's responses so far used HTTP/1. `None` before its first
+    /// response.
     pub fn speaks_only_http1(&self) -> Option<bool> {
         Some(self.http_version.load(Relaxed)).filter(|major| *major != 0).map(|major| major == 1)
     }
 
-    /// Records an answer.
+    /// Records a successful response, which resets the failure counts.
     pub fn succeeded(&self) {
-        // Loads first: usually nothing is written, so cores do not contend for the cache line.
+        // Load before storing. Usually nothing needs to be written, so cores do not contend for the
+        // cache line.
         if self.failures_in_row.load(Relaxed) != 0 {
             self.failures_in_row.store(0, Relaxed);
         }
@@ -103,8 +108,8 @@ impl Endpoint {
         }
     }
 
-    /// Records a failure: refused, broke off, timed out or answered 502, 503 or 504. Returns
-    /// whether that ejects the address.
+    /// Records a failure: a refused or broken connection, a timeout, or a 502, 503 or 504. Returns
+    /// whether this failure ejects the address.
     pub fn failed(&self, now_ms: u64) -> bool {
         let failures = self.failures_in_row.fetch_add(1, Relaxed) + 1;
         if failures < FAILURES_BEFORE_EJECTION || self.is_ejected(now_ms) {
@@ -118,7 +123,7 @@ impl Endpoint {
         true
     }
 
-    /// Forgets failures: another release runs at this address now.
+    /// Resets the failure history, for when another release now runs at this address.
     pub fn forget_failures(&self) {
         self.failures_in_row.store(0, Relaxed);
         self.ejections.store(0, Relaxed);

@@ -1,5 +1,4 @@
-//! One connection of a client, from its TLS handshake to its end. Knows nothing of how requests are
-//! forwarded.
+//! Serves one client connection, from its TLS handshake to its end. `proxy` forwards the requests.
 
 use std::{convert::Infallible, net::SocketAddr, pin::pin, sync::Arc};
 
@@ -36,7 +35,7 @@ use swell_system::sockets::{Speaks, prepare, speaks};
 /// The settings in which listeners differ.
 #[derive(Clone)]
 pub struct Entrance {
-    /// The service of every request; `None` to route by host.
+    /// The service that gets every request, or `None` to route by host.
     pub service: Option<Arc<ServiceKey>>,
     pub tls: Option<TlsAcceptor>,
 }
@@ -77,8 +76,8 @@ impl Front {
         )
     }
 
-    /// Serves a connection. One that has not begun a request at `stop` is closed, since nothing of
-    /// it is in flight. A gateway that stops waits until `_graceful` is dropped.
+    /// Serves a connection. If it has not begun a request when `stop` fires, it is closed, since
+    /// nothing is in flight. A stopping gateway waits until `_graceful` is dropped.
     pub async fn serve(
         &self,
         stream: std::net::TcpStream,
@@ -136,8 +135,8 @@ impl Front {
         Ok(connection.await?)
     }
 
-    /// Tells the client to go away at `stop` or once it does not use the connection, and closes
-    /// that if it stays unused.
+    /// Serves an HTTP/2 connection. Sends GOAWAY when `stop` fires or the connection is unused, and
+    /// closes the connection if it then stays unused.
     async fn serve_http2(
         &self,
         stream: impl Stream,
@@ -164,7 +163,8 @@ impl Front {
         connection.as_mut().graceful_shutdown();
         tokio::select! {
             ended = connection => Ok(ended?),
-            // Also without requests: the end of the last answer may still be on its way.
+            // Use the idle timeout even without open requests, because the end of the last response
+            // may still be in transit.
             () = activity.until_unused(idle, idle) => Ok(()),
         }
     }

@@ -1,6 +1,5 @@
-//! Header fields that a proxy passes on, removes and adds: RFC 9110 (7.6, hop-by-hop; 10.1.1,
-//! Expect), RFC 7239 (Forwarded), RFC 9113 (8.2.3, cookies). Knows nothing of routes or
-//! connections.
+//! The header fields that a proxy passes on, removes and adds. See RFC 9110 (7.6, hop-by-hop;
+//! 10.1.1, Expect), RFC 7239 (Forwarded) and RFC 9113 (8.2.3, cookies).
 
 use std::{
     borrow::Cow,
@@ -14,8 +13,8 @@ use hyper::{
     http::uri::Authority,
 };
 
-/// The longest name of DNS, with a final dot and a port. Finding a service takes time by the square
-/// of this.
+/// Length of the longest DNS name, with a trailing dot and a port. The time to look up a service is
+/// quadratic in this length.
 const HOST_BYTES_MAX: usize = 260;
 
 /// Fields that concern one connection only, besides those that `Connection` names.
@@ -36,9 +35,9 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 /// Host of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// As passed on, with its port.
+    /// The value that is forwarded, including the port.
     pub header: HeaderValue,
-    /// To look up: lower case, without port and final dot.
+    /// The lookup key: lower case, without the port or a trailing dot.
     pub name: String,
     /// The gateway's element of `Forwarded` for requests to this host.
     forwarded: HeaderValue,
@@ -52,7 +51,7 @@ pub struct Peer {
     pub is_secure: bool,
     /// The gateway's entry in `X-Forwarded-For`.
     address: Option<HeaderValue>,
-    /// Later requests nearly always name the same host.
+    /// The first request's host, cached because later requests nearly always have the same one.
     first_host: OnceLock<Host>,
 }
 
@@ -63,11 +62,12 @@ impl Peer {
         Self { ip, is_secure, address: ip.to_string().try_into().ok(), first_host: OnceLock::new() }
     }
 
-    /// Reads the host of a request: the authority of its target if it has one, else its one `Host`
-    /// field. `Ok(None)` without either, which HTTP/1.0 allows.
+    /// Reads the host of a request from the authority of its target, or else from its single `Host`
+    /// field. Returns `Ok(None)` if it has neither, which HTTP/1.0 allows.
     ///
     /// # Errors
-    /// What is wrong, for the answer to the client: several `Host` fields, or an invalid one.
+    /// When the `Host` field is repeated, invalid, or missing in HTTP/1.1. The text is meant for
+    /// the response to the client.
     pub fn host_of<B>(&self, request: &Request<B>) -> Result<Option<Cow<'_, Host>>, &'static str> {
         let mut fields = request.headers().get_all(header::HOST).iter();
         let (first, second) = (fields.next(), fields.next());
@@ -143,8 +143,8 @@ pub fn upgrade_wanted<B>(request: &Request<B>) -> Option<HeaderValue> {
     (asked && one && !refused).then(|| protocol.clone())
 }
 
-/// Whether a request has no transfer coding, or only one `chunked` and no length. The gateway would
-/// pass any other on with another meaning.
+/// Whether a request has either no transfer coding, or exactly one `chunked` and no length.
+/// Forwarding any other framing would change its meaning.
 pub fn has_plain_framing(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     let Some(first) = codings.next() else { return true };
@@ -153,7 +153,7 @@ pub fn has_plain_framing(headers: &HeaderMap) -> bool {
         && !headers.contains_key(header::CONTENT_LENGTH)
 }
 
-/// Whether a balancer in front says that the client used HTTPS.
+/// Whether a load balancer in front of the gateway reports that the client used HTTPS.
 pub fn is_forwarded_https(headers: &HeaderMap) -> bool {
     lists_token(headers, X_FORWARDED_PROTO, "https")
 }
@@ -166,7 +166,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
-/// Removes what concerns one connection only.
+/// Removes the hop-by-hop fields, which apply to one connection only.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     // Most messages have none of these fields, and one pass over the names costs less than a lookup
     // of each.
@@ -191,7 +191,7 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     for name in HOP_BY_HOP.iter().chain(&named) {
         headers.remove(name);
     }
-    // `TE` concerns one connection, but the gateway passes trailers on.
+    // `TE` is hop-by-hop, but `trailers` is kept because the gateway forwards trailers.
     if headers.contains_key(header::TE) {
         let trailers = lists_token(headers, header::TE, "trailers");
         headers.remove(header::TE);
@@ -201,8 +201,8 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Turns a client's header fields into those for an instance. What a client says of whom it
-/// forwards for is dropped unless `trust_forwarded`.
+/// Rewrites a client's header fields for an instance. The client's own forwarding fields are
+/// dropped unless `trust_forwarded` is set.
 pub fn prepare_request(
     headers: &mut HeaderMap,
     version: Version,
@@ -211,9 +211,10 @@ pub fn prepare_request(
     trust_forwarded: bool,
 ) {
     strip_hop_by_hop(headers);
-    // The gateway answers `100-continue` itself, when it begins to read the body. No standard has
-    // `Proxy`, and CGI makes it `HTTP_PROXY`, through which a service would send its own requests
-    // (httpoxy). WSGI would take the last two for the fields of framing.
+    // Drop `Expect`, because the gateway answers `100-continue` itself when it begins to read the
+    // body. Drop the nonstandard `Proxy`, because CGI turns it into `HTTP_PROXY`, through which a
+    // service would send its own requests (httpoxy). Drop the two names with underscores, because
+    // WSGI would mistake them for the framing fields.
     let is_dropped = |name: &&HeaderName| {
         matches!(name.as_str(), "expect" | "proxy" | "transfer_encoding" | "content_length")
             || !trust_forwarded && is_of_a_proxy(name)
@@ -225,7 +226,7 @@ pub fn prepare_request(
         join_cookies(headers);
     }
 
-    // What is left of the forwarding fields is trusted.
+    // Any forwarding fields that remain at this point are trusted.
     if let Some(address) = &peer.address {
         append_to_list(headers, X_FORWARDED_FOR, address.clone());
     }
@@ -241,8 +242,9 @@ pub fn prepare_request(
     }
 }
 
-/// The client's address, from fields that [`prepare_request`] has prepared: the one that a trusted
-/// balancer appended last, or else the peer's. Earlier entries are the client's own claims.
+/// Returns the client's address from fields that went through [`prepare_request`]. This is the last
+/// address that a trusted load balancer appended, or else the peer's address. Earlier entries come
+/// from the client and may be forged.
 pub fn client_address(headers: &HeaderMap) -> Option<IpAddr> {
     let parse = |entry: &[u8]| {
         let entry = str::from_utf8(entry).ok()?.trim();
@@ -254,7 +256,8 @@ pub fn client_address(headers: &HeaderMap) -> Option<IpAddr> {
     entries.next().and_then(parse).or_else(|| parse(peer)).map(|address| address.to_canonical())
 }
 
-/// Whether services take this field for the word of a proxy. CGI, WSGI and PHP read `_` as `-`.
+/// Whether services trust this field as having been set by a proxy. CGI, WSGI and PHP treat `_` as
+/// `-`.
 fn is_of_a_proxy(name: &HeaderName) -> bool {
     let spelled = || name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
     let is = |whole: &str| spelled().eq(whole.bytes());

@@ -1,5 +1,5 @@
-//! The hosts that a gateway answers for, from its own configuration: nothing that a server sends or
-//! a pipeline file says adds one. Knows nothing of routes.
+//! The hosts that a gateway serves. They come only from the gateway's own configuration. Neither a
+//! server nor a pipeline file can add a host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,22 @@ use swell_model::{certificate::HostName, ids::EnvironmentName, routing::table::S
 /// The services that a request can reach by its host. The default is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosts {
-    /// Whole host names in lower case, each with its services by the paths below which they are.
-    /// The path of the whole host is empty.
+    /// Maps each full host name, in lower case, to its services by path prefix. The empty prefix
+    /// covers the whole host.
     pub named: BTreeMap<String, BTreeMap<String, ServiceKey>>,
-    /// Every service of these is served under its [`ServiceKey::host_prefix`].
+    /// Every service of these environments is served under its [`ServiceKey::host_prefix`].
     pub environments: BTreeSet<EnvironmentName>,
-    /// The same for every environment, also those that are created later.
+    /// Whether every environment is treated as listed in `environments`, including those created
+    /// later.
     pub all_environments: bool,
 }
 
 impl Hosts {
-    /// Lets `host`, which a path may follow, lead to `service`, both as an operator wrote them.
+    /// Routes `host`, optionally followed by a path, to `service`. Both are unparsed input from an
+    /// operator.
     ///
     /// # Errors
-    /// What is wrong, and what to write.
+    /// A message that says what is wrong and how to correct it.
     pub fn name(&mut self, host: &str, service: &str) -> Result<(), String> {
         let (name, path) = host.split_at(host.find('/').unwrap_or(host.len()));
         let (Ok(name), true) =
@@ -44,11 +46,11 @@ impl Hosts {
         }
     }
 
-    /// The service that is named for the longest beginning of `path` at `host`. A path ends at a
-    /// `/`: `/api` has `/api/x`, but not `/apis`.
+    /// Returns the service configured for the longest prefix of `path` at `host`. Prefixes match
+    /// whole segments: `/api` matches `/api/x`, but not `/apis`.
     ///
-    /// Where a host is divided by paths, a path with `..` leads nowhere. A service would resolve it
-    /// to a place that is not its own here.
+    /// If a host is routed by path, a path with `..` matches nothing. The service would resolve
+    /// such a path to one outside its own prefix.
     pub fn service_of(&self, host: &str, path: &str) -> Option<&ServiceKey> {
         let is_below = |prefix: &str| {
             prefix.is_empty()

@@ -1,17 +1,28 @@
-//! A reverse proxy for HTTP/1.1, HTTP/2 and upgrades that routes by a table of its own. Must not
-//! know how tables are derived, nor need a server to keep serving.
+//! A reverse proxy for HTTP/1.1, HTTP/2 and upgrades that routes by its own copy of a routing
+//! table. It must not depend on how tables are derived, and must keep serving without a server.
 //!
-//! The life of a request: `listen`, `front`, `workers` and `activity` (connection, TLS and thread)
-//! → `proxy` (service, attempts) → `visitor` and `trial` (user and arm) → `pools`, `balance` and
-//! `endpoint` (instance) → `outgoing`, `headers` and `body` (what is passed on) → `upstream`
-//! (connection to the instance) → `response_body` or `upgrade` (the answer, or a tunnel) → `tally`
-//! (outcome).
+//! A request passes through the modules in this order:
 //!
-//! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure`
-//! (counts), `metrics` (their names), `admin` (endpoints for probes and people), `hosts` (what is
-//! served), `session` (updates of the table, and reports) and `table_file` (the table on disk).
-//! Also `certificates` (those of HTTPS), `access_log`, `conditional` (`If-Modified-Since`) and
-//! `closing` (answers that come before the end of a request).
+//! 1. `listen`, `front`, `workers`, `activity`: the connection, its TLS and its thread
+//! 2. `proxy`: the service and the attempts
+//! 3. `visitor`, `trial`: the user and the arm
+//! 4. `pools`, `balance`, `endpoint`: the instance
+//! 5. `outgoing`, `headers`, `body`: the forwarded request
+//! 6. `upstream`: the connection to the instance
+//! 7. `response_body` or `upgrade`: the response, or a tunnel
+//! 8. `tally`: the outcome
+//!
+//! The other modules support them:
+//!
+//! - `table`, `shared_map`, `table_file`: the routes, which are swapped atomically and saved on
+//!   disk
+//! - `session`: receives table updates from a server, and sends reports
+//! - `hosts`, `certificates`: the hosts that are served, and their HTTPS certificates
+//! - `retry`: the rules and the budget for retries
+//! - `measure`, `metrics`, `access_log`: request counts, the names of their metrics, and the log
+//! - `admin`: endpoints for probes and operators
+//! - `conditional`: `If-Modified-Since`
+//! - `closing`: responses that are sent before the request has ended
 
 mod access_log;
 mod activity;

@@ -1,5 +1,4 @@
-//! A gateway as a whole: its listeners, its tasks, and how it stops. Knows nothing of how requests
-//! are forwarded.
+//! The top level of a gateway: its listeners, its background tasks and its shutdown.
 
 use std::{
     convert::Infallible,
@@ -48,13 +47,13 @@ use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayI
 use swell_security::site;
 use swell_system::sockets;
 
-/// How often a changing table is saved, and how long after a failure it is tried again. Instances
-/// that left the routes drain once that is on the disk, so this is also how long they may wait for
-/// it.
+/// Interval between saves of a changing table, and delay before a failed save is retried. An
+/// instance that left the routes is drained only once that change is on disk, so this interval may
+/// also delay draining.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 
-/// A gateway that stops leaves its newest connection so long to send a request. A client repeats
-/// none on a connection that it has just made.
+/// How long a stopping gateway gives its newest connection to send a request. Clients do not retry
+/// a request that fails on a fresh connection.
 const FIRST_REQUEST_WITHIN: Duration = Duration::from_millis(500);
 
 /// Why a gateway did not start.
@@ -73,18 +72,18 @@ pub enum GatewayError {
     Threads(io::Error),
 }
 
-/// A gateway that listens; it answers once it runs.
+/// A gateway whose addresses are bound. It answers requests once `run` is called.
 pub struct Gateway {
     id: GatewayId,
     config: GatewayConfig,
     listeners: Vec<(TcpListener, SocketAddr, Entrance)>,
     certificates: Arc<Certificates>,
-    /// None without a listener for HTTPS.
+    /// `None` if there is no HTTPS listener.
     keeper: Option<Keeper>,
     access_log: Option<AccessLog>,
     admin: Option<(TcpListener, SocketAddr)>,
     table: TableHandle,
-    /// Follows the state version in force since the saved table was loaded.
+    /// Signals changes of the current state version since the saved table was loaded.
     unsaved: watch::Receiver<StateVersion>,
     /// State version of the table on the disk, if there is one.
     saved: watch::Sender<Option<StateVersion>>,
@@ -93,8 +92,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Binds the addresses, starts the threads and loads the saved table. A damaged table is left
-    /// out with a warning.
+    /// Binds the addresses, starts the threads and loads the saved table. A damaged table is
+    /// ignored with a warning.
     ///
     /// # Errors
     /// When an address cannot be bound, a thread cannot be started, or the configuration cannot be
@@ -171,9 +170,9 @@ impl Gateway {
         self.admin.as_ref().map(|(_, address)| *address)
     }
 
-    /// Serves until `shutdown`. Then it accepts no new connections, finishes requests in flight
-    /// within [`crate::Limits::drain_timeout`], and closes what is left. The admin endpoints answer
-    /// until the end.
+    /// Serves until `shutdown`. The gateway then stops accepting connections, gives requests in
+    /// flight [`crate::Limits::drain_timeout`] to finish, and closes the remaining connections. The
+    /// admin endpoints answer until the end.
     pub async fn run(self, shutdown: CancellationToken) {
         let addresses = self.addresses();
         let Self {
@@ -300,7 +299,7 @@ fn new_id() -> GatewayId {
     GatewayId(format!("{:032x}", fastrand::u128(..)))
 }
 
-/// Binds each address of `config`, or takes the inherited socket that has it.
+/// Binds each address of `config`, or uses the inherited socket with that address.
 fn open_listeners(
     config: &GatewayConfig,
     certificates: &Arc<Certificates>,
@@ -382,12 +381,13 @@ async fn accept(
         while connections.try_join_next().is_some() {}
         let accepted = accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer)));
         let (Ok(permit), Ok((stream, peer))) = (permit, accepted) else {
-            // Out of descriptors or memory: others must end first.
+            // The process is out of descriptors or memory. Wait for other connections to end.
             tracing::warn!(retry_in_ms = 50, "failed to accept a connection");
             sleep(Duration::from_millis(50)).await;
             continue;
         };
-        // Each connection holds a reference, so this is the thread with the fewest.
+        // Each connection holds a reference to its front, so this finds the thread with the fewest
+        // connections.
         let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else {
             break;
         };
@@ -414,7 +414,7 @@ async fn accept(
 
 async fn serve_admin(listener: TcpListener, admin: Admin, stop: CancellationToken) {
     let admin = Arc::new(admin);
-    // Bounds what probes and people can cost the gateway.
+    // Limits the resources that probes and operators can take from the gateway.
     let permits = Arc::new(Semaphore::new(64));
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(Duration::from_secs(10));
@@ -447,9 +447,9 @@ async fn serve_admin(listener: TcpListener, admin: Admin, stop: CancellationToke
     }
 }
 
-/// Saves the table in force when it changed, at most once in [`SAVE_EVERY`], and the last one at
-/// the end. Tells `saved` which table is on the disk. While that is full, servers see that
-/// departures wait for this gateway, until its grace is over.
+/// Saves the current table when it changes, at most once per [`SAVE_EVERY`], and once more at
+/// shutdown. Publishes the version on disk through `saved`. While the disk is full, the servers see
+/// that departing instances wait for this gateway, until its grace period ends.
 async fn save_tables(
     path: PathBuf,
     gateway: GatewayId,

@@ -1,5 +1,4 @@
-//! Counts of requests by release: totals for the metrics, and the last minutes for servers. Knows
-//! nothing of users or arms.
+//! Request counts by release: totals for the metrics, and the last few minutes for the servers.
 
 use std::{
     collections::BTreeMap,
@@ -30,20 +29,21 @@ pub fn unix_second() -> u64 {
     unix_ms() / 1000
 }
 
-/// Locks are held for a few additions only: a panic meanwhile leaves valid counts.
+/// Locks `mutex`, ignoring poisoning. The locks are held for only a few additions, so the counts
+/// stay valid after a panic.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The end of an attempt.
+/// The way in which an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// The head of an answer came.
+    /// The response headers arrived.
     Answered { status: u16, latency_us: u64 },
-    /// The connection was refused or reset, or the answer did not come in time.
+    /// The connection was refused or reset, or the response timed out.
     Unanswered,
-    /// The client went away first. The time until then still counts, or a release that hangs would
-    /// never be judged.
+    /// The client disconnected first. The time until then still counts, because otherwise a release
+    /// that hangs would never be judged.
     Abandoned { latency_us: u64 },
 }
 
@@ -70,12 +70,12 @@ pub struct ReleaseMeter(Mutex<Counted>);
 struct Counted {
     total: Counts,
     recent: Recent,
-    /// The second of the latest attempt.
+    /// The time of the latest attempt, in seconds since 1970.
     latest: u64,
 }
 
 impl ReleaseMeter {
-    /// Counts an attempt that ended in `second`. That of a tester shows only in the metrics.
+    /// Counts an attempt that ended in `second`. A tester's attempt counts only in the metrics.
     pub fn count(&self, second: u64, ending: Ending, is_tester: bool) {
         let mut counted = lock(&self.0);
         counted.latest = second;
@@ -91,7 +91,7 @@ impl ReleaseMeter {
         }
     }
 
-    /// Counts an answer whose body was cut off.
+    /// Counts a response whose body was cut off.
     pub fn broken(&self) {
         lock(&self.0).total.broken += 1;
     }
@@ -101,7 +101,7 @@ impl ReleaseMeter {
         lock(&self.0).total.clone()
     }
 
-    /// Users' attempts within the last `window`, five minutes at most.
+    /// Totals of users' attempts within the last `window`, which covers at most five minutes.
     pub fn recent(&self, window: Millis) -> Totals {
         lock(&self.0).recent.totals(unix_second(), window.0 / 1000)
     }
@@ -116,7 +116,7 @@ impl ReleaseMeter {
 pub struct Meters {
     releases: Mutex<BTreeMap<(ServiceKey, ReleaseId), Arc<ReleaseMeter>>>,
     refused: Mutex<BTreeMap<u16, u64>>,
-    /// Attempts after the first of their request.
+    /// Number of retries, which are all attempts after a request's first.
     pub retries: AtomicU64,
     /// Open connections from clients.
     pub connections: AtomicUsize,
@@ -125,17 +125,18 @@ pub struct Meters {
 }
 
 impl Meters {
-    /// The meter of a release: the same one while it is used or was in the last ten minutes.
+    /// Returns the meter of a release. The same meter is returned while the release is in use, and
+    /// for ten minutes after its last request.
     pub fn of(&self, service: &ServiceKey, release: &ReleaseId) -> Arc<ReleaseMeter> {
         Arc::clone(lock(&self.releases).entry((service.clone(), release.clone())).or_default())
     }
 
-    /// Counts an answer of the gateway itself, of HTTP status `status`.
+    /// Counts a response with `status` that the gateway generated itself.
     pub fn refused(&self, status: u16) {
         *lock(&self.refused).entry(status).or_default() += 1;
     }
 
-    /// Answers of the gateway itself, by HTTP status.
+    /// Counts of the responses that the gateway generated itself, by HTTP status.
     pub fn refusals(&self) -> BTreeMap<u16, u64> {
         lock(&self.refused).clone()
     }
@@ -148,7 +149,7 @@ impl Meters {
             .collect()
     }
 
-    /// The releases that had requests of users within [`RECENT_WINDOW`].
+    /// The releases that had requests from users within [`RECENT_WINDOW`].
     pub fn recent(&self) -> Vec<RecentTraffic> {
         let releases = lock(&self.releases);
         let all = releases.iter().map(|(key, meter)| (key, meter.recent(RECENT_WINDOW)));

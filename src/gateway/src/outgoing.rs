@@ -1,5 +1,4 @@
-//! A client's request in the form that instances get, kept for as many attempts as it may have.
-//! Knows nothing of connections.
+//! A client's request, rewritten for instances and kept for as long as it may be retried.
 
 use std::sync::Arc;
 
@@ -20,7 +19,7 @@ use super::{
 pub struct Outgoing {
     pub method: Method,
     pub path: PathAndQuery,
-    /// Empty after an attempt that no retry may follow.
+    /// The header fields. Empty after an attempt that cannot be retried.
     pub headers: HeaderMap,
     pub body: OutgoingBody,
     pub is_grpc: bool,
@@ -64,9 +63,9 @@ impl Outgoing {
         }
     }
 
-    /// Whether an attempt gets a copy of the fields. An idempotent request may be repeated after it
-    /// was written, the client for gRPC never gives a request back, and a missing host is filled in
-    /// for each instance.
+    /// Whether each attempt gets a copy of the header fields instead of taking them. An idempotent
+    /// request may be retried after it was written. The gRPC client never returns an unsent
+    /// request. A missing host is filled in separately for each instance.
     fn keeps_headers(&self) -> bool {
         self.method.is_idempotent() || self.is_grpc || !self.has_host
     }
@@ -94,7 +93,7 @@ impl OutgoingBody {
         if let Self::Streamed(source) = self { Some(source) } else { None }
     }
 
-    /// What another attempt could send.
+    /// How much of the body another attempt could send.
     pub fn left(&self) -> BodyLeft {
         if self.upload().is_none_or(|upload| upload.is_untouched()) {
             BodyLeft::Whole

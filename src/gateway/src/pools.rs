@@ -1,5 +1,5 @@
-//! The instances of a service, divided between the arms of its split, and the rules for leaving an
-//! arm. Knows nothing of users or of HTTP.
+//! The instances of a service, divided between the arms of its split, and the rules for falling
+//! back to another arm.
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
@@ -11,11 +11,12 @@ use super::balance::{Candidate, Candidates, Place, pick, pick_untried};
 /// The instances that a request is meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
-    /// Those of the new release and no others, for a tester.
+    /// Only instances of the new release, for a tester.
     Preview,
-    /// Those of one arm.
+    /// The instances of one arm.
     Arm(Arm),
-    /// All that do not belong to the new release. Without a split, that is every instance.
+    /// All instances that do not belong to the new release. Without a split, that is every
+    /// instance.
     Old,
 }
 
@@ -73,10 +74,11 @@ impl Pools {
         if self.is_complete { Wanted::Arm(Arm::New) } else { Wanted::Old }
     }
 
-    /// Chooses an instance for a request that has failed at the addresses in `tried`.
+    /// Chooses an instance for a request. `tried` lists the addresses at which the request has
+    /// already failed.
     ///
-    /// The other release serves only if the wanted one has no instance at all, or as the last
-    /// resort of a retry during a trial.
+    /// The other release is used only if the wanted one has no instance at all, or as the last
+    /// resort for a retry during a trial.
     pub fn pick(
         &self,
         wanted: Wanted,

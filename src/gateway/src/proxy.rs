@@ -1,5 +1,5 @@
-//! Forwards one request: finds its service, chooses an instance, sends it, retries. Knows nothing
-//! of listeners.
+//! Forwards one request: finds its service, chooses an instance, sends the request, and retries it
+//! if necessary.
 
 use std::{
     borrow::Cow,
@@ -43,7 +43,7 @@ use super::{
 };
 use swell_model::{rollout::assignment::StateVersion, routing::table::ServiceKey};
 
-/// Forwards requests; one for each thread.
+/// Forwards requests. Each thread has its own proxy.
 #[derive(Debug)]
 pub struct Proxy {
     pub table: TableHandle,
@@ -56,12 +56,12 @@ pub struct Proxy {
     pub access_log: Option<AccessLog>,
 }
 
-/// The part that plain requests have in HTTPS: challenges and redirects.
+/// The data needed for the plain HTTP side of HTTPS: ACME challenges and redirects.
 #[derive(Debug, Clone)]
 pub struct Https {
     pub certificates: Arc<Certificates>,
-    /// The listeners with TLS to which requests for a host with a certificate are redirected, each
-    /// with its pinned service and its port.
+    /// The TLS listeners to redirect to, each as its pinned service and its port. Only requests for
+    /// a host with a certificate are redirected.
     pub redirects: Vec<(Option<Arc<ServiceKey>>, u16)>,
 }
 
@@ -77,8 +77,8 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    /// A connection from `peer` to a listener for `pinned`, or for any service. Holds `permit`
-    /// until it ends.
+    /// A connection from `peer` to a listener that serves `pinned`, or any service if that is
+    /// `None`. The connection holds `permit` until it ends.
     pub fn new(
         peer: Peer,
         pinned: Option<Arc<ServiceKey>>,
@@ -105,7 +105,7 @@ struct Upgrade {
 
 type ProxyResponse = Response<ResponseBody>;
 
-/// An answer of the gateway itself.
+/// An error response from the gateway itself.
 struct Refusal {
     status: StatusCode,
     detail: Cow<'static, str>,
@@ -150,8 +150,8 @@ impl Proxy {
                 Err(refusal) => Err(refusal),
             },
         };
-        // After a request that the gateway finds malformed, what follows on the connection may not
-        // be a request of its own.
+        // After a malformed request, the next bytes on the connection may not be a separate
+        // request, so close the connection.
         let closes = is_uploading
             || answer.as_ref().is_err_and(|refusal| {
                 matches!(
@@ -177,7 +177,8 @@ impl Proxy {
         answer
     }
 
-    /// The answer to the challenge of a certificate authority, or the redirect to HTTPS.
+    /// Answers a certificate authority's challenge, or redirects to HTTPS. Returns `None` if the
+    /// request should be forwarded.
     fn own_answer(&self, request: &Request<Incoming>, inbound: &Inbound) -> Option<ProxyResponse> {
         let (Https { certificates, redirects }, peer, path) =
             (&self.https, &inbound.peer, request.uri().path());
@@ -185,8 +186,8 @@ impl Proxy {
             redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
         let is_secure = peer.is_secure
             || self.trust_forwarded && headers::is_forwarded_https(request.headers());
-        // A service may answer the challenges of an order of its own, such as the one for a
-        // certificate file.
+        // Never redirect a challenge. A service may answer the challenges of its own order, for
+        // example one that renews a certificate file.
         let is_challenge = path.starts_with(CHALLENGE_PATH);
         if !is_challenge && (is_secure || redirect_port.is_none()) {
             return None;
@@ -233,7 +234,7 @@ impl Proxy {
                 "CONNECT is not supported: the gateway forwards requests to services only",
             ));
         }
-        // hyper bounds only its buffer, which may hold more than it was asked to.
+        // hyper limits only its buffer, and that buffer may hold more than its configured size.
         let header_bytes: usize =
             request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if header_bytes as u64 > self.limits.header_bytes_max.0 {
@@ -273,7 +274,7 @@ impl Proxy {
         let path = parts.uri.into_parts().path_and_query.unwrap_or(PathAndQuery::from_static("/"));
         let body = self.body(&parts.method, body, content_length).await?;
         if matches!(body, OutgoingBody::Streamed(_)) && content_length.is_none() && !is_grpc {
-            // Else a GET would be sent without its body.
+            // Without this header, a GET would be sent without its body.
             parts.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         Ok((
@@ -367,7 +368,7 @@ impl Proxy {
     ) -> Result<ProxyResponse, Refusal> {
         let mut tried: Vec<SocketAddr> = Vec::new();
         service.budget.earn();
-        // By the table in force now: it may have changed while a body was read, or since the last
+        // Use the current table. It may have changed while the body was read, or since the last
         // attempt.
         let (assignment, mut instance) =
             self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
@@ -423,7 +424,7 @@ impl Proxy {
         Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail))
     }
 
-    /// Turns an instance's answer into one for the client.
+    /// Turns an instance's response into the response for the client.
     fn pass_on(
         &self,
         mut response: Response<Incoming>,
@@ -508,8 +509,8 @@ fn count_failure(
     is_grpc: bool,
     tally: &mut Tally,
 ) {
-    // Any client can call its request gRPC. An instance that has not answered yet is taken to speak
-    // what the others do.
+    // Any client can label its request as gRPC, so a protocol mismatch is not the instance's fault.
+    // An instance that has not responded yet is assumed to speak the same protocol as the others.
     let others_speak_http1 =
         || service.pools.iter().any(|other| other.endpoint.speaks_only_http1() == Some(true));
     let is_wrong_protocol = is_grpc
@@ -525,8 +526,8 @@ fn count_failure(
     }
 }
 
-/// The same words whether or not the cluster has such a service. Only a developer's own gateway
-/// lists its hosts, and only to that machine.
+/// The error text for an unknown host. It does not reveal whether the cluster has such a service.
+/// Only a developer's own gateway lists its hosts, and only to clients on the same machine.
 fn unknown_host(host: &str, table: &LiveTable, peer: &Peer) -> String {
     match table.examples.as_ref().filter(|_| peer.ip.is_loopback()) {
         Some(known) if known.is_empty() => {

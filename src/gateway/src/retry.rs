@@ -1,8 +1,8 @@
-//! When a request may be sent again: when the first attempt cannot have had an effect or the
-//! request is idempotent, and within a budget. Knows nothing of connections.
+//! The rules for retries. A request may be retried if the first attempt cannot have had an effect,
+//! or if the request is idempotent. Retries must also stay within a budget.
 //!
-//! Safe and idempotent methods: RFC 9110, 9.2. The budget is Finagle's and linkerd's: a share of
-//! the requests, plus a floor.
+//! RFC 9110, 9.2 defines safe and idempotent methods. The budget follows Finagle and linkerd: a
+//! share of the requests, plus a floor.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -26,9 +26,9 @@ pub enum Failure {
 /// What is left of a request's body for another attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyLeft {
-    /// All of it: there is none, it is buffered, or none of it was read.
+    /// The whole body is available, because it is empty, buffered or still unread.
     Whole,
-    /// Some of it was sent and is not buffered.
+    /// Part of the body was sent and is not buffered.
     Spent,
 }
 
@@ -41,12 +41,12 @@ pub fn may_retry(failure: Failure, method: &Method, body: BodyLeft) -> bool {
     }
 }
 
-/// Each request allows this much of a retry, in thousandths: 20 %.
+/// Budget earned by each request, in thousandths of a retry: 20 %.
 const PER_REQUEST: i64 = 200;
-/// Each second allows this much besides, in thousandths: 10 retries.
+/// Additional budget earned each second, in thousandths of a retry: 10 retries.
 const PER_SECOND: i64 = 10_000;
-/// The most that accumulates, in thousandths: 1,000 retries. More would allow a retry storm after a
-/// quiet time.
+/// Maximum saved budget, in thousandths of a retry: 1,000 retries. More would allow a retry storm
+/// after a quiet period.
 const SAVED_MAX: i64 = 1_000_000;
 
 /// Retries that a service has left, so that retries do not multiply the load of a failing service.
@@ -57,7 +57,7 @@ pub struct RetryBudget {
 }
 
 impl RetryBudget {
-    /// A budget that begins, at `now_ms`, with what ten seconds allow.
+    /// Creates a budget at `now_ms`, with an initial allowance of ten seconds' worth.
     pub fn new(now_ms: u64) -> Self {
         Self { saved: AtomicI64::new(10 * PER_SECOND), refilled_ms: AtomicU64::new(now_ms) }
     }

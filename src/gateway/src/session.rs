@@ -1,6 +1,5 @@
-//! The connection to one server, from which routes come and to which measurements go. When it
-//! breaks, the gateway keeps routing by the last table and tries another server. Knows nothing of
-//! requests.
+//! The gateway's session with one server, which delivers routes and receives measurements. If the
+//! session breaks, the gateway keeps routing by the last table and tries another server.
 
 mod reports;
 mod updates;
@@ -27,14 +26,14 @@ use swell_model::{
 use swell_session::{Client, Servers, SessionError, refusal_text};
 use updates::{Applied, Updates};
 
-/// The first wait before another server is tried; doubled each time.
+/// Initial delay before another server is tried. It doubles after each failure.
 const BACKOFF_BASE: Duration = Duration::from_millis(200);
-/// The longest such wait.
+/// Maximum delay before another server is tried.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The longest time that a busy server may make a gateway wait.
 const BUSY_MAX: Duration = Duration::from_secs(60);
 
-/// Every session ends with one.
+/// The error with which a session ended.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionEnd {
     /// The session could not be opened, or broke.
@@ -49,7 +48,7 @@ pub enum SessionEnd {
 }
 
 impl SessionEnd {
-    /// Whether a person must change something before another try can succeed.
+    /// Whether an operator must change something before a retry can succeed.
     fn needs_change(&self) -> bool {
         match self {
             Self::Session(error) => error.needs_change(),
@@ -59,7 +58,7 @@ impl SessionEnd {
     }
 }
 
-/// What the gateway says of itself.
+/// How the gateway identifies itself to a server.
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub gateway: GatewayId,
@@ -71,8 +70,8 @@ pub struct Identity {
     pub serves: ServedServices,
 }
 
-/// Keeps a session with one of the servers until `stop`, trying them in turn with growing waits.
-/// `saved` follows the state version of the table on the disk.
+/// Keeps a session with one of the servers until `stop`, trying them in turn with exponential
+/// backoff. `saved` gives the state version of the table on disk.
 pub async fn keep(
     servers: Servers,
     identity: Identity,
@@ -114,7 +113,7 @@ fn wait_after(error: &SessionEnd, failures: u32, is_only_server: bool) -> Durati
         SessionEnd::Session(SessionError::Busy { retry_after, .. }) if is_only_server => {
             retry_after.as_duration().min(BUSY_MAX).mul_f64(1.0 + fastrand::f64() / 2.0)
         }
-        // Nothing changes before a person changes it.
+        // Retrying soon is pointless until an operator intervenes.
         error if error.needs_change() => backoff(u32::MAX).max(BACKOFF_MAX / 2),
         _ => backoff(failures),
     }
@@ -183,7 +182,8 @@ async fn one_session(
                 }
             }
             frame = session.receive() => {
-                // Routes are large: not on a thread that forwards requests.
+                // Routes are large, so decode them on a blocking thread, where they cannot delay
+                // requests.
                 let message = session.decode_blocking(frame?).await?;
                 *is_useful |= !matches!(message, ServerToGateway::Busy { .. } | ServerToGateway::Refused(_));
                 if let Some(answer) = take(message, &mut updates, server).await? {
@@ -202,7 +202,7 @@ fn every(period: Millis) -> Interval {
     ticks
 }
 
-/// Obeys a message, and returns the answer to it.
+/// Handles a message from the server, and returns the reply, if any.
 async fn take(
     message: ServerToGateway,
     updates: &mut Updates,

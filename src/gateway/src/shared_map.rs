@@ -1,5 +1,5 @@
-//! A map whose copies share their entries: a copy, and a change of it, cost little however many
-//! entries there are. Knows nothing of what is in it.
+//! A copy-on-write map whose clones share their entries. Cloning it and changing a clone are both
+//! cheap, even with many entries.
 
 use std::{
     borrow::Borrow,
@@ -8,10 +8,10 @@ use std::{
     sync::Arc,
 };
 
-/// Number of parts. A change copies one of them, and a copy of the map points to all.
+/// Number of parts. A change copies one part, and a clone copies only the pointers to the parts.
 const PARTS: usize = 256;
 
-/// A map of entries in [`PARTS`] parts, by the hash of their keys.
+/// A map whose entries are divided into [`PARTS`] parts by the hash of their keys.
 #[derive(Debug, Clone)]
 pub struct SharedMap<K, V> {
     parts: Vec<Arc<HashMap<K, V>>>,

@@ -1,5 +1,5 @@
-//! The table that a gateway routes by, made quick to look up and swapped as a whole. Knows nothing
-//! of connections; the rules of which table may replace which are `swell_model::routing::update`'s.
+//! The gateway's routing table, indexed for fast lookups and swapped atomically.
+//! `swell_model::routing::update` has the rules for which table may replace which.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -36,13 +36,13 @@ use super::{
     visitor::Visitor,
 };
 
-/// Hosts of how many services an answer to an unknown host names.
+/// Maximum number of hosts listed in the response to a request for an unknown host.
 const EXAMPLES_MAX: usize = 10;
 
-/// Between two looks for releases without requests, in seconds.
+/// Interval between scans for releases without requests, in seconds.
 const FORGET_EVERY: u64 = 60;
 
-/// A service, ready to be looked up.
+/// A service's route, prepared for serving requests.
 #[derive(Debug)]
 pub struct LiveService {
     pub key: ServiceKey,
@@ -52,7 +52,7 @@ pub struct LiveService {
     pub weight: Option<(ReleaseId, Weight)>,
     pub trial: Option<Arc<LiveTrial>>,
     pub budget: Arc<RetryBudget>,
-    /// Set once a table without this version of the service is in force.
+    /// Set once the current table no longer contains this version of the service.
     is_replaced: AtomicBool,
 }
 
@@ -60,7 +60,7 @@ pub struct LiveService {
 #[derive(Debug)]
 pub struct Assignment {
     pub wanted: Wanted,
-    /// The trial in which its outcome counts, and its user there.
+    /// The trial in which the request's outcome counts, and the request's user in that trial.
     pub judged: Option<(Arc<LiveTrial>, User)>,
 }
 
@@ -74,20 +74,21 @@ impl LiveService {
     }
 }
 
-/// A table, ready to be looked up.
+/// A routing table, indexed for lookups.
 #[derive(Debug, Clone, Default)]
 pub struct LiveTable {
     pub state_version: StateVersion,
     pub hash: RoutesHash,
-    /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`]. None
-    /// unless it serves all environments, as for `swell dev`.
+    /// The first hosts that are served, followed by `…` if there are more than [`EXAMPLES_MAX`].
+    /// `None` unless the gateway serves all environments, as for `swell dev`.
     pub examples: Option<Vec<String>>,
     by_key: SharedMap<ServiceKey, Arc<LiveService>>,
     trials: SharedMap<ServiceKey, Arc<LiveTrial>>,
     hosts: Arc<Hosts>,
-    /// Only the services that `hosts` serves under their prefix. Names with dots let several have
-    /// the same. The first is served: the one with the shortest name, so that no pipeline file
-    /// takes a host from another by what it calls a service.
+    /// The services that `hosts` serves under their prefix, by that prefix. Names may contain dots,
+    /// so several services can have the same prefix. The one with the shortest name sorts first and
+    /// is served. A pipeline file therefore cannot take over another's host through the name of a
+    /// service.
     by_prefix: SharedMap<String, Vec<ServiceKey>>,
 }
 
@@ -120,7 +121,7 @@ impl LiveTable {
         self.trials.values()
     }
 
-    /// Replaces a service, or removes it. Returns whether a host came or went with it.
+    /// Replaces or removes a service. Returns whether that added or removed a host.
     fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) -> bool {
         let changes_hosts =
             self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
@@ -142,7 +143,7 @@ impl LiveTable {
     }
 }
 
-/// The table in force. Cheap to clone; all clones are the same table.
+/// A handle to the current table. Cheap to clone, and all clones share the same table.
 #[derive(Debug, Clone)]
 pub struct TableHandle(Arc<Shared>);
 
@@ -156,19 +157,19 @@ struct Shared {
     state_version: watch::Sender<StateVersion>,
 }
 
-/// What the table in force was made of.
+/// The data from which the current table was built.
 #[derive(Debug, Default)]
 struct Source {
     routes: RouteTable,
     endpoints: Endpoints,
-    /// Number of endpoints at which those without an instance are removed.
+    /// Number of endpoints above which those without an instance are removed.
     endpoints_max: usize,
-    /// When releases without requests were forgotten, in seconds since 1970.
+    /// When releases without requests were last removed, in seconds since 1970.
     forgotten_at: u64,
     unsaved: Option<Unsaved>,
 }
 
-/// What changed since the routes were taken to be saved.
+/// The services that changed since the routes were last taken for saving.
 #[derive(Debug)]
 struct Unsaved {
     since: StateVersion,
@@ -188,13 +189,14 @@ impl TableHandle {
         Self(Arc::new(Shared { live, place, meters, source: Mutex::default(), state_version }))
     }
 
-    /// Puts the table after `update`, which is complete, in force at once for every request that
-    /// has not been given to an instance yet. Requests in flight keep their instance. Takes about a
-    /// microsecond for each instance of the services that changed, however many others there are:
-    /// with thousands, call it where blocking is allowed.
+    /// Applies the complete `update` atomically. Every request that has no instance yet uses the
+    /// new table, and requests in flight keep their instance.
+    ///
+    /// This takes about a microsecond per instance of the changed services, regardless of the other
+    /// services. With thousands of instances, call it where blocking is allowed.
     ///
     /// # Errors
-    /// When the update does not fit the table in force, which stays.
+    /// When the update does not fit the current table. The table then stays unchanged.
     pub fn update(&self, update: RouteUpdate) -> Result<(), UpdateError> {
         let mut source = self.source();
         let is_whole = update.from.is_none();
@@ -226,20 +228,21 @@ impl TableHandle {
         Ok(())
     }
 
-    /// Puts a whole table in force, as [`TableHandle::update`] does.
+    /// Applies a whole table, in the same way as [`TableHandle::update`].
     ///
     /// # Errors
-    /// When the table in force is newer; it stays.
+    /// When the current table is newer. It then stays unchanged.
     pub fn apply(&self, table: &RouteTable) -> Result<(), UpdateError> {
         self.update(RouteUpdate::snapshot(table))
     }
 
-    /// A copy of the routes in force.
+    /// Returns a copy of the current routes.
     pub fn routes(&self) -> RouteTable {
         self.source().routes.clone()
     }
 
-    /// The same, to be saved: [`TableHandle::changes_to_save`] begins with it.
+    /// Returns a copy of the current routes for saving. [`TableHandle::changes_to_save`] reports
+    /// changes from this point on.
     pub fn routes_to_save(&self) -> RouteTable {
         let mut source = self.source();
         source.unsaved =
@@ -247,8 +250,9 @@ impl TableHandle {
         source.routes.clone()
     }
 
-    /// What changed since the last call of this or of [`TableHandle::routes_to_save`]. `None`
-    /// before the first of that, and after a whole table came.
+    /// Returns the changes since the last call of this method or of
+    /// [`TableHandle::routes_to_save`]. Returns `None` if the whole table must be saved: before the
+    /// first call of `routes_to_save`, and after a snapshot was applied.
     pub fn changes_to_save(&self) -> Option<RouteUpdate> {
         let mut source = self.source();
         let Unsaved { since, services } = source.unsaved.take()?;
@@ -268,12 +272,12 @@ impl TableHandle {
         self.0.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the table in force.
+    /// Returns the current table.
     pub fn load(&self) -> arc_swap::Guard<Arc<LiveTable>> {
         self.0.live.load()
     }
 
-    /// State version of the table in force; the default before any.
+    /// State version of the current table, or the default if none has been applied.
     pub fn state_version(&self) -> StateVersion {
         self.load().state_version
     }
@@ -283,13 +287,14 @@ impl TableHandle {
         &self.0.meters
     }
 
-    /// Assigns a request by the table in force, chooses an instance, and counts the request there
-    /// from now on. There is no instance when the service is gone or none may serve the request.
-    /// `service` is brought up to date.
+    /// Assigns a request using the current table, chooses an instance, and counts the request as in
+    /// flight there. Returns no instance if the service is gone or no instance may serve the
+    /// request. Updates `service` to its current version.
     ///
-    /// A caller that applies a table without an instance and then sees [`Endpoint::in_flight`] at
-    /// zero there may rely on no request coming any more: one that chose by the former table is
-    /// counted before it looks for a newer one, and then chooses again.
+    /// A caller may apply a table that omits an instance, and then see [`Endpoint::in_flight`]
+    /// reach zero. From then on, no request will reach that instance. This holds because a request
+    /// that chose from the previous table is counted first, then checks for a newer table, and
+    /// chooses again if there is one.
     pub fn begin(
         &self,
         service: &mut Arc<LiveService>,
@@ -324,12 +329,12 @@ impl TableHandle {
             .map_or(0, |endpoint| endpoint.in_flight())
     }
 
-    /// Follows the state version of the table in force.
+    /// Subscribes to the state version of the current table.
     pub fn watch(&self) -> watch::Receiver<StateVersion> {
         self.0.state_version.subscribe()
     }
 
-    /// Makes a service ready. `before` is the one in whose place it comes.
+    /// Prepares a service for serving requests. `before` is the version that it replaces.
     fn compile(
         &self,
         key: &ServiceKey,
@@ -390,8 +395,8 @@ impl Source {
         }
     }
 
-    /// Removes endpoints without an instance and releases without requests: seldom, since all of
-    /// them are looked through.
+    /// Removes endpoints without an instance and releases without requests. Does so only
+    /// occasionally, because it scans all of them.
     fn forget_unused(&mut self, meters: &Meters) {
         if self.endpoints.len() > self.endpoints_max {
             self.endpoints.retain(|_, (endpoint, _)| endpoint.strong_count() > 0);
@@ -418,7 +423,8 @@ fn examples(hosts: &Hosts, routes: &RouteTable) -> Option<Vec<String>> {
     hosts.all_environments.then_some(examples)
 }
 
-/// By address, with the release last seen there: another release gets a clean record.
+/// Endpoints by address, each with the release last seen there. When the release changes, the
+/// endpoint's failure history is reset.
 type Endpoints = HashMap<SocketAddr, (Weak<Endpoint>, ReleaseId)>;
 
 fn endpoint_at(

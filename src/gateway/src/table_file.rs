@@ -1,6 +1,6 @@
-//! The last table on disk, so that a gateway serves after a restart without any server: one file
-//! with a whole table, and one with what changed since. So a change costs what it is about, however
-//! large the table is. Blocking; knows nothing of serving.
+//! Saves the last routing table on disk, so that a restarted gateway can serve without any server.
+//! One file holds a whole table, and another holds the changes since. The cost of saving a change
+//! therefore does not depend on the size of the table. Blocking.
 
 use std::{
     fs,
@@ -26,7 +26,8 @@ use swell_system::{
 
 const MAGIC: &Magic = b"SWELLRT2";
 
-/// However small the table is, its file is not written again before the changes take so many bytes.
+/// Minimum size of the changes, in bytes, before the whole table is written again. It applies
+/// however small the table is.
 const CHANGES_BYTES_MIN: u64 = 1 << 20;
 
 /// Table and identity of a gateway, as they are saved.
@@ -46,8 +47,8 @@ pub fn load(path: &Path) -> Result<Option<SavedTable>, Error> {
     };
     for update in value_log::load::<RouteUpdate>(&changes_path(path))? {
         match saved.table.update(update) {
-            // The gateway was killed after it wrote the whole table, and before it began to write
-            // changes of that.
+            // An update is outdated if the gateway was killed after writing the whole table, but
+            // before starting a new file of changes.
             Ok(_) | Err(UpdateError::Outdated { .. }) => {}
             Err(error) => {
                 tracing::warn!(%error, "saved changes of routes left out");
@@ -58,39 +59,40 @@ pub fn load(path: &Path) -> Result<Option<SavedTable>, Error> {
     Ok(Some(saved))
 }
 
-/// Where the changes of the table in the file `path` are.
+/// The path of the file of changes that belongs to the table file `path`.
 fn changes_path(path: &Path) -> PathBuf {
     path.with_extension("changes")
 }
 
-/// The files of one gateway, to be written.
+/// Writes the table files of one gateway.
 #[derive(Debug)]
 pub struct TableFile {
     path: PathBuf,
     gateway: GatewayId,
-    /// `None`: the next table is written as a whole.
+    /// The open log of changes. If it is `None`, the next save writes the whole table.
     changes: Option<Changes>,
 }
 
 #[derive(Debug)]
 struct Changes {
     log: ValueLog,
-    /// Size at which the whole table is written again: its own, so that a byte is written twice at
-    /// most.
+    /// Size of the log at which the whole table is written again. It equals the table's own size,
+    /// so that each byte is written at most twice.
     bytes_max: u64,
 }
 
 impl TableFile {
-    /// The files at `path`, which are left as they are until the first table is saved.
+    /// Creates a writer for the files at `path`. They are not touched until the first table is
+    /// saved.
     pub fn new(path: PathBuf, gateway: GatewayId) -> Self {
         Self { path, gateway, changes: None }
     }
 
-    /// Saves the routes in force, so that after a crash at any moment they or the former ones are
-    /// there. Returns their state version.
+    /// Saves the current routes, and returns their state version. After a crash at any moment, the
+    /// disk has either these routes or the previous ones.
     ///
     /// # Errors
-    /// When a file cannot be written; the former routes are still there.
+    /// When a file cannot be written. The previous routes then remain on disk.
     pub fn save(&mut self, table: &TableHandle) -> Result<StateVersion, Error> {
         let changes = self.changes.take().filter(|changes| changes.log.bytes() < changes.bytes_max);
         if let Some((mut changes, update)) =
@@ -163,7 +165,7 @@ mod tests {
             "there were more changes than the table is long"
         );
         assert_eq!(load(&path).unwrap().unwrap().table, handle.routes());
-        // Killed before the new changes began.
+        // Simulate a kill before the new file of changes was started.
         fs::write(changes_path(&path), changes).unwrap();
         assert_eq!(load(&path).unwrap().unwrap().table, handle.routes());
     }

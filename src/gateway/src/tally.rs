@@ -1,5 +1,5 @@
-//! Counts one request: each attempt for the release that it reached, and the whole request once for
-//! the arm of its user. Knows nothing of connections.
+//! Counts the outcome of one request. Each attempt counts for the release that it reached, and the
+//! whole request counts once for its user's arm.
 
 use std::{sync::Arc, time::Instant};
 
@@ -16,7 +16,8 @@ use super::{
 /// the time so far is counted.
 #[derive(Debug)]
 pub struct Tally {
-    /// The trial in force when the request was first routed, and its user there.
+    /// The trial that was running when the request was first routed, and the request's user in that
+    /// trial.
     judged: Option<(Arc<LiveTrial>, User)>,
     is_tester: bool,
     upload: Option<Arc<ClientBody>>,
@@ -29,8 +30,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Begins with the request's first routing, which chose `instance`. `upload` is its body, if
-    /// that is streamed.
+    /// Starts the record when the request is first routed. `instance` is the chosen instance, and
+    /// `upload` is the request's body if that is streamed.
     pub fn new(
         assignment: Assignment,
         instance: Option<&Candidate>,
@@ -45,8 +46,8 @@ impl Tally {
             outcome: Outcome::default(),
             is_recorded: false,
         };
-        // An arm without instances says nothing of its release: its targets may be cordoned or
-        // lost. The targets' gate finds crashes.
+        // Do not judge a request whose arm has no instances. Its targets may be cordoned or lost,
+        // which says nothing about the release. The gate on the targets detects crashes.
         if !instance.is_some_and(|instance| tally.is_assigned(instance)) {
             tally.judged = None;
         }
@@ -62,7 +63,7 @@ impl Tally {
         (self.instance, self.began) = (Some(instance), Some(now));
     }
 
-    /// Ends the attempt and the request with the head of an answer.
+    /// Ends the attempt and the request, when the response headers have arrived.
     pub fn answered(&mut self, status: StatusCode) {
         let now_ms = unix_ms();
         self.end_attempt(now_ms, |latency_us| Ending::Answered {
@@ -72,8 +73,8 @@ impl Tally {
         self.record(now_ms, true);
     }
 
-    /// Ends an attempt that the instance did not answer. The request has then failed, whatever a
-    /// retry brings.
+    /// Ends an attempt that the instance did not answer. The request counts as failed even if a
+    /// retry succeeds.
     pub fn unanswered(&mut self) {
         self.end_attempt(unix_ms(), |_| Ending::Unanswered);
     }
@@ -86,7 +87,7 @@ impl Tally {
     /// Counts an answer whose body broke off.
     pub fn broken(&mut self) {
         let Some(instance) = self.instance.take() else { return };
-        // An upload that breaks off takes the connection with it.
+        // A broken upload closes the connection, which is not the instance's fault.
         if self.upload.as_ref().is_some_and(|upload| upload.failure().is_some()) {
             return;
         }
@@ -111,7 +112,7 @@ impl Tally {
         self.is_recorded = true;
         let Some((trial, user)) = &self.judged else { return };
         trial.record(*user, self.outcome, now_ms);
-        // A request that its client gave up does not show that the release works.
+        // A request that its client abandoned does not show that the release works.
         if is_answered || self.outcome.failed {
             trial.record_for_fuse(*user, self.outcome.failed);
         }
@@ -120,7 +121,8 @@ impl Tally {
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        // A request whose only attempt was excused is no success either.
+        // Do not record a request whose only attempt was excused, because it would count as a
+        // success.
         if !self.is_recorded && (self.began.is_some() || self.outcome.failed) {
             let now_ms = unix_ms();
             self.end_attempt(now_ms, |latency_us| Ending::Abandoned { latency_us });

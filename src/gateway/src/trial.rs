@@ -1,5 +1,5 @@
-//! A split that is on trial at this gateway: it assigns users to arms, and holds the recorder and
-//! the fuse that their outcomes go to. Knows nothing of instances or of the verdict.
+//! A split that is on trial at this gateway. It assigns users to arms, and feeds their outcomes to
+//! a recorder and a fuse. The verdict is reached elsewhere.
 
 use std::{
     sync::{
@@ -26,11 +26,11 @@ use super::{
     visitor::{IdSource, Visitor},
 };
 
-/// How much of the old release's past a bake is compared with.
+/// How much of the old release's recent traffic serves as the baseline of a bake.
 const BASELINE: Millis = Millis::from_secs(300);
 
-/// One version of a service's trial. The next version takes over its fuse and its recorder, as far
-/// as they still apply.
+/// One version of a service's trial. The next version inherits the fuse and the recorder if they
+/// still apply.
 #[derive(Debug)]
 pub struct LiveTrial {
     service: ServiceKey,
@@ -55,7 +55,7 @@ struct Bake {
     recorder: Mutex<Recorder>,
 }
 
-/// A fuse that takes no lock while the new release answers.
+/// A fuse that needs no lock as long as the new release's requests succeed.
 #[derive(Debug)]
 struct SharedFuse {
     fuse: Mutex<Fuse>,
@@ -113,7 +113,8 @@ impl LiveTrial {
         })
     }
 
-    /// This version's bake, moved on to `round`, if the next version belongs to it.
+    /// Returns this version's bake, advanced to `round`, if the next version continues the same
+    /// bake.
     fn continued_bake(&self, first_round: u32, shares: Shares, round: u32) -> Option<Arc<Bake>> {
         // A recorder derives each user's arm from the shares that it began with.
         let bake = self
@@ -144,7 +145,7 @@ impl LiveTrial {
         self.shares.arm(user) == Arm::New
     }
 
-    /// Counts a request for the judge, if a round is running.
+    /// Records a request for the judge, if a round is running.
     pub fn record(&self, user: User, outcome: Outcome, now_ms: u64) {
         if let Some(bake) = &self.bake {
             lock(&bake.recorder).record(user, outcome, now_ms);
@@ -158,7 +159,7 @@ impl LiveTrial {
         }
     }
 
-    /// Counts a request that was answered or has failed toward the fuse.
+    /// Counts an answered or failed request toward the fuse.
     pub fn record_for_fuse(&self, user: User, failed: bool) {
         if self.is_fuse_active && self.fuse.record(user, self.is_new(user), failed) {
             let (service, rollout) = (&self.service, self.rollout);
@@ -166,7 +167,7 @@ impl LiveTrial {
         }
     }
 
-    /// Whether this gateway has taken all traffic from the new release.
+    /// Whether the fuse is blown, so that this gateway sends no more users to the new release.
     pub fn is_fuse_blown(&self) -> bool {
         self.fuse.is_blown.load(Relaxed)
     }

@@ -1,5 +1,5 @@
-//! Tunnels: connections whose sides agreed on another protocol than HTTP, such as WebSocket. Knows
-//! nothing of that protocol.
+//! Tunnels: connections that were upgraded from HTTP to another protocol, such as WebSocket. Their
+//! bytes are forwarded without being interpreted.
 
 use std::{
     io,
@@ -23,7 +23,8 @@ use super::endpoint::now_ms;
 /// Time for both sides to hand over their connection after the instance has agreed.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long one side may stall once the other has ended: it only has its last data to send.
+/// Idle timeout once one side has closed. It is short because the other side only has its last data
+/// to send.
 const HALF_CLOSED_IDLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The open tunnels of a gateway. All clones are the same set.
@@ -85,7 +86,8 @@ async fn idle_for(moved_ms: &AtomicU64, limit: Duration) {
     }
 }
 
-/// The client's side. Every byte of a tunnel passes it, so watching one side is enough.
+/// The client's side of a tunnel, watched for activity. Every byte passes through it, so watching
+/// one side is enough.
 struct Watched<'a, T> {
     io: T,
     moved_ms: &'a AtomicU64,
@@ -132,7 +134,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<'_, T> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Asked for when the instance has ended.
+        // This is called when the instance has closed its side.
         self.half_closed.notify_one();
         Pin::new(&mut self.io).poll_shutdown(cx)
     }

@@ -1,5 +1,5 @@
-//! One thread's connections to instances: makes them, sends an attempt over one, and keeps it for
-//! the next request. Knows nothing of routes or of retries at other instances.
+//! One thread's pool of connections to instances. It opens connections, sends attempts over them,
+//! and keeps them for reuse. `proxy` decides about retries at other instances.
 
 use std::{
     collections::HashMap,
@@ -32,10 +32,10 @@ use super::{
 };
 use swell_system::sockets::prepare;
 
-/// The most header fields of an instance's answer.
+/// Maximum number of header fields in an instance's response.
 const ANSWER_HEADERS_MAX: usize = 256;
 
-/// The shortest time between two looks for connections that were idle for too long.
+/// Minimum interval between scans for expired idle connections.
 const SWEEP_EVERY_MIN: Duration = Duration::from_millis(100);
 
 /// Sends requests to instances. Use it from one thread only: its connections run on the thread that
@@ -44,29 +44,32 @@ const SWEEP_EVERY_MIN: Duration = Duration::from_millis(100);
 pub struct Upstream {
     limits: Limits,
     idle: Arc<IdleConnections>,
-    /// gRPC needs HTTP/2 end to end: with prior knowledge, as there is no TLS to negotiate it.
+    /// The client for gRPC, which needs HTTP/2 end to end. It uses prior knowledge, because there
+    /// is no TLS to negotiate the version.
     grpc: Client<HttpConnector, RequestBody>,
 }
 
-/// An HTTP/1.1 connection. It closes once this is dropped and its last answer has ended.
+/// An HTTP/1.1 connection. It closes once this value is dropped and the last response has ended.
 #[derive(Debug)]
 struct Connection {
     sender: http1::SendRequest<RequestBody>,
-    /// Serves all its requests, since postponing a timer costs less than starting one.
+    /// One timer for all of the connection's requests, because postponing a timer is cheaper than
+    /// starting one.
     deadline: Pin<Box<Sleep>>,
 }
 
 #[derive(Debug)]
 struct IdleConnections {
-    /// With the time at which each became idle, the oldest first.
+    /// The idle connections, oldest first, each with the time at which it became idle.
     by_address: Mutex<HashMap<SocketAddr, Vec<(Connection, Instant)>>>,
-    /// For each address.
+    /// Maximum idle connections per address.
     count_max: usize,
     timeout: Duration,
 }
 
 impl Upstream {
-    /// One of `threads`, which share the bound on idle connections equally.
+    /// Creates the pool for one of `threads` threads, which share the limit on idle connections
+    /// equally.
     pub fn new(limits: Limits, threads: usize) -> Self {
         let (count_max, timeout) = (
             limits.upstream_idle_max.div_ceil(threads),
@@ -92,10 +95,11 @@ impl Upstream {
         }
     }
 
-    /// Makes one attempt, which begins `now`, and returns the head of the answer.
+    /// Makes one attempt, starting at `now`. Returns the response as soon as its headers have
+    /// arrived.
     ///
     /// # Errors
-    /// Why no answer came.
+    /// The reason why no response arrived.
     pub async fn send(
         &self,
         endpoint: &Endpoint,
@@ -132,7 +136,8 @@ impl Upstream {
                 return Err(failure_of(&error.into_error(), &outgoing.body));
             };
             outgoing.take_back(unwritten);
-            // An instance may close an idle connection at any time, which is no failure.
+            // An instance may close an idle connection at any time. Only a new connection counts as
+            // a failure.
             if !is_reused {
                 return Err(Failure::NotConnected);
             }
@@ -165,13 +170,14 @@ impl Upstream {
             .max_headers(ANSWER_HEADERS_MAX)
             .handshake(TokioIo::new(Answerable(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        // Its errors also reach the request or the body that they concern.
+        // The task's result can be ignored, because its errors also reach the affected request or
+        // body.
         tokio::spawn(connection.with_upgrades());
         Ok(Connection { sender, deadline: Box::pin(sleep_until(due)) })
     }
 
-    /// Waits for `answer` until `deadline`, or `response_timeout` from the last byte of the request
-    /// that was sent, so that a long upload does not time out.
+    /// Waits for `answer` until `deadline`. The deadline is extended to `response_timeout` after
+    /// the last request byte sent, so that a long upload does not time out.
     async fn in_time<T>(
         &self,
         answer: impl Future<Output = T>,
@@ -224,8 +230,8 @@ impl IdleConnections {
             .map(|(connection, _)| connection)
     }
 
-    /// Keeps a connection once its answer has ended. A short answer has ended by the time its head
-    /// arrives.
+    /// Returns a connection to the pool once its response has ended. A short response has already
+    /// ended when its headers arrive.
     fn put_when_ready(self: &Arc<Self>, address: SocketAddr, mut connection: Connection) {
         if connection.sender.is_ready() {
             return self.put(address, connection);
@@ -247,7 +253,7 @@ impl IdleConnections {
     }
 }
 
-/// Whose fault it was that a request that may have been written got no answer.
+/// Classifies the failure of a request that may have been written but got no response.
 fn failure_of(error: &(dyn Error + 'static), body: &OutgoingBody) -> Failure {
     if body.failure().is_some() {
         return Failure::Client;

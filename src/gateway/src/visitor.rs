@@ -1,5 +1,5 @@
-//! Who sent a request: a tester, or a user whose id stays the same from request to request. Knows
-//! nothing of arms or instances.
+//! Identifies the sender of a request: a tester, or a user whose id stays the same from request to
+//! request.
 
 use std::net::IpAddr;
 
@@ -46,7 +46,7 @@ pub struct Visitor {
     preview: Option<HeaderValue>,
     /// The value of the cookie that the answer will set.
     new_cookie: Option<String>,
-    /// Stands in for the id of a request that has none.
+    /// A random substitute for the id, if the request has none.
     anonymous: Option<u64>,
 }
 
@@ -56,8 +56,8 @@ impl Visitor {
         Self { preview: headers.remove(&PREVIEW), ..Self::default() }
     }
 
-    /// Whether the request carried `token`. The time taken does not reveal how much of it was
-    /// right.
+    /// Whether the request carried `token`. The comparison takes constant time, so it does not
+    /// reveal how much of the token was right.
     pub fn is_tester(&self, token: &str) -> bool {
         let Some(given) = self.preview.as_ref().filter(|given| given.len() == token.len()) else {
             return false;
@@ -93,8 +93,8 @@ impl Visitor {
         })
     }
 
-    /// Adds the gateway's cookie to an answer, if the request was routed by a new one. Keeps a
-    /// tester's answer out of caches.
+    /// Sets the gateway's cookie on a response, if a new id was generated to route the request.
+    /// Also keeps a tester's response out of caches.
     pub fn amend(&self, answer: &mut HeaderMap) {
         if self.preview.is_some() {
             answer.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
@@ -110,7 +110,8 @@ impl Visitor {
 
 fn new_id() -> String {
     let mut bytes = [0; 16];
-    // The id grants nothing, so a weaker one is better than a failed request.
+    // The id grants no access, so falling back to weaker randomness is better than failing the
+    // request.
     let id = getrandom::fill(&mut bytes)
         .map_or_else(|_| fastrand::u128(..), |()| u128::from_le_bytes(bytes));
     format!("{id:032x}")

@@ -1,6 +1,5 @@
 //! The threads that forward requests, each with a single-threaded runtime. A request and its
-//! connection to an instance stay on one thread, so that no task has to wake another core. Knows
-//! nothing of HTTP.
+//! connection to an instance stay on one thread, so that no task has to wake another core.
 
 use std::{io, num::NonZero, thread};
 

@@ -1,6 +1,6 @@
-//! Bundles: a push's new objects as one file that git itself can read (gitformat-bundle(5), version
-//! 2). Written while the objects are still in git's quarantine, where `git bundle create` cannot
-//! name the refs that do not exist yet. Knows nothing of where bundles are stored.
+//! Bundles: the new objects of a push as one file that git itself can read (gitformat-bundle(5),
+//! version 2). A bundle is written while the objects are still in git's quarantine.
+//! `git bundle create` cannot be used there, because the refs do not exist yet.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,17 +20,17 @@ use swell_model::repository::{CommitId, RefUpdate};
 
 const SIGNATURE_V2: &str = "# v2 git bundle";
 const SIGNATURE_V3: &str = "# v3 git bundle";
-/// The most bytes of a listing of a push's commits, which finds their bases: about 1.5 million
-/// commits.
+/// Maximum size of the commit listing that is used to find a push's bases, in bytes. It fits about
+/// 1.5 million commits.
 const COMMITS_BYTES_MAX: usize = 64 << 20;
 
-/// Environment that shows git the objects of a push that is not accepted yet.
+/// The environment variables that let git see the objects of a push that is not accepted yet.
 pub struct Quarantine {
     pub env: Vec<(&'static str, PathBuf)>,
 }
 
-/// Writes the objects that `updates` add to `existing` to `path`. Returns false, and writes no
-/// file, when they add none.
+/// Writes a bundle to `path` with the objects that `updates` add to the commits in `existing`. If
+/// they add no objects, returns false and leaves no file.
 pub async fn write(
     git: &Git,
     git_dir: &Path,
@@ -95,8 +95,9 @@ pub async fn write(
     Ok(has_objects)
 }
 
-/// Writes a bundle with all objects of a repository to `path`, which names those of `refs` that the
-/// repository has, and builds on those of `bases` that it lacks. Leaves its objects in one pack.
+/// Writes a bundle with all objects of a repository to `path`. The bundle lists those of `refs`
+/// whose commits the repository has. Its prerequisites are those of `bases` that the repository
+/// lacks. As a side effect, the repository is repacked into one pack.
 pub async fn write_all(
     git: &Git,
     git_dir: &Path,
@@ -105,7 +106,7 @@ pub async fn write_all(
     path: &Path,
 ) -> Result<(), GitError> {
     let pack = git.command("packing a repository").in_repository(git_dir).timeout(NETWORK_TIMEOUT);
-    // Also what no ref leads to, since a commit can be built when its branch is gone.
+    // Keep unreachable objects, because a commit can still be built after its branch is deleted.
     pack.args(["repack", "-a", "-d", "--keep-unreachable", "--quiet"]).run_ok().await?;
     let find = git
         .command("looking for commits")
@@ -146,8 +147,9 @@ fn copy_pack(header: &str, packs: &Path, path: &Path) -> std::io::Result<()> {
     std::io::copy(&mut files::open(&pack, OFlag::O_RDONLY)?, &mut file).map(drop)
 }
 
-/// Adds a bundle's objects to a repository that has the objects they build on, or finds them in the
-/// repository `lender`. Refs stay as they are. Returns the commits that the bundle builds on.
+/// Adds a bundle's objects to a repository, without changing any refs. The objects that the bundle
+/// builds on must be in that repository or in the repository `lender`. Returns the commits that the
+/// bundle builds on.
 pub async fn apply(
     git: &Git,
     git_dir: &Path,
@@ -158,7 +160,7 @@ pub async fn apply(
     let (mut header_len, mut bases) = (0, Vec::new());
     loop {
         let mut line = Vec::new();
-        // A line of the header is an id and a ref's name; anything longer is not a bundle.
+        // A header line holds only an id and a ref name. A file with a longer line is not a bundle.
         let read = reader
             .by_ref()
             .take(4096)

@@ -1,5 +1,5 @@
-//! Runs the git command: confined, in a clean environment, with a time-out and bounded output,
-//! leaving no process behind. Knows nothing of repositories or protocols.
+//! Runs the git command confined, in a clean environment, with a timeout and bounded output. No
+//! process is left behind.
 
 use std::{
     ffi::OsStr,
@@ -28,18 +28,18 @@ use crate::{
 };
 use swell_model::{pipeline::Transport, repository::CommitId};
 
-/// Time for a command on the local disk.
+/// Timeout for a command that works on the local disk.
 pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for a command that moves objects over the network, such as the first fetch of a large
+/// Timeout for a command that moves objects over the network, such as the first fetch of a large
 /// repository.
 pub const NETWORK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Memory of one process: enough to pack some million objects. A few nested trees can name more
-/// paths than any machine holds.
+/// Memory limit of one process, in bytes. It suffices to pack several million objects. The limit is
+/// needed because a few nested trees can expand to more paths than any machine can hold.
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 const STDOUT_BYTES_MAX: usize = 1 << 20;
 const STDERR_BYTES_KEPT: usize = 16 << 10;
 
-/// Folders in which git finds `sh` and `ssh`.
+/// Directories in which git finds `sh` and `ssh`.
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
 /// Configuration of every git command. Hooks of other repositories never run.
@@ -67,8 +67,8 @@ pub struct Git {
 }
 
 impl Git {
-    /// Writes the configuration into `folder`, which is created, and finds out how this machine can
-    /// confine git. The repositories in `folder` are given to git's user.
+    /// Creates `folder`, writes git's configuration into it, and detects how this machine can
+    /// confine git. Makes git's user the owner of the repositories in `folder`.
     pub async fn with_config_in(folder: &Path) -> Result<Self, GitError> {
         tokio::fs::create_dir_all(folder).await.map_err(GitError::io("create", folder))?;
         let folder =
@@ -104,9 +104,9 @@ impl Git {
         Ok(git)
     }
 
-    /// Kills a command that is given up instead of asking it to end. For a caller who removes git's
-    /// locks itself and may start the next command at once: the former one would remove the locks
-    /// of that.
+    /// Makes canceled commands be killed immediately, without a grace period. Use this if the
+    /// caller removes git's locks itself and may start the next command right away. A command that
+    /// was still cleaning up would remove the next command's locks.
     pub(crate) fn without_grace(self) -> Self {
         Self { grace: Duration::ZERO, ..self }
     }
@@ -118,7 +118,7 @@ impl Git {
         })
     }
 
-    /// Uses a jail from now on, unless this root may make none, as in a container.
+    /// Uses a jail from now on, unless root is not permitted to create one here, as in a container.
     async fn try_jail(&mut self) -> Result<(), GitError> {
         let jail = files::run_blocking("create", &self.folder.join(".jail"), |folder| {
             Jail::create(folder.to_owned())
@@ -135,7 +135,7 @@ impl Git {
         Ok(())
     }
 
-    /// The canonical path of the folder with its configuration.
+    /// The canonical path of the directory that holds git's configuration.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -149,19 +149,20 @@ impl Git {
         self.confinement.has_landlock || self.confinement.jail.is_some()
     }
 
-    /// Git's user and group, where they are not those of this process.
+    /// The id of git's user and group, if git does not run as this process's user.
     fn user(&self) -> Option<u32> {
         self.confinement.jail.as_ref().map(|_| GIT_ID)
     }
 
-    /// Gives a file or an empty folder to git's user.
+    /// Makes git's user the owner of a file or an empty directory.
     pub(crate) fn hand_over(&self, path: &Path) -> Result<(), GitError> {
         self.user()
             .map_or(Ok(()), |id| lchown(path, Some(id), Some(id)))
             .map_err(GitError::io("hand over", path))
     }
 
-    /// Creates a bare repository whose `HEAD` names `branch`. One that is there keeps what it has.
+    /// Creates a bare repository whose `HEAD` points to `branch`. An existing repository keeps its
+    /// content.
     pub async fn init(&self, git_dir: &Path, branch: &str) -> Result<(), GitError> {
         tokio::fs::create_dir_all(git_dir).await.map_err(GitError::io("create", git_dir))?;
         self.hand_over(git_dir)?;
@@ -173,8 +174,8 @@ impl Git {
             .map(drop)
     }
 
-    /// A command in its own process group, without any repository or transport so far; `what`
-    /// completes "… failed" in errors.
+    /// Starts building a command that runs in its own process group. It has no access to any
+    /// repository or transport yet. `what` completes "… failed" in error messages.
     pub fn command(&self, what: impl Into<String>) -> Invocation {
         let mut command = Command::new(&self.program);
         command
@@ -186,7 +187,7 @@ impl Git {
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_ASKPASS", "/bin/false")
             .env("GIT_LITERAL_PATHSPECS", "1")
-            // A pushed `refs/replace/…` would give any commit other parents or files.
+            // Otherwise a pushed `refs/replace/…` could give any commit different parents or files.
             .env("GIT_NO_REPLACE_OBJECTS", "1")
             .env("GIT_ALLOW_PROTOCOL", "");
         Invocation {
@@ -206,15 +207,15 @@ impl Git {
     }
 }
 
-/// Gives `owner` the repositories in `folder` that another user has, as after a restore from a
-/// backup.
+/// Makes `owner` the owner of each repository in `folder` that belongs to another user, as happens
+/// after a restore from a backup.
 fn hand_over_repositories(folder: &Path, owner: u32) -> io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let git_dir = entry?.path();
         if git_dir.extension().is_some_and(|extension| extension == "git")
             && git_dir.metadata()?.uid() != owner
         {
-            // The top comes last, so that whoever is interrupted begins again.
+            // Change the top directory last, so that an interrupted run is repeated.
             for entry in walkdir::WalkDir::new(git_dir).contents_first(true) {
                 lchown(entry?.path(), Some(owner), Some(owner))?;
             }
@@ -227,8 +228,8 @@ fn hand_over_repositories(folder: &Path, owner: u32) -> io::Result<()> {
 pub struct Output {
     pub success: bool,
     pub stdout: Vec<u8>,
-    /// Last 16 KiB of standard error. Never for users: it repeats what files and remote servers
-    /// say.
+    /// The last 16 KiB of standard error. Never show it to users, because it can repeat the content
+    /// of files and of remote servers' responses.
     pub stderr: String,
 }
 
@@ -236,7 +237,7 @@ pub struct Output {
 pub struct Invocation {
     command: Command,
     git: Git,
-    /// Contents of files, by the variable that gets the path.
+    /// The contents of key files, each with the environment variable that receives the file's path.
     keys: Vec<(&'static str, Vec<u8>)>,
     grants: Grants,
     what: String,
@@ -246,38 +247,40 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Runs it in the repository at `git_dir`, which it may change; to be called before
+    /// Runs the command in the repository at `git_dir`, with write access. Call this before
     /// [`Self::args`].
     pub fn in_repository(mut self, git_dir: &Path) -> Self {
         self.command.arg("--git-dir").arg(git_dir);
         self.writing(git_dir)
     }
 
-    /// Lets it read what is at and below an absolute path.
+    /// Grants read access to an absolute path and everything under it.
     pub fn reading(mut self, path: &Path) -> Self {
         self.grants.read.push(path.to_owned());
         self
     }
 
-    /// Lets it read and change what is at and below an absolute path.
+    /// Grants read and write access to an absolute path and everything under it.
     pub fn writing(mut self, path: &Path) -> Self {
         self.grants.write.push(path.to_owned());
         self
     }
 
-    /// Lets it fetch by one transport, whatever a redirect asks for.
+    /// Allows fetching over this one transport. A redirect cannot switch to another.
     pub(crate) fn over(mut self, transport: Transport) -> Self {
         self.grants.network = transport != Transport::File;
         self.envs([("GIT_ALLOW_PROTOCOL", transport.name())])
     }
 
-    /// Gives it a file with `bytes` while it runs, at the path in `variable`.
+    /// Provides `bytes` in a temporary file while the command runs. The environment variable
+    /// `variable` holds the file's path.
     pub(crate) fn key(mut self, variable: &'static str, bytes: &[u8]) -> Self {
         self.keys.push((variable, bytes.to_vec()));
         self
     }
 
-    /// The confined command, for a caller who streams and keeps the time itself.
+    /// Returns the confined command, for a caller that streams its I/O and enforces the timeout
+    /// itself.
     pub fn prepare(self) -> Result<Prepared, GitError> {
         self.git.prepare(self.command, self.grants)
     }
@@ -297,33 +300,32 @@ impl Invocation {
         self
     }
 
-    /// Gives the bytes to its standard input, which is empty otherwise.
+    /// Sets the command's standard input, which is empty by default.
     pub fn stdin(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.stdin = bytes.into();
         self
     }
 
-    /// Sets the time after which it is killed and fails with [`GitError::TimedOut`].
+    /// Sets the timeout, after which the command is killed and fails with [`GitError::TimedOut`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Sets the most bytes of standard output that are read; more fails with
-    /// [`GitError::TooLarge`].
+    /// Limits standard output. More output fails with [`GitError::TooLarge`].
     pub fn stdout_bytes_max(mut self, bytes: usize) -> Self {
         self.stdout_bytes_max = bytes;
         self
     }
 
-    /// Sets the most memory that each of its processes may allocate.
+    /// Limits the memory that each of the command's processes may allocate.
     pub(crate) fn memory_bytes_max(mut self, bytes: u64) -> Self {
         self.grants.memory_bytes = bytes;
         self
     }
 
-    /// Runs to the end and returns the output, whatever the exit code. One that was killed has
-    /// none: [`GitError::Killed`].
+    /// Runs the command to completion and returns its output, regardless of the exit code. A
+    /// command that was killed by a signal fails with [`GitError::Killed`].
     pub async fn run(self) -> Result<Output, GitError> {
         self.run_to(None, None).await
     }
@@ -339,8 +341,7 @@ impl Invocation {
         }
     }
 
-    /// Runs to tell whether `new` has `old` in its history. False where git does not have one of
-    /// them.
+    /// Checks whether `old` is in the history of `new`. Returns false if git lacks either commit.
     pub async fn is_ancestor(self, old: &CommitId, new: &CommitId) -> Result<bool, GitError> {
         Ok(self
             .args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()])
@@ -400,7 +401,7 @@ impl Invocation {
             return Err(GitError::TimedOut { what: self.what, after: self.timeout });
         };
         let status = status.map_err(GitError::Start)?;
-        // First, as git is ended by a signal where it finds its output closed.
+        // Check this first, because git dies from a signal when its output is closed at the limit.
         let Some(stdout) = stdout else {
             return Err(GitError::TooLarge { what: self.what, bytes_max: self.stdout_bytes_max });
         };
@@ -411,8 +412,8 @@ impl Invocation {
     }
 }
 
-/// Reads to the end; `None` when there is more than `bytes_max` (the writer then finds its pipe
-/// closed).
+/// Reads to the end. Returns `None` if there is more than `bytes_max`, and the writer then finds
+/// its pipe closed.
 async fn read_bounded(stream: impl AsyncRead + Unpin, bytes_max: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     stream.take(bytes_max as u64 + 1).read_to_end(&mut bytes).await.ok()?;

@@ -1,5 +1,4 @@
-//! Reads single files and changed paths of commits in a repository on this disk, without a
-//! check-out. Knows nothing of how they came there.
+//! Reads individual files and changed paths of commits in a local repository, without a checkout.
 
 use std::path::PathBuf;
 
@@ -9,29 +8,31 @@ use crate::{
 };
 use swell_model::{event::cut, repository::CommitId, units::Timestamp};
 
-/// The most bytes of the paths that one push changed; more cannot be filtered.
+/// Maximum total length of the paths that one push changed, in bytes. Path filters cannot be
+/// applied to a larger push.
 const CHANGED_PATHS_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of the list of all files of a commit, which is enough for a million.
+/// Maximum size of the listing of all files of a commit, in bytes. It suffices for a million files.
 const LISTING_BYTES_MAX: usize = 128 << 20;
-/// Memory of one command: a server runs these for every pushed branch.
+/// Memory limit of one command, in bytes. It is low because a server runs these commands for every
+/// pushed branch.
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
-/// How many paths one command is given: with the longest names, a tenth of what the system allows.
+/// Number of paths passed to one command. With the longest names, they take a tenth of the system's
+/// limit on arguments.
 const FILES_AT_ONCE: usize = 400;
-/// The most bytes of files that are read at once, unless one is larger.
+/// Maximum bytes of files read by one command. A single larger file is read on its own.
 const FILES_BYTES_AT_ONCE: usize = 8 << 20;
 
-/// The most bytes of the descriptions of commits that are read at once, and of one author or
-/// subject.
+/// Size limits, in bytes, for all commit summaries read at once and for one author or subject.
 const SUMMARIES_BYTES_MAX: usize = 1 << 20;
 const SUMMARY_TEXT_BYTES_MAX: usize = 600;
 
-/// A commit as its author describes it. Nothing of it is verified.
+/// A commit as its author describes it. None of this information is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitSummary {
     pub id: CommitId,
     pub at: Timestamp,
     pub author: String,
-    /// The first line of its message, cut at 200 columns.
+    /// The first line of the commit message, truncated to 200 columns.
     pub subject: String,
 }
 
@@ -53,7 +54,7 @@ impl CommitFiles {
             .args([&self.git_dir])
     }
 
-    /// Describes those of `commits` that are here.
+    /// Describes those of `commits` that are in this repository.
     ///
     /// Errors: `Failed`, `TooLarge`.
     pub async fn describe(&self, commits: &[CommitId]) -> Result<Vec<CommitSummary>, GitError> {
@@ -71,9 +72,9 @@ impl CommitFiles {
         .await
     }
 
-    /// The newest commits that `to` contains and `from` does not, at most `limit`.
+    /// Returns up to `limit` of the newest commits that `to` contains and `from` does not.
     ///
-    /// Errors: `Failed` where one of the two is not here; `TooLarge`.
+    /// Errors: `Failed` if either commit is not in this repository; `TooLarge`.
     pub async fn between(
         &self,
         from: &CommitId,
@@ -91,7 +92,8 @@ impl CommitFiles {
             let mut fields = line.splitn(4, '\0');
             let (id, seconds) =
                 (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().unwrap_or_default());
-            // Git cuts by columns, of which some characters take none.
+            // Git truncates by columns, and some characters have zero width, so limit the bytes
+            // too.
             let mut text = || Some(cut(fields.next()?.trim_end(), SUMMARY_TEXT_BYTES_MAX));
             Some(CommitSummary {
                 id,
@@ -103,9 +105,9 @@ impl CommitFiles {
         Ok(String::from_utf8_lossy(&output).lines().filter_map(summary).collect())
     }
 
-    /// The id of a commit's tree, which stands for all of its files.
+    /// The id of a commit's tree, which identifies the content of all its files.
     ///
-    /// Errors: `Failed` where the commit is not here.
+    /// Errors: `Failed` if the commit is not in this repository.
     pub async fn tree_id(&self, commit: &CommitId) -> Result<String, GitError> {
         let parse = self
             .local("reading a commit")
@@ -117,7 +119,7 @@ impl CommitFiles {
     /// The paths of all files, links and submodules of a commit, each with the mode and id of its
     /// content.
     ///
-    /// Errors: `TooLarge`; `Failed` where the commit is not here.
+    /// Errors: `TooLarge`; `Failed` if the commit is not in this repository.
     pub async fn content_ids(&self, commit: &CommitId) -> Result<Vec<(String, String)>, GitError> {
         let list = self.local("listing files").stdout_bytes_max(LISTING_BYTES_MAX);
         let lines =
@@ -130,10 +132,11 @@ impl CommitFiles {
             .collect())
     }
 
-    /// Paths that differ between two commits, both sides of a rename; all paths of `new` without
-    /// `old`.
+    /// Returns the paths that differ between two commits, including both sides of a rename. If
+    /// `old` is `None`, returns all paths of `new`.
     ///
-    /// Errors: `TooLarge` where they exceed 16 MiB; `Failed` where a commit is not here.
+    /// Errors: `TooLarge` if the paths exceed 16 MiB; `Failed` if a commit is not in this
+    /// repository.
     pub async fn changed_paths(
         &self,
         old: Option<&CommitId>,
@@ -160,9 +163,9 @@ impl CommitFiles {
             .collect())
     }
 
-    /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a
-    /// file larger than `bytes_max`. Takes two processes for some hundred files. Links are not
-    /// followed.
+    /// Calls `each` for every path in `paths` that is a regular file in the commit. `each` gets the
+    /// file's bytes, or `None` if the file is larger than `bytes_max`. Links are not followed.
+    /// Starts two processes per batch of a few hundred files.
     ///
     /// Errors: `RefNotFound`, `Failed`.
     pub async fn files_at(
@@ -215,7 +218,7 @@ impl CommitFiles {
         each: &mut (impl FnMut(&str, Option<&[u8]>) + Send),
     ) -> Result<(), GitError> {
         let ids: String = files.iter().map(|(_, id, _)| format!("{id}\n")).collect();
-        // Before each file comes a line of its id, kind and size.
+        // Each file is preceded by a line with its id, type and size.
         let bytes_max = files.iter().map(|(.., size)| size + 100).sum();
         let read = self
             .local("reading files")
@@ -243,8 +246,8 @@ impl CommitFiles {
     }
 }
 
-/// Path, id and size of `100644 blob <id> <size>\t<path>`; `None` for a folder, a link or a
-/// submodule.
+/// Parses the path, id and size from `100644 blob <id> <size>\t<path>`. Returns `None` for a
+/// directory, a link or a submodule.
 fn parse_file(entry: &str) -> Option<(&str, &str, usize)> {
     let (about, path) = entry.split_once('\t')?;
     let mut fields = about.split_whitespace();
@@ -253,6 +256,6 @@ fn parse_file(entry: &str) -> Option<(&str, &str, usize)> {
     else {
         return None;
     };
-    // A lost object has the size `BAD`, and is missed when it is read.
+    // A lost object has the size `BAD`. Reading it later reports it as missing.
     Some((path, id, fields.next()?.parse().unwrap_or(0)))
 }

@@ -1,5 +1,6 @@
-//! Confines a git command to what it was granted. Landlock does that for every user; root also puts
-//! it into a [`Jail`]. Knows nothing of what the command does.
+//! Confines a git command to the paths and the network access that it was granted. Landlock
+//! enforces this for every user. When this process runs as root, the command is also put into a
+//! [`Jail`].
 
 use std::{
     io,
@@ -23,17 +24,17 @@ use nix::{
 
 use crate::{jail::Jail, process::Prepared, vfork::BeforeExec};
 
-/// The newest rights that are taken away, as far as the kernel knows them.
+/// The newest Landlock ABI whose access rights are restricted, as far as the kernel supports them.
 const LANDLOCK: ABI = ABI::V9;
 
-/// Folders of programs and libraries, below each prefix that software is installed in.
+/// Directories of programs and libraries, relative to each installation prefix.
 const BELOW_PREFIX: [&str; 4] = ["bin", "lib", "lib64", "libexec"];
 
-/// Further paths that every command reads. Never all of `/etc`, which holds the settings and keys
-/// of roles.
+/// Other paths that every command may read. Never add all of `/etc`, which holds the roles'
+/// settings and keys.
 const SYSTEM: [&str; 4] = ["/nix/store", "/etc/ld.so.cache", "/etc/passwd", "/dev/urandom"];
 
-/// Paths that a command reads to find a host and to know that it is the right one.
+/// Paths that a command needs to resolve a host and verify its identity.
 const NETWORK: [&str; 20] = [
     "/etc/hosts",
     "/etc/resolv.conf",
@@ -57,25 +58,25 @@ const NETWORK: [&str; 20] = [
     "/usr/local/share",
 ];
 
-/// Variables that name further certificates.
+/// Environment variables that point to additional certificates.
 const CERTIFICATES: [&str; 3] = ["SSL_CERT_FILE", "SSL_CERT_DIR", "GIT_SSL_CAINFO"];
 const PROXIES: [&str; 6] =
     ["http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY", "ALL_PROXY"];
 
-/// The paths that a command may use besides the system's programs, with all below them. One that
-/// does not exist grants nothing.
+/// The paths that a command may use in addition to the system's programs. Each grant includes
+/// everything under its path. A path that does not exist grants nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Grants {
     pub read: Vec<PathBuf>,
     pub write: Vec<PathBuf>,
-    /// Whether it may open TCP connections.
+    /// Whether the command may open TCP connections.
     pub network: bool,
-    /// The most memory that each of its processes may allocate, in bytes. Mapped packs do not
-    /// count.
+    /// Maximum memory that each of the command's processes may allocate, in bytes. Memory-mapped
+    /// packs do not count.
     pub memory_bytes: u64,
 }
 
-/// The means of confinement that this machine gives this process.
+/// The confinement mechanisms that are available to this process on this machine.
 #[derive(Debug, Clone)]
 pub(crate) struct Confinement {
     system: Vec<PathBuf>,
@@ -84,7 +85,8 @@ pub(crate) struct Confinement {
 }
 
 impl Confinement {
-    /// Confines the git at `program` by Landlock alone, where the kernel has it.
+    /// Sets up confinement for the git at `program` without a jail, using Landlock if the kernel
+    /// supports it.
     pub fn of(program: &Path) -> Self {
         let prefixes = ["/", "/usr", "/usr/local"]
             .map(Path::new)
@@ -95,7 +97,8 @@ impl Confinement {
             folders.chain(SYSTEM.map(PathBuf::from)).filter(|path| path.exists()).collect();
         system.sort();
         system.dedup();
-        // Before Linux 5.19 Landlock forbids moving files between folders, which git must.
+        // Before Linux 5.19, Landlock forbids moving files between directories, which git needs to
+        // do.
         let has_landlock = Ruleset::default()
             .set_compatibility(CompatLevel::HardRequirement)
             .handle_access(AccessFs::Refer)
@@ -103,8 +106,8 @@ impl Confinement {
         Self { system, has_landlock, jail: None }
     }
 
-    /// Makes `command` confine itself before git starts. Where a step of that fails, git does not
-    /// start.
+    /// Makes `command` confine itself before git starts. If any step of the confinement fails, git
+    /// does not start.
     pub fn apply(&self, mut command: Command, mut grants: Grants) -> io::Result<Prepared> {
         grants.read.extend(self.system.iter().cloned());
         grants.write.push("/dev/null".into());
@@ -139,7 +142,7 @@ impl Confinement {
             }
             drop_capabilities()?;
             if let Some(rules) = &rules {
-                // SAFETY: only numbers go in.
+                // SAFETY: all arguments are plain integers.
                 Errno::result(unsafe {
                     libc::syscall(libc::SYS_landlock_restrict_self, rules.as_raw_fd(), 0)
                 })?;
@@ -171,9 +174,11 @@ fn rules(grants: &Grants) -> Result<Option<OwnedFd>, RulesetError> {
     Ok(rules.add_rules(path_beneath_rules(&grants.write, all & !AccessFs::Execute))?.into())
 }
 
-/// Empties all sets of capabilities for good, also those of a root that may make no jail.
+/// Permanently clears all capability sets. This also covers a root process that cannot create a
+/// jail.
 fn drop_capabilities() -> nix::Result<()> {
-    // Version 3 and this process; then two halves of three sets (capset(2)).
+    // The header selects version 3 and this process. The data is three sets, each in two halves
+    // (capset(2)).
     let (mut header, none) = ([0x2008_0522_u32, 0], [0_u32; 6]);
     // SAFETY: both arrays have the size and layout that the kernel reads.
     Errno::result(unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), none.as_ptr()) })?;

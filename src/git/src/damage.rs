@@ -1,5 +1,5 @@
-//! Tells whether a repository has lost objects, as a power cut may cost it those that were not
-//! synced. Knows nothing of where they can be had again.
+//! Detects whether a repository has lost objects. A power failure can lose objects that were not
+//! synced.
 
 use std::{
     fs,
@@ -11,12 +11,12 @@ use nix::{fcntl::OFlag, libc::EIO};
 
 use crate::{command::Git, error::GitError, files};
 
-/// First byte of a loose object, which is a zlib stream. One that was not synced is empty or has
-/// zeros there.
+/// First byte of a loose object, which is a zlib stream. An object that was lost before it was
+/// synced is empty or begins with a zero.
 const LOOSE_OBJECT: u8 = 0x78;
 
-/// Whether objects that refs lead to are missing, or loose ones unfinished. Packs are not read: git
-/// syncs them.
+/// Whether any reachable object is missing, or any loose object is incomplete. Packs are not read,
+/// because git syncs them.
 pub async fn is_damaged(git: &Git, git_dir: &Path) -> bool {
     if !unfinished_objects(git_dir).await.is_empty() {
         return true;
@@ -25,16 +25,16 @@ pub async fn is_damaged(git: &Git, git_dir: &Path) -> bool {
     match check.args(["fsck", "--connectivity-only", "--no-dangling", "--no-progress"]).run().await
     {
         Ok(output) => !output.success,
-        // So many are missing.
+        // The list of missing objects exceeded the output limit.
         Err(GitError::TooLarge { .. }) => true,
-        // The check came to no end, which says nothing of the repository; what is missing shows
-        // again.
+        // The check did not finish, which says nothing about the repository. Real damage will show
+        // up again.
         Err(_) => false,
     }
 }
 
-/// The ids of loose objects that were not written to their end. `git fsck --connectivity-only`
-/// opens no blob, and so passes over them.
+/// The ids of loose objects that were not completely written. `git fsck --connectivity-only` does
+/// not open blobs, so it misses them.
 pub async fn unfinished_objects(git_dir: &Path) -> Vec<String> {
     let objects = git_dir.join("objects");
     tokio::task::spawn_blocking(move || list_unfinished(&objects)).await.unwrap_or_default()
@@ -67,12 +67,12 @@ fn list_unfinished(objects: &Path) -> Vec<String> {
 fn is_unfinished(object: &Path) -> bool {
     match first_byte(object) {
         Ok(first) => first != Some(LOOSE_OBJECT),
-        // Any other error is of this moment: it was packed meanwhile, or too many files are open.
+        // Any other error is transient: the object was just packed, or too many files are open.
         Err(error) => error.raw_os_error() == Some(EIO),
     }
 }
 
-/// `None`: the file is empty.
+/// Returns the first byte of a file, or `None` if the file is empty.
 fn first_byte(path: &Path) -> io::Result<Option<u8>> {
     let mut first = [0];
     Ok((files::open(path, OFlag::O_RDONLY)?.read(&mut first)? == 1).then_some(first[0]))
@@ -87,7 +87,7 @@ mod tests {
     async fn repository_is_not_damaged_because_git_does_not_start() {
         let dir = tempfile::tempdir().unwrap();
         let git = Git::with_config_in(dir.path()).await.unwrap();
-        // No command can be given such an argument.
+        // An argument with a NUL byte keeps the command from starting.
         assert!(!is_damaged(&git, Path::new("shop\0.git")).await);
         assert!(is_damaged(&git, dir.path()).await, "there is no repository");
     }

@@ -1,4 +1,4 @@
-//! Errors of repositories, read from git's messages. Knows nothing of callers.
+//! The errors of repository operations, and their classification from git's messages.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -33,10 +33,11 @@ pub enum GitError {
     /// The commit describes its submodules or LFS files wrongly.
     #[error("{0}")]
     Unusable(String),
-    /// The address is none that git may see.
+    /// The address is not safe to pass to git.
     #[error("source: {0}")]
     Address(#[from] AddressError),
-    /// The operator of this machine does not allow the address; `key` of `[git]` would.
+    /// The operator of this machine does not allow the address. `key` is the `[git]` setting that
+    /// could allow it.
     #[error(
         "`{url}` is not allowed as a source: it is below none of `[git] {key}` in the settings of this server or runner"
     )]
@@ -55,17 +56,17 @@ pub enum GitError {
     /// A file or an output exceeds its bound.
     #[error("{what} is larger than {bytes_max} bytes, the largest that is read; make it smaller")]
     TooLarge { what: String, bytes_max: usize },
-    /// It timed out and was stopped.
+    /// The command timed out and was stopped.
     #[error("{what} timed out after {} s: the server may be slow or down; try again", after.as_secs())]
     TimedOut { what: String, after: Duration },
-    /// Something else ended it, such as the kernel where memory ran out.
+    /// The command was killed from outside, for example by the kernel when memory ran out.
     #[error("{what} was ended by signal {signal}: this machine may be short of memory; try again")]
     Killed { what: String, signal: i32 },
     /// A name that must not be given to git.
     #[error("`{text}` is not {expected}")]
     Invalid {
         text: String,
-        /// What would have been understood.
+        /// A description of the valid form.
         expected: &'static str,
     },
     /// The git command itself could not be run.
@@ -86,7 +87,7 @@ pub enum GitError {
 }
 
 impl GitError {
-    /// Whether the same operation may succeed later, unchanged.
+    /// Whether repeating the same operation later may succeed.
     pub fn retryable(&self) -> bool {
         matches!(
             self,
@@ -98,8 +99,9 @@ impl GitError {
         ) || matches!(self, Self::Login(error) if matches!(**error, SecretError::Unavailable { .. }))
     }
 
-    /// Whether a damaged mirror could explain it. A git that dies of damage breaks its transfer
-    /// off; a host that is away or busy is named as the cause.
+    /// Whether a damaged mirror could explain this error. A git that dies from damage breaks off
+    /// its transfer, so a broken transfer counts. It does not count if the message also names an
+    /// unreachable or busy host.
     pub(crate) fn may_be_damage(&self) -> bool {
         match self {
             Self::Failed { .. } | Self::RefNotFound { .. } => true,
@@ -117,7 +119,7 @@ impl GitError {
         move |source| Self::Io { what, path, source }
     }
 
-    /// Finds out from the message of `git-lfs` whether another try may help.
+    /// Classifies a failure of `git-lfs` by its message, which decides whether a retry may help.
     pub(crate) fn of_lfs(url: String, stderr: &str) -> Self {
         let detail = known_cause(stderr);
         if says(stderr, UNREACHABLE) || says(stderr, BROKEN_OFF) {
@@ -127,7 +129,7 @@ impl GitError {
         }
     }
 
-    /// Finds out why an operation on `url` failed from git's message.
+    /// Classifies the failure of an operation on `url` by git's message.
     pub(crate) fn of_remote(url: &str, what: &str, stderr: &str) -> Self {
         let (url, detail) = (url.to_owned(), known_cause(stderr));
         if says(stderr, NO_REPOSITORY)
@@ -144,8 +146,8 @@ impl GitError {
     }
 }
 
-// Phrases of git (`LC_ALL=C`; 2.30 to 2.50) and of the common forges. Nothing else of their
-// messages is shown to anyone but the operator.
+// Known phrases of git (`LC_ALL=C`; 2.30 to 2.50) and of the common forges. Users see only these
+// phrases. The rest of a message is shown only to the operator.
 const NO_REPOSITORY: &[&str] = &[
     "does not appear to be a git repository",
     "Repository not found",
@@ -184,15 +186,15 @@ const UNREACHABLE: &[&str] = &[
     "error: 503",
     "error: 504",
     "Could not read from remote repository",
-    // Of git-lfs.
+    // Phrases of git-lfs.
     "dial tcp",
     "i/o timeout",
     "connection reset",
     "unexpected EOF",
     "Server error",
 ];
-// The answer broke off, in its body or in its headers. These phrases mean nothing to a user, and
-// are not shown.
+// Phrases that mean that the response broke off in its headers or body. They mean nothing to a
+// user, and are not shown.
 const BROKEN_OFF: &[&str] = &[
     "RPC failed; curl",
     "fatal: expected ",
@@ -200,11 +202,11 @@ const BROKEN_OFF: &[&str] = &[
     "unexpected disconnect",
     "hung up unexpectedly",
 ];
-/// Shown in the place of those phrases.
+/// Shown in place of the phrases in `BROKEN_OFF`.
 const TRANSFER_BROKE_OFF: &str = "the transfer broke off";
 const MISSING_OBJECTS: &[&str] = &[
-    // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`,
-    // `object of unexpected type`.
+    // Covers any first error that the unpacker met in a push that arrived completely, such as
+    // `unresolved deltas` or `object of unexpected type`.
     "unpacker error",
     "unresolved delta",
     "missing necessary objects",
@@ -232,11 +234,11 @@ const OTHER: &[&str] = &[
     "not found",
 ];
 
-/// Git's phrase for a commit whose history is not there.
+/// Git's phrase for a commit whose history is missing.
 pub const MISSING_PARENTS: &str = "Failed to traverse parents";
 
-/// Whether git says that the repository in which it worked lacks objects. So does one that lacks
-/// none, where a client sends or wants what builds on nothing there.
+/// Whether git's message says that its repository lacks objects. An intact repository gives the
+/// same message if a client sends or requests objects whose bases were never there.
 pub fn misses_objects(said: &str) -> bool {
     says(said, MISSING_OBJECTS)
 }
@@ -245,8 +247,8 @@ fn says(stderr: &str, phrases: &[&str]) -> bool {
     phrases.iter().any(|phrase| stderr.contains(phrase))
 }
 
-/// Returns the known phrases in the message of a git that failed, and logs the message. The rest
-/// may repeat a file, or the answer of a host that the user cannot reach.
+/// Logs the message of a failed git command, and returns only the known phrases in it. The rest
+/// could reveal the content of a file, or the response of a host that the user cannot reach.
 pub fn known_cause(stderr: &str) -> String {
     tracing::info!(said = ?gist(stderr), "git failed");
     let mut known = [NO_REPOSITORY, DENIED, UNREACHABLE, MISSING_OBJECTS, OTHER].concat();
@@ -260,8 +262,8 @@ pub fn known_cause(stderr: &str) -> String {
     }
 }
 
-/// The lines that give the cause, without progress and hints, in at most 300 characters. For logs
-/// alone.
+/// Extracts the lines that state the cause, without progress and hints, in at most 300 characters.
+/// Use the result only in logs.
 pub fn gist(stderr: &str) -> String {
     let says_why = |line: &&str| {
         ["fatal:", "error:", "remote:", "ERROR:"].iter().any(|mark| line.starts_with(mark))

@@ -1,5 +1,5 @@
-//! Files that this process shares with git. In a folder that git writes, a link may lead anywhere,
-//! so none is followed: paths must be canonical. Knows nothing of what the files say.
+//! Access to files that this process shares with git. A link in a directory that git writes could
+//! point anywhere, so no link is followed. All paths must therefore be canonical.
 
 use std::{
     fs::{self, File, Permissions},
@@ -16,10 +16,10 @@ use nix::{
 use crate::error::GitError;
 use swell_system::removal::remove_tree;
 
-/// The most bytes of a file that are read.
+/// Maximum number of bytes read from a file.
 const READ_BYTES_MAX: u64 = 16 << 20;
 
-/// Opens a file without following links, and without waiting where it is a pipe.
+/// Opens a file without following links, and without blocking if it is a pipe.
 pub(crate) fn open(path: &Path, flags: OFlag) -> io::Result<File> {
     let mode = Mode::from_bits_truncate(if flags.contains(OFlag::O_CREAT) { 0o644 } else { 0 });
     let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).mode(mode);
@@ -34,7 +34,7 @@ pub async fn read(path: &Path) -> Result<String, GitError> {
     .await
 }
 
-/// Appends to a file in a repository, which is created where it is missing.
+/// Appends to a file in a repository, creating the file if it is missing.
 pub async fn append(path: &Path, text: String) -> Result<(), GitError> {
     run_blocking("write", path, move |path| {
         open(path, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_APPEND)?.write_all(text.as_bytes())
@@ -42,7 +42,7 @@ pub async fn append(path: &Path, text: String) -> Result<(), GitError> {
     .await
 }
 
-/// Writes a file in a repository whose time of modification is all that it says.
+/// Touches a marker file in a repository. Only the file's modification time matters.
 pub(crate) async fn touch(path: &Path) -> Result<(), GitError> {
     run_blocking("write", path, |path| {
         open(path, OFlag::O_WRONLY | OFlag::O_CREAT)?.write_all(b"\n")
@@ -50,12 +50,12 @@ pub(crate) async fn touch(path: &Path) -> Result<(), GitError> {
     .await
 }
 
-/// Removes a file or a folder of any depth, if it is there.
+/// Removes a file or a directory tree of any depth, if it exists.
 pub async fn remove(path: &Path) -> Result<(), GitError> {
     run_blocking("remove", path, remove_tree).await
 }
 
-/// Removes all that is in a folder.
+/// Removes the contents of a directory.
 pub(crate) async fn empty(folder: &Path) -> Result<(), GitError> {
     run_blocking("empty", folder, |folder| {
         fs::read_dir(folder)?.try_for_each(|entry| remove_tree(&entry?.path()))
@@ -63,8 +63,8 @@ pub(crate) async fn empty(folder: &Path) -> Result<(), GitError> {
     .await
 }
 
-/// Writes a file outside repositories for git to read, with exactly `mode`. Renames it into place,
-/// as a git may be reading the old one.
+/// Writes a file outside any repository for git to read, with exactly `mode`. The file is renamed
+/// into place, because a git command may be reading the old one.
 pub(crate) fn publish(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let new = path.with_extension(std::process::id().to_string());
     let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;

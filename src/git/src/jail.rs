@@ -1,6 +1,6 @@
-//! The view of the machine that root gives a git command: a user of its own, and a root folder that
-//! has only the paths that it needs, under their own names. So it reaches a repository within a
-//! data folder that only root may enter. Knows nothing of git.
+//! The jail in which a git command runs when this process is root. The command gets its own user,
+//! and a root directory that contains only the paths that it needs, under their usual names. The
+//! command can therefore reach a repository inside a data directory that only root may enter.
 
 use std::{
     collections::BTreeSet,
@@ -21,30 +21,30 @@ use nix::{
 
 use crate::files;
 
-/// Git's user and group. Distributions and systemd give it to nobody, and containers with 65,536
-/// ids have it.
+/// The id of git's user and group. Distributions and systemd leave it unassigned, and it exists in
+/// containers with 65,536 ids.
 pub(crate) const GIT_ID: u32 = 65_530;
 
 const NONE: Option<&CStr> = None;
 
-/// The files that jails are made of.
+/// The directory with the files that all jails share.
 #[derive(Debug, Clone)]
 pub(crate) struct Jail {
     folder: PathBuf,
 }
 
-/// One command's jail, worked out before the fork.
+/// The layout of one command's jail, computed before the fork.
 pub(crate) struct Layout {
     root: CString,
-    /// Folders to create, parents first. These and `files` are relative to `root`.
+    /// Directories to create, parents first. These and `files` are relative to `root`.
     folders: BTreeSet<CString>,
     files: Vec<CString>,
-    /// Paths of the machine, each with its place.
+    /// Bind mounts, each as the path on the host and its mount point in the jail.
     binds: Vec<(CString, CString)>,
 }
 
 impl Jail {
-    /// Keeps its files in `folder`, which is created.
+    /// Creates `folder` and the files in it that jails need.
     pub fn create(folder: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(folder.join("root"))?;
         let jail = Self { folder };
@@ -56,7 +56,8 @@ impl Jail {
         Ok(jail)
     }
 
-    /// The jail's `/etc/passwd`: ssh refuses to work for a user without a name.
+    /// The file that becomes the jail's `/etc/passwd`. ssh refuses to run for a user without a
+    /// name.
     pub fn passwd(&self) -> PathBuf {
         self.folder.join("passwd")
     }
@@ -89,8 +90,8 @@ impl Jail {
 }
 
 impl Layout {
-    /// Moves this process in, between fork and exec: it allocates nothing. The mounts end with its
-    /// last child.
+    /// Moves this process into the jail. It runs between fork and exec, so it allocates nothing.
+    /// The mounts disappear when the last process in the jail exits.
     pub fn enter(&self) -> nix::Result<()> {
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount(NONE, c"/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE)?;
@@ -106,14 +107,15 @@ impl Layout {
         for (source, place) in &self.binds {
             mount(Some(&**source), &**place, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
         }
-        // Unlike `pivot_root` this also forbids user namespaces, in which git would have
-        // capabilities again.
+        // Unlike `pivot_root`, `chroot` also forbids user namespaces, in which git would regain
+        // capabilities.
         chroot(c".")?;
-        // Not through the C library, which would have every thread of the parent do the same.
+        // Use raw system calls, because the C library would also change the ids of the parent's
+        // threads.
         for (call, argument) in
             [(libc::SYS_setgroups, 0), (libc::SYS_setgid, GIT_ID), (libc::SYS_setuid, GIT_ID)]
         {
-            // SAFETY: only numbers go in; an empty list of groups is not read.
+            // SAFETY: all arguments are plain integers, and an empty list of groups is not read.
             Errno::result(unsafe { libc::syscall(call, argument, 0_usize) })?;
         }
         Ok(())

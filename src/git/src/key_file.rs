@@ -1,5 +1,5 @@
-//! Keys for ssh, which reads them only from files: each lies in memory, for the time of one
-//! command. Knows nothing of what they open.
+//! Temporary key files for ssh, which reads keys only from files. Each file is kept in memory, and
+//! exists only while one command runs.
 
 use std::{
     fs::{self, File},
@@ -10,20 +10,21 @@ use std::{
 
 use swell_model::digest::Digest;
 
-/// A tmpfs that every user may write to. Not a descriptor: ssh closes those that it inherits.
+/// A tmpfs that every user may write to. Passing a descriptor would not work, because ssh closes
+/// the descriptors that it inherits.
 pub(crate) const FOLDER: &str = "/dev/shm";
 
 /// A file that only git's user can read. Removed when dropped.
 pub(crate) struct KeyFile(pub PathBuf);
 
 impl KeyFile {
-    /// Writes one for the git that keeps its files in `git_folder` and runs as `user`.
+    /// Writes a key file for the git that keeps its files in `git_folder` and runs as `user`.
     pub fn create(git_folder: &Path, user: Option<u32>, bytes: &[u8]) -> io::Result<Self> {
         let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let path = Path::new(FOLDER).join(format!("{}{random:x}", prefix(git_folder)));
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         let created = Self(path);
-        // Ssh refuses a key whose last line has no end.
+        // ssh refuses a key that does not end with a newline.
         file.write_all(&[bytes.trim_ascii(), b"\n".as_slice()].concat())?;
         fchown(&file, user, user)?;
         Ok(created)

@@ -1,6 +1,6 @@
-//! Removes what a killed git leaves in a repository: locks, unfinished packs, pushes that were not
-//! accepted. Nothing else removes them. Knows nothing of other processes: the caller makes sure
-//! that none uses the repository.
+//! Removes what a killed git leaves in a repository: locks, unfinished packs, and pushes that were
+//! not accepted. Nothing else removes them. The caller must ensure that no other process is using
+//! the repository.
 
 use std::{
     io,
@@ -9,9 +9,11 @@ use std::{
 
 use crate::error::GitError;
 
-/// Removes the lock files of refs and of the repository, on which every later change would fail;
-/// those of packs, which would never be merged; and an unfinished list of packed refs, with which
-/// no packed ref could ever be deleted.
+/// Removes three kinds of leftovers:
+///
+/// - Lock files of refs and of the repository, which would make every later change fail.
+/// - `.keep` files of packs, which would keep those packs from ever being merged.
+/// - An unfinished `packed-refs.new`, which would prevent the deletion of any packed ref.
 pub async fn remove_locks(git_dir: &Path) {
     let git_dir = git_dir.to_owned();
     run_blocking(move || {
@@ -33,8 +35,8 @@ pub async fn remove_locks(git_dir: &Path) {
     .await;
 }
 
-/// Removes the objects of pushes that were not accepted, which may be gigabytes: git leaves them
-/// when it is asked to end.
+/// Removes the objects of pushes that were not accepted, which may take gigabytes. Git leaves them
+/// behind even when it is asked to terminate.
 pub async fn remove_pushes(git_dir: &Path) {
     let objects = git_dir.join("objects");
     run_blocking(move || {
@@ -52,7 +54,8 @@ pub async fn remove_half_packs(git_dir: &Path) {
     .await;
 }
 
-/// All of these, in every repository below `root`. Errors: the disk.
+/// Removes all kinds of leftovers from every repository under `root`. Fails if `root` cannot be
+/// listed.
 pub async fn remove_all(root: &Path) -> Result<(), GitError> {
     let mut entries = tokio::fs::read_dir(root).await.map_err(GitError::io("list", root))?;
     while let Some(entry) = entries.next_entry().await.map_err(GitError::io("list", root))? {
@@ -82,7 +85,7 @@ fn begins(path: &Path, prefixes: &[&str]) -> bool {
 }
 
 fn remove(path: &Path) {
-    // A link on the way would lead out of the repository.
+    // A link in the path could lead out of the repository.
     if !path.parent().is_some_and(|folder| folder.canonicalize().is_ok_and(|real| real == folder)) {
         return;
     }

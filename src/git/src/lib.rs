@@ -1,21 +1,19 @@
-//! Git as a client: the git command, mirrors of repositories, bundles. Must not know of Raft, HTTP
-//! or builds.
+//! Git as a client: the git command, mirrors of repositories, and bundles. This crate must not
+//! depend on Raft, HTTP or builds.
 //!
-//! - `command`: runs git, with a time-out and bounded output; `process`, `vfork`: its processes,
-//!   and how they start
-//! - `confinement`, `jail`: what a git command can reach; `files`: files that it shares with this
-//!   process
-//! - `sources`: the addresses that the operator allows, and their credentials; `key_file`: keys for
-//!   ssh
-//! - `commit_files`: reads files of commits without a check-out
-//! - `mirror`: remote repositories, fetched once a machine and then read locally; submodules and
-//!   LFS
-//! - `packs`: keeps the packs of a mirror few
+//! - `command`: runs git, with a timeout and bounded output
+//! - `process`, `vfork`: start and stop git's processes
+//! - `confinement`, `jail`: limit what a git command can reach
+//! - `files`: accesses files that git shares with this process
+//! - `sources`, `key_file`: the addresses that the operator allows, their credentials, and ssh keys
+//! - `commit_files`: reads files of commits without a checkout
+//! - `mirror`: local copies of remote repositories, one per machine, with submodules and LFS
+//! - `packs`, `loose_refs`: limit the number of packs and loose refs
 //! - `bundle`: a push's new objects as one file
-//! - `names`: checks object ids and names of refs
+//! - `names`: validates object ids and ref names
 //! - `leftovers`: removes what a killed git leaves in a repository
-//! - `damage`: tells whether a repository has lost objects
-//! - `error`: errors, read from git's messages
+//! - `damage`: detects whether a repository has lost objects
+//! - `error`: errors, classified from git's messages
 
 pub mod bundle;
 pub mod command;

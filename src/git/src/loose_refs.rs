@@ -1,11 +1,11 @@
-//! Keeps few the refs that have a file of their own: every fetch and push reads all of those. Knows
-//! nothing of other processes.
+//! Limits the number of loose refs. Each loose ref is a file of its own, and every fetch and push
+//! reads all of them.
 
 use std::path::Path;
 
 use crate::{command::Git, error::GitError, leftovers};
 
-/// Loose refs beyond which they are packed. Packing writes the list of all refs anew.
+/// Number of loose refs above which they are packed. Packing rewrites the list of all refs.
 const LOOSE_MAX: usize = 100;
 
 /// Whether a repository has so many loose refs that [`pack`] should run.
@@ -15,9 +15,9 @@ pub async fn are_many(git_dir: &Path) -> bool {
     tokio::task::spawn_blocking(|| files().nth(LOOSE_MAX).is_some()).await.unwrap_or(false)
 }
 
-/// Moves all refs into one file. It locks each of them, so the caller makes sure that nobody
-/// changes refs or removes locks meanwhile. After a failure all locks are removed, so that the next
-/// attempt finds none in its way.
+/// Moves all refs into one file. This locks each ref, so the caller must ensure that nothing
+/// changes refs or removes locks meanwhile. After a failure all locks are removed, so that they do
+/// not block the next attempt.
 pub async fn pack(git: &Git, git_dir: &Path) -> Result<(), GitError> {
     let git = git.clone().without_grace();
     let packed = git

@@ -1,5 +1,5 @@
-//! Mirrors of remote repositories: fetched once a machine, then read locally. Knows nothing of
-//! builds.
+//! Mirrors of remote repositories. Each machine fetches a repository once, and then reads it
+//! locally.
 
 mod lfs;
 mod logins;
@@ -31,28 +31,30 @@ use swell_model::{
     digest::Digest, interfaces::SecretSource, repository::CommitId, units::ByteSize,
 };
 
-/// Time to list a repository's refs, which is done often and for many repositories.
+/// Timeout for listing a repository's refs. It is short because listing is done often and for many
+/// repositories.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most bytes of such a listing: about 500,000 refs.
+/// Maximum size of a listing of refs, in bytes. It fits about 500,000 refs.
 const LISTING_BYTES_MAX: usize = 64 << 20;
-/// The file in a mirror that is written when it is used.
+/// The marker file in a mirror that is touched whenever the mirror is used.
 const USED: &str = "groundswell-used";
-/// The beginning of the name of a check-out's pack.
+/// The path prefix of the pack in a checkout.
 const COPIED_PACK: &str = ".git/objects/pack/pack";
-/// A fetch that does nothing besides.
+/// The arguments for a plain fetch, without tags, `FETCH_HEAD` or maintenance.
 const FETCH: [&str; 5] =
     ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-maintenance"];
 
-/// What may happen in a mirror one at a time. Cheap to clone.
+/// The locks of one mirror. Cheap to clone.
 #[derive(Debug, Clone)]
 struct Turns {
-    /// To fetch, or to replace the mirror.
+    /// Held while fetching or replacing the mirror.
     fetching: Arc<Semaphore>,
-    /// To merge its packs. Whoever wants both waits for this one first.
+    /// Held while merging the mirror's packs. A task that waits for both locks must take this one
+    /// first.
     merging: Arc<Semaphore>,
 }
 
-/// The mirrors of one machine, below one folder. Cheap to clone.
+/// The mirrors of one machine, kept under one directory. Cheap to clone.
 #[derive(Clone)]
 pub struct Mirrors {
     root: PathBuf,
@@ -60,7 +62,7 @@ pub struct Mirrors {
     sources: Arc<Sources>,
     secrets: Option<Arc<dyn SecretSource>>,
     size_max: ByteSize,
-    /// As many entries as there are repositories.
+    /// The locks of each mirror, with one entry per repository.
     turns: Arc<Mutex<HashMap<String, Turns>>>,
 }
 
@@ -82,16 +84,16 @@ pub struct RemoteRefs {
     pub refs: Vec<(String, CommitId)>,
 }
 
-/// A folder with exactly the files of one commit.
+/// A directory with exactly the files of one commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkout {
     pub commit: CommitId,
-    /// When it was committed, seconds since 1970: `SOURCE_DATE_EPOCH`.
+    /// The commit time in seconds since 1970, which is used as `SOURCE_DATE_EPOCH`.
     pub committed_at_s: u64,
 }
 
-/// One repository's bare mirror on this machine. One that a power cut damaged is fetched anew when
-/// git fails on it. Cheap to clone.
+/// One repository's bare mirror on this machine. If git fails on a mirror that a power failure
+/// damaged, the mirror is fetched again. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Mirror {
     remote: Remote,
@@ -102,7 +104,7 @@ pub struct Mirror {
 }
 
 impl Mirrors {
-    /// Keeps mirrors below `root`, which is created. Errors: the disk.
+    /// Keeps mirrors under `root`, which is created if necessary. Fails on disk errors.
     pub async fn open(root: impl Into<PathBuf>) -> Result<Self, GitError> {
         let git = Git::with_config_in(&root.into()).await?.without_grace();
         let size_max = GitSettings::default().mirror_size_max;
@@ -116,8 +118,8 @@ impl Mirrors {
         })
     }
 
-    /// Follows the operator's settings instead of the defaults, and reads the credentials that they
-    /// name. Errors: `Settings`; the disk.
+    /// Applies the operator's settings instead of the defaults, and reads the credential files that
+    /// they name. Errors: `Settings`; disk errors.
     pub fn with_settings(self, settings: &GitSettings) -> Result<Self, GitError> {
         Ok(Self {
             sources: Arc::new(Sources::new(settings, &self.git)?),
@@ -126,19 +128,21 @@ impl Mirrors {
         })
     }
 
-    /// Checks that this machine may fetch from `url`, without looking there. Errors: `Address`,
+    /// Checks that this machine may fetch from `url`, without contacting it. Errors: `Address`,
     /// `NotAllowed`.
     pub fn check(&self, url: &str) -> Result<(), GitError> {
         self.sources.remote(url).map(drop)
     }
 
-    /// The mirror of the repository at `url`, empty at first. `cluster_token` is given where `url`
-    /// is at a server of this cluster, and never with an address that a developer wrote: the
-    /// operator's rules do not apply then.
+    /// Returns the mirror of the repository at `url`, which is empty at first.
     ///
-    /// Errors: as of [`Self::check`]; the disk.
+    /// Pass `cluster_token` only if `url` points to a server of this cluster, and never for an
+    /// address that a developer wrote. The token bypasses the operator's rules for addresses.
+    ///
+    /// Errors: those of [`Self::check`]; disk errors.
     pub async fn of(&self, url: &str, cluster_token: Option<String>) -> Result<Mirror, GitError> {
-        // A hosted repository is the same at whichever address the cluster is reached.
+        // A hosted repository has one mirror, regardless of the address at which the cluster is
+        // reached.
         let hosted = url.splitn(4, '/').nth(3).filter(|_| cluster_token.is_some());
         let remote = cluster_token
             .map_or_else(|| self.sources.remote(url), |token| Remote::of_cluster(url, &token))?;
@@ -167,12 +171,13 @@ impl Mirrors {
         Ok(mirror)
     }
 
-    /// What the repository at `url` has now, without fetching it. Errors: as of [`Mirror::fetch`].
+    /// Lists the current branches and tags of the repository at `url`, without fetching it. Errors:
+    /// those of [`Mirror::fetch`].
     pub async fn ls_remote(&self, url: &str) -> Result<RemoteRefs, GitError> {
         self.ls_remote_with(url, &["refs/tags/*"]).await
     }
 
-    /// The same for its branches, and the refs that match one of `patterns`.
+    /// Lists the branches of the repository at `url`, and the refs that match one of `patterns`.
     pub async fn ls_remote_with(
         &self,
         url: &str,
@@ -193,8 +198,9 @@ impl Mirrors {
     }
 }
 
-/// `ref: refs/heads/main\tHEAD`, then lines of id, tab, name; `name^{}` is what the tag `name`
-/// points to.
+/// Parses the output of `git ls-remote --symref`. It has a line such as
+/// `ref: refs/heads/main\tHEAD`, followed by lines of id, tab and name. `name^{}` is the object
+/// that the tag `name` points to.
 fn parse_listing(listing: &str) -> RemoteRefs {
     let mut found = RemoteRefs::default();
     for line in listing.lines() {
@@ -222,7 +228,8 @@ async fn ask_remote(invocation: Invocation, url: &str, what: &str) -> Result<Vec
 }
 
 impl Mirror {
-    /// Created under another name and renamed, so that an unfinished one is never used as a mirror.
+    /// Creates the mirror if it is missing. It is built under another name and then renamed, so
+    /// that an unfinished mirror is never used.
     async fn create(&self) -> Result<(), GitError> {
         let is_there = || tokio::fs::try_exists(self.git_dir.join("objects"));
         if is_there().await.unwrap_or(false) {
@@ -248,17 +255,18 @@ impl Mirror {
         self.git.command(what).in_repository(&self.git_dir)
     }
 
-    /// Updates branches and tags to those of the remote. Refs that are gone there are removed;
-    /// their commits stay for a while.
+    /// Updates branches and tags to match the remote. Refs that the remote has deleted are removed,
+    /// but their commits stay for a while.
     ///
     /// Errors: `NoRepository`, `Unreachable`, `Denied`, `TooLarge`, `TimedOut`, `Failed`.
     pub async fn fetch(&self) -> Result<(), GitError> {
         self.fetch_refs(&["+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"]).await
     }
 
-    /// Fetches one commit, even when no branch contains it any more, if the remote allows that.
+    /// Fetches one commit. This works even if no branch contains the commit anymore, provided that
+    /// the remote allows it.
     ///
-    /// Errors: `RefNotFound`, and as of [`Mirror::fetch`].
+    /// Errors: `RefNotFound`, and those of [`Mirror::fetch`].
     pub async fn fetch_commit(&self, commit: &CommitId) -> Result<(), GitError> {
         if self.has(commit).await? {
             return Ok(());
@@ -267,11 +275,11 @@ impl Mirror {
         if self.has(commit).await? {
             return Ok(());
         }
-        // No ref keeps it, which every later fetch would read: it stays for two weeks, and who
-        // needs it later fetches it again.
+        // Create no ref for the commit, because every later fetch would have to read that ref. The
+        // commit stays for two weeks, and is fetched again if it is needed later.
         match self.fetch_refs(&[commit.as_str()]).await {
             Err(GitError::Failed { .. }) => Err(self.not_found(commit.as_str())),
-            // Some remotes say that they lack the commit, and then break their answer off.
+            // Some remotes report that they lack the commit, and then break off their response.
             Err(GitError::Unreachable { detail, .. }) if misses_objects(&detail) => {
                 Err(self.not_found(commit.as_str()))
             }
@@ -282,14 +290,15 @@ impl Mirror {
     async fn fetch_refs(&self, refspecs: &[&str]) -> Result<(), GitError> {
         let fetched = self.try_fetch(refspecs).await;
         if let Err(GitError::TooLarge { .. }) = fetched {
-            // Frees the space, and lets the next fetch succeed once the remote is smaller.
+            // Empty the mirror. That frees the space, and lets the next fetch succeed once the
+            // remote is smaller.
             self.renew_if(async { true }).await?;
         }
         if self.renew_after(&fetched).await? { self.try_fetch(refspecs).await } else { fetched }
     }
 
-    /// Makes the mirror anew, with nothing in it, where `result` is a failure that damage explains
-    /// and it is damaged. Returns whether it did.
+    /// Replaces the mirror with an empty one if damage could explain the failure in `result` and a
+    /// check confirms the damage. Returns whether the mirror was replaced.
     async fn renew_after<T>(&self, result: &Result<T, GitError>) -> Result<bool, GitError> {
         if !matches!(result, Err(error) if error.may_be_damage()) {
             return Ok(false);
@@ -297,8 +306,8 @@ impl Mirror {
         self.renew_if(is_damaged(&self.git, &self.git_dir)).await
     }
 
-    /// Makes the mirror anew, with nothing in it, if `is_due` says so while nobody changes it.
-    /// Returns whether it did.
+    /// Replaces the mirror with an empty one if `is_due` returns true. Both locks are held while
+    /// `is_due` runs. Returns whether the mirror was replaced.
     async fn renew_if(&self, is_due: impl Future<Output = bool>) -> Result<bool, GitError> {
         {
             let _no_merge = self.turns.merging.acquire().await.ok();
@@ -307,7 +316,7 @@ impl Mirror {
                 return Ok(false);
             }
             tracing::warn!(url = %self.url(), "mirror is damaged or too large, emptying it");
-            // Under another name first: what is half removed must not be taken for a mirror.
+            // Rename the mirror first, so that a partly removed one is never used.
             let aside = self.git_dir.with_extension("damaged");
             remove(&aside).await?;
             tokio::fs::rename(&self.git_dir, &aside)
@@ -319,10 +328,10 @@ impl Mirror {
     }
 
     async fn try_fetch(&self, refspecs: &[&str]) -> Result<(), GitError> {
-        // Never closed, so this cannot fail; a failure would only mean that two fetches run at
-        // once.
+        // The semaphore is never closed, so this cannot fail. A failure would only let two fetches
+        // run at once.
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
-        // What is unfinished now was left by a killed git. Check-outs only read.
+        // Any unfinished files were left by a killed git, because checkouts only read the mirror.
         leftovers::remove_locks(&self.git_dir).await;
         if let Ok(_no_merge) = self.turns.merging.try_acquire() {
             leftovers::remove_half_packs(&self.git_dir).await;
@@ -339,8 +348,9 @@ impl Mirror {
         Ok(())
     }
 
-    /// Merges packs in a task of its own, so that others fetch meanwhile, unless one does already.
-    /// To be called by whoever may fetch, as refs are packed first.
+    /// Starts merging packs in a background task, so that fetches can continue. Does nothing if a
+    /// merge is already running. The caller must hold the `fetching` lock, because refs are packed
+    /// first.
     async fn merge_packs(&self) {
         let Ok(turn) = Arc::clone(&self.turns.merging).try_acquire_owned() else { return };
         if let Err(error) = loose_refs::pack(&self.git, &self.git_dir).await {
@@ -359,7 +369,7 @@ impl Mirror {
         GitError::RefNotFound { reference: reference.to_owned(), url: self.url() }
     }
 
-    /// Whether `commit` was fetched. Does not ask the remote, and waits for no fetch.
+    /// Whether `commit` is in the mirror. Does not contact the remote or wait for a running fetch.
     pub async fn has(&self, commit: &CommitId) -> Result<bool, GitError> {
         let check = self.local("looking for a commit").args([
             "cat-file",
@@ -369,9 +379,9 @@ impl Mirror {
         Ok(check.run().await?.success)
     }
 
-    /// A file of a commit, at most `bytes_max` bytes; links are not followed.
+    /// Reads a file of at most `bytes_max` bytes from a commit. Links are not followed.
     ///
-    /// Errors: `PathNotFound` (also for folders, links and submodules), `TooLarge`, `Invalid`,
+    /// Errors: `PathNotFound` (also for directories, links and submodules), `TooLarge`, `Invalid`,
     /// `RefNotFound`.
     pub async fn file_at(
         &self,
@@ -420,8 +430,8 @@ impl Mirror {
         found
     }
 
-    /// The commit that `id` names, also through a tag, and when it was made, in seconds since 1970.
-    /// Errors: `RefNotFound`.
+    /// Resolves `id`, which may be a tag, to a commit. Returns the commit and its time in seconds
+    /// since 1970. Errors: `RefNotFound`.
     async fn read_commit(&self, id: &CommitId) -> Result<(CommitId, u64), GitError> {
         let show = self.local("reading a commit").args([
             "log",
@@ -439,9 +449,10 @@ impl Mirror {
         read.filter(|_| output.success).ok_or_else(|| self.not_found(id.as_str()))
     }
 
-    /// Checks `commit` out to `dest`, which must be absent or empty: a repository of its own, one
-    /// commit deep, independent of the mirror and owned by git's user. Submodules and LFS files
-    /// stay pointers. After a failure `dest` is incomplete: remove it.
+    /// Checks out `commit` to `dest`, which must be absent or empty. The result is a separate
+    /// repository, one commit deep, independent of the mirror and owned by git's user. Submodules
+    /// and LFS files remain pointers. After a failure `dest` is incomplete, and the caller must
+    /// remove it.
     ///
     /// Errors: `RefNotFound`, `Failed`, `Io`, `TimedOut`.
     pub async fn checkout(&self, commit: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
@@ -460,13 +471,14 @@ impl Mirror {
             return copied;
         }
         self.fetch_commit(commit).await?;
-        // Files of a commit that failed its verification may be anybody's.
+        // Start from an empty directory. The files of a commit that failed verification could have
+        // any content.
         files::empty(dest).await?;
         self.copy_commit(commit, dest).await
     }
 
-    /// Adds the earlier commits of `commit`, and their tags as the remote has them now, to its
-    /// checkout in `dest`.
+    /// Adds the history of `commit` to its checkout in `dest`, along with the remote's current tags
+    /// in that history.
     pub async fn add_history(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
         self.fetch().await?;
         let dest = &tokio::fs::canonicalize(dest).await.map_err(GitError::io("locate", dest))?;
@@ -487,8 +499,8 @@ impl Mirror {
         self.git.hand_over(&refs)
     }
 
-    /// Packs the objects that the lines of `ids` lead to into the repository at `dest`. Returns the
-    /// path of the pack within it.
+    /// Copies all objects reachable from `ids`, which has one id per line, into a pack in the
+    /// repository at `dest`. Returns the pack's path relative to `dest`.
     async fn copy_objects(&self, ids: String, dest: &Path) -> Result<String, GitError> {
         let objects = [("GIT_ALTERNATE_OBJECT_DIRECTORIES", quoted(&self.git_dir.join("objects")))];
         let copy = self
@@ -499,7 +511,7 @@ impl Mirror {
             .args(["-C"])
             .args([dest]);
         let copy = copy.reading(&self.git_dir).envs(objects).stdin(ids);
-        // The files that are checked out are not synced either.
+        // Do not sync the pack, since the checked-out files are not synced either.
         let copy = copy.args([
             "-c",
             "core.fsync=none",
@@ -515,8 +527,8 @@ impl Mirror {
         ))
     }
 
-    /// Takes few commands in a row, as each takes milliseconds to start: a shallow fetch alone
-    /// would be seven.
+    /// Copies and checks out a commit with few sequential commands, because each takes milliseconds
+    /// to start. A shallow fetch alone would run seven.
     async fn copy_commit(&self, id: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
         let at = |what: &str| {
             self.git.command(what).writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest])
@@ -524,12 +536,13 @@ impl Mirror {
         let init = at("preparing a check-out").args(["init", "--quiet", "--template="]);
         let (read, created) = tokio::join!(self.read_commit(id), init.run_ok());
         let ((commit, committed_at_s), _) = (read?, created?);
-        // First, so that the commit is packed without its parents.
+        // Write the shallow file first, so that the commit is packed without its parents.
         let shallow = dest.join(".git/shallow");
         files::append(&shallow, format!("{commit}\n")).await?;
         self.git.hand_over(&shallow)?;
         let pack = self.copy_objects(format!("{commit}\n"), dest).await?;
-        // Neither of the other two commands compares what an object holds with its id.
+        // Verify the pack, because neither packing nor checking out compares an object's content
+        // with its id.
         let verify = at("verifying a commit").args(["index-pack", "--verify", &pack]);
         let checkout = at("checking out").args([
             "checkout",
@@ -543,7 +556,7 @@ impl Mirror {
     }
 }
 
-/// `path` as an entry of a list that git splits at colons.
+/// Quotes `path` for use in a colon-separated list that git reads.
 fn quoted(path: &Path) -> OsString {
     let escaped =
         |byte: &u8| matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]);

@@ -1,17 +1,18 @@
-//! Checks object ids and reference names as git writes them. Knows nothing of which ones exist.
+//! Validates the syntax of git's object ids and ref names.
 
 use swell_model::{
     ids::IdError,
     repository::{CommitId, REF_NAME_BYTES_MAX},
 };
 
-/// Git writes all zeros for no object.
+/// Parses an object id. Returns `None` for all zeros, which is how git writes "no object".
 pub fn parse_or_none(text: &str) -> Result<Option<CommitId>, IdError> {
     let id: CommitId = text.parse()?;
     Ok(Some(id).filter(|id| id.as_str().bytes().any(|digit| digit != b'0')))
 }
 
-/// Whether git accepts this as a reference's name, or as the end of one (git-check-ref-format(1)).
+/// Whether git accepts this as a ref name, or as the last components of one
+/// (git-check-ref-format(1)).
 pub fn is_ref_name(name: &str) -> bool {
     let is_component =
         |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
@@ -27,7 +28,7 @@ pub fn is_ref_name(name: &str) -> bool {
         })
 }
 
-/// Whether two refs cannot exist together, since git may store `a/b` as a file in a folder `a`.
+/// Whether two refs cannot exist together, since git may store `a/b` as a file in a directory `a`.
 pub fn exclude_each_other(a: &str, b: &str) -> bool {
     let is_below = |folder: &str, name: &str| {
         name.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'))

@@ -1,5 +1,5 @@
-//! Keeps the packs of a mirror few: each fetch leaves one, and git looks for an object in all of
-//! them. Knows nothing of who fetches.
+//! Limits the number of packs in a mirror. Each fetch adds a pack, and git searches all of them for
+//! every object.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,18 +12,19 @@ use crate::{
     files,
 };
 
-/// How a mirror survives power cuts: what it fetches stays in packs, which are synced with the refs
-/// that lead to them. A loose object would cost a sync of its own.
+/// Options that let a mirror survive a power failure. Fetched objects stay in packs, which are
+/// synced together with their refs. Each loose object would cost a sync of its own.
 pub(crate) const DURABLE: [&str; 4] = ["-c", "fetch.unpackLimit=1", "-c", "core.fsync=committed"];
 
-/// Packs beyond which they are merged. More than are left after that, even in the largest
+/// Number of packs above which they are merged. A merge leaves fewer than this, even in the largest
 /// repositories.
 const PACKS_MAX: usize = 30;
 
-/// How often a mirror is packed as a whole, which drops what no ref has led to for two weeks.
+/// Interval between full repacks of a mirror. A full repack drops objects that have been
+/// unreachable for two weeks.
 const PACK_ALL_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The file in a mirror that was written when it was last packed as a whole.
+/// The marker file in a mirror that records the time of the last full repack.
 const PACKED: &str = "groundswell-packed";
 
 /// Whether a repository has so many packs that [`merge`] should run.
@@ -38,9 +39,9 @@ pub(crate) async fn are_many(git_dir: &Path) -> bool {
     count.await.is_ok_and(|count| count > PACKS_MAX)
 }
 
-/// Merges the small packs of a repository. A pack is written anew only once the smaller ones have
-/// half as many objects, so the cost follows what was fetched, not what there is. Others may read
-/// and fetch meanwhile.
+/// Merges the small packs of a repository. A pack is rewritten only once the smaller packs have
+/// half as many objects. The cost therefore depends on how much was fetched, and not on the
+/// repository's size. Reads and fetches may run concurrently.
 pub(crate) async fn merge(git: &Git, git_dir: &Path) -> Result<(), GitError> {
     let packed = git_dir.join(PACKED);
     let age = age_of(packed.clone()).await;
@@ -60,7 +61,7 @@ pub(crate) async fn merge(git: &Git, git_dir: &Path) -> Result<(), GitError> {
     Ok(())
 }
 
-/// How long ago a file was written; `None` where there is none.
+/// Time since a file was last written, or `None` if it does not exist.
 async fn age_of(path: PathBuf) -> Option<Duration> {
     let written = tokio::fs::metadata(path).await.ok()?.modified().ok()?;
     Some(written.elapsed().unwrap_or_default())

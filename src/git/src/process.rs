@@ -1,5 +1,4 @@
-//! A command's processes from their start to their end, of which none is left behind. Knows nothing
-//! of git.
+//! Starts and stops a command's processes, and ensures that none is left behind.
 
 use std::{
     io,
@@ -36,16 +35,17 @@ pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
 /// A command that is ready to start.
 pub struct Prepared {
-    /// Only its program's path, its arguments and the variables that were set on it count.
+    /// The command. Only its program path, arguments and explicitly set variables are used.
     pub command: Command,
-    /// Its descriptors 0 to 3. A standard stream that is not given is a pipe.
+    /// The command's descriptors 0 to 3. A standard stream that is `None` becomes a pipe.
     pub files: [Option<OwnedFd>; 4],
     pub(crate) confine: Option<BeforeExec>,
-    /// Time between asking it to end and killing it. With zero it is not asked.
+    /// Time between SIGTERM and SIGKILL. If it is zero, no SIGTERM is sent.
     pub(crate) grace: Duration,
 }
 
-/// A running command. The pipe of a stream that was given as a file is closed at its other end.
+/// A running command. If a stream was redirected to a file, the other end of its pipe here is
+/// closed.
 pub struct Child {
     pub group: ProcessGroup,
     pub stdin: Sender,
@@ -60,8 +60,8 @@ impl From<Command> for Prepared {
 }
 
 impl Prepared {
-    /// Starts it and closes this process's copies of its files. On a blocking thread: confining
-    /// takes a millisecond or more.
+    /// Starts the command, and closes this process's copies of its files. Uses a blocking thread,
+    /// because confinement takes a millisecond or more.
     pub async fn spawn(self) -> Result<Child, GitError> {
         tokio::task::spawn_blocking(|| self.start())
             .await
@@ -80,7 +80,7 @@ impl Prepared {
             pid: vfork::start(&self.command, &files, self.confine.as_ref())?,
             status: None,
         };
-        // SAFETY: only numbers go in, and the descriptor that comes out is new.
+        // SAFETY: all arguments are plain integers, and the returned descriptor is new.
         let ended = unsafe {
             OwnedFd::from_raw_fd(Errno::result(libc::syscall(
                 libc::SYS_pidfd_open,
@@ -88,7 +88,7 @@ impl Prepared {
                 0,
             ))? as RawFd)
         };
-        // SAFETY: it owns the descriptor, and nothing replaces that.
+        // SAFETY: the `AsyncFd` owns the descriptor, and nothing replaces it.
         let ended = unsafe { AsyncFd::register(ended) }?;
         Ok(Child {
             group: ProcessGroup { ended, leader: Some(leader), grace: self.grace },
@@ -99,19 +99,22 @@ impl Prepared {
     }
 }
 
-/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked
-/// to end, and killed after the grace period: a git that is killed at once leaves its locks. One
-/// that is asked just as it installs its signal handler never ends by itself.
+/// A command and all its processes. If this is dropped before [`Self::wait`] has returned, the
+/// processes get SIGTERM, and SIGKILL after the grace period.
+///
+/// SIGTERM comes first because a git that is killed immediately leaves its locks behind. SIGKILL is
+/// still needed, because a git that gets SIGTERM just as it installs its signal handler never
+/// exits.
 pub struct ProcessGroup {
     /// Readable once the command has ended.
     ended: AsyncFd<OwnedFd>,
-    /// Taken only when this is dropped.
+    /// Always `Some` until the group is dropped.
     leader: Option<Leader>,
     grace: Duration,
 }
 
-/// The first process. Until it is reaped its id, which is the group's, is not reused; dropped
-/// before that, it kills the group.
+/// The leader of the process group. Its id is also the group's id, and is not reused until the
+/// leader is reaped. Dropping it before then kills the group.
 struct Leader {
     pid: Pid,
     status: Option<ExitStatus>,
@@ -140,7 +143,8 @@ impl Drop for ProcessGroup {
             return;
         };
         leader.signal_group(Signal::SIGTERM);
-        // Without a runtime nothing can wait, so it is killed at once.
+        // Without a runtime nothing can wait for the grace period, so the group is killed
+        // immediately.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 tokio::time::sleep(grace).await;
@@ -177,7 +181,7 @@ impl Drop for Leader {
             self.signal_group(Signal::SIGKILL);
         }
         let pid = self.pid;
-        // A process that waits for a disk may take long to die.
+        // A process that is blocked on disk I/O may take a long time to die.
         if matches!(self.try_wait(), Ok(None))
             && let Err(error) =
                 thread::Builder::new().name("reap-git".to_owned()).spawn(move || waitpid(pid, None))

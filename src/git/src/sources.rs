@@ -1,5 +1,5 @@
-//! The sources that this machine's operator allows, and the credentials for them: the table `[git]`
-//! of a server's or runner's file. Knows nothing of mirrors.
+//! The sources that this machine's operator allows, and their credentials. They come from the
+//! `[git]` table in a server's or runner's configuration file.
 
 use std::{
     fmt,
@@ -19,20 +19,20 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// Ssh without the settings, keys and agent of the user who runs this process. The variables are
-/// expanded by git's shell.
+/// The ssh command. It ignores the settings, keys and agent of the user who runs this process.
+/// Git's shell expands the variables.
 const SSH: &str = "ssh -F none -oBatchMode=yes -oConnectTimeout=15 -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oIdentitiesOnly=yes \
                    -oIdentityFile=\"'${SWELL_KEY:-none}'\" -oUserKnownHostsFile=\"'${SWELL_KNOWN_HOSTS:-/dev/null}'\"";
 
-/// Reads the one local repository that was named although another user owns it. Git passes no `-c`
-/// on to this process.
+/// Lets git read the one named local repository even if another user owns it. The setting goes here
+/// because git does not pass `-c` options on to `upload-pack`.
 const UPLOAD_PACK: &str = "--upload-pack=git -c safe.directory=\"$SWELL_SOURCE\" -c safe.directory=\"$SWELL_SOURCE/.git\" upload-pack";
 
-/// Answers `git-lfs` with the user and password in its environment.
+/// A credential helper that gives `git-lfs` the user and password from its environment.
 const CREDENTIAL_HELPER: &str =
     r#"!f() { printf 'username=%s\npassword=%s\n' "$SWELL_USER" "$SWELL_PASSWORD"; }; f"#;
 
-/// Places of the system's authorities, by distribution.
+/// Locations of the system's CA certificates on different distributions.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -43,17 +43,18 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
 /// The user name that goes with a token; the common forges accept it.
 const TOKEN_USER: &str = "oauth2";
 
-/// The table `[git]`. By default https and ssh are allowed, without credentials.
+/// The `[git]` table. By default, https and ssh sources are allowed, without credentials.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GitSettings {
-    /// Folders below which a source may be a path.
+    /// Directories under which local paths are allowed as sources.
     pub local_roots: Vec<String>,
-    /// Addresses below which a source may be plain http.
+    /// Address prefixes under which plain http sources are allowed.
     pub http_roots: Vec<String>,
-    /// PEM file of the site's own authorities, trusted beside those of the system.
+    /// PEM file with the site's own certificate authorities, which are trusted in addition to the
+    /// system's.
     pub ca_file: Option<PathBuf>,
-    /// The most disk space of one mirror.
+    /// Maximum disk space of one mirror.
     pub mirror_size_max: ByteSize,
     #[serde(rename = "credential")]
     pub credentials: Vec<CredentialSettings>,
@@ -71,7 +72,7 @@ impl Default for GitSettings {
     }
 }
 
-/// One `[[git.credential]]`, for the sources below `prefix`.
+/// One `[[git.credential]]` table. It applies to the sources under `prefix`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CredentialSettings {
@@ -80,16 +81,16 @@ pub struct CredentialSettings {
     pub file: PathBuf,
     /// The user name that goes with a token or password.
     pub user: Option<String>,
-    /// Keys of ssh hosts besides those in `/etc/ssh/ssh_known_hosts`.
+    /// A file with ssh host keys to trust in addition to those in `/etc/ssh/ssh_known_hosts`.
     pub known_hosts: Option<PathBuf>,
 }
 
-/// The means by which git gets at a source.
+/// How git gets access to a source.
 #[derive(Clone)]
 enum Access {
     Anonymous,
-    /// The local root that it lies in. All of it is granted, so that no link within it decides what
-    /// is.
+    /// The local root that contains the source. The whole root is granted, so that a link inside it
+    /// cannot influence which paths are granted.
     Root(PathBuf),
     Password {
         user: String,
@@ -97,7 +98,7 @@ enum Access {
     },
     /// The password for a server of this cluster, which is reached without a proxy.
     Cluster(String),
-    /// Contents of the files for ssh.
+    /// The contents of the private key and `known_hosts` files for ssh.
     Key {
         key: Vec<u8>,
         known_hosts: Vec<u8>,
@@ -114,14 +115,15 @@ impl fmt::Debug for Access {
 #[derive(Debug, Clone)]
 pub(crate) struct Remote {
     pub address: Address,
-    /// Tells credentials apart, and is no secret: what one has fetched, another must not find.
+    /// Identifies the credential, and is not secret. It keeps data that was fetched with one
+    /// credential from being read with another.
     pub identity: String,
     access: Access,
-    /// The file of trusted authorities, where the site has its own.
+    /// The file of trusted CA certificates, if the site has its own authorities.
     authorities: Option<PathBuf>,
 }
 
-/// The checked settings, with their secrets read.
+/// The validated settings, with their secrets loaded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
     roots: Vec<Address>,
@@ -178,8 +180,9 @@ impl Sources {
         Self { roots: self.roots.clone(), authorities: self.authorities.clone(), ..Self::default() }
     }
 
-    /// Decides by the text of `url` alone, so that a refusal does not tell what exists. The
-    /// credential with the longest prefix applies.
+    /// Checks that `url` is allowed, and finds its credential. Only the text of `url` is examined,
+    /// so a refusal does not reveal what exists. The credential with the longest matching prefix
+    /// applies.
     pub fn remote(&self, url: &str) -> Result<Remote, GitError> {
         let address: Address = url.parse()?;
         let root = self.roots.iter().find(|root| address.is_below(root));
@@ -220,7 +223,7 @@ fn local_root(text: &str, git: &Git) -> Result<Address, String> {
         .map_err(|error| format!("failed to find {root}: {error}"))?;
     if git.folder().starts_with(real) {
         return Err(format!(
-            "{root} contains the data folder, which every developer could read then; name a folder beside it"
+            "{root} contains the data directory, which every developer could read then; name a directory beside it"
         ));
     }
     if !git.is_confined() {
@@ -233,7 +236,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
 }
 
-/// Writes the site's authorities and the system's into one file, since git takes only one.
+/// Writes the site's and the system's CA certificates into one file, since git accepts only one.
 fn authorities(site: &Path, git: &Git) -> Result<PathBuf, String> {
     let own = read(site)?;
     let text = String::from_utf8_lossy(&own).into_owned();
@@ -269,8 +272,8 @@ fn credential(given: &CredentialSettings) -> Result<Remote, String> {
 }
 
 impl Remote {
-    /// A repository that a server of this cluster hosts. Its address is the operator's, not a
-    /// developer's.
+    /// A repository that a server of this cluster hosts. Its address comes from the operator, not
+    /// from a developer.
     pub fn of_cluster(url: &str, token: &str) -> Result<Self, GitError> {
         Ok(Self {
             address: url.parse()?,
@@ -280,7 +283,8 @@ impl Remote {
         })
     }
 
-    /// The sources below `address`, with a `secret` that came from `origin`.
+    /// Access to the sources under `address` with `secret`. `origin` names where the secret came
+    /// from.
     fn private(
         address: Address,
         origin: &str,
@@ -299,8 +303,9 @@ impl Remote {
         Self { address, identity: format!("{user} {origin}"), access, authorities: None }
     }
 
-    /// Ends the options of a `fetch` or `ls-remote` with the address, and grants it what it needs
-    /// to get there. Secrets go into its environment, which other users cannot read.
+    /// Appends the address to a `fetch` or `ls-remote`, which ends its options, and grants the
+    /// access needed to reach that address. Secrets go into the command's environment, which other
+    /// users cannot read.
     pub fn reach(&self, mut command: Invocation) -> Invocation {
         let header = |user: &str, password: &str| {
             (
@@ -321,15 +326,14 @@ impl Remote {
                 config.extend([header(TOKEN_USER, password), ("http.proxy", String::new())])
             }
         }
-        // A redirect would lead the password, or plain http, beyond the prefix that it is allowed
-        // for.
+        // A redirect could send the password, or a plain http request, outside its allowed prefix.
         if !config.is_empty() || self.address.transport() == Transport::Http {
             config.push(("http.followRedirects", "false".to_owned()));
         }
         self.grant(command, &config).args(["--", self.address.as_str()])
     }
 
-    /// Makes this the `origin` of `git-lfs`, whatever the commit's `.lfsconfig` says.
+    /// Makes this remote the `origin` of `git-lfs`, overriding the commit's `.lfsconfig`.
     pub fn reach_lfs(&self, mut command: Invocation, is_lfs_url: bool) -> Invocation {
         let (address, transport) =
             (self.address.as_str().trim_end_matches('/'), self.address.transport());
@@ -340,8 +344,8 @@ impl Remote {
             }
             _ => address.to_owned(),
         };
-        // Not a header: the server names further hosts to download from, which must not get the
-        // password.
+        // Use a credential helper instead of a header. The server can name other hosts to download
+        // from, and those must not get the password.
         let helper = format!("credential.{}://{}.helper", transport.name(), self.address.host());
         let access = format!("lfs.{url}.access");
         let mut config = vec![
@@ -357,8 +361,8 @@ impl Remote {
                 ]);
                 command = command.envs([("SWELL_USER", user), ("SWELL_PASSWORD", password)]);
             }
-            // It copies from beside alternates, whereas its transport for files refuses a
-            // repository of another user.
+            // git-lfs copies objects from next to the alternate object directories. Its file
+            // transport would refuse a repository that another user owns.
             Access::Root(_) => {
                 command = command.envs([(
                     "GIT_ALTERNATE_OBJECT_DIRECTORIES",

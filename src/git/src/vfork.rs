@@ -1,6 +1,6 @@
-//! Starts a program without copying this process, as `posix_spawn` does, but with a step of ours
-//! before it. For such a step the standard library forks, which takes time for each page of a
-//! server's memory and stalls its other threads. Knows nothing of git.
+//! Starts a program without copying this process, as `posix_spawn` does, but runs a custom step
+//! before the exec. The standard library would fork for such a step. Forking takes time for each
+//! page of a server's memory, and stalls its other threads.
 
 use std::{
     cell::Cell,
@@ -26,27 +26,28 @@ use nix::{
     unistd::{Pid, chdir, setpgid},
 };
 
-/// [`Command`] keeps this in place of an argument with a zero byte.
+/// The placeholder that [`Command`] stores instead of an argument that contains a NUL byte.
 const WITH_NUL: &str = "<string-with-nul>";
-/// The stack of the child until the program starts.
+/// Size of the child's stack until the exec, in bytes.
 const STACK_BYTES: usize = 64 << 10;
 
-/// A step that the child takes while it still shares this process's memory.
+/// A step that the child runs while it still shares this process's memory.
 pub(crate) struct BeforeExec(Box<dyn Fn() -> nix::Result<()> + Send + Sync>);
 
 impl BeforeExec {
-    /// Wraps `step`, whose failure keeps the program from starting.
+    /// Wraps `step`. If the step fails, the program does not start.
     ///
     /// # Safety
-    /// It must not allocate, lock or panic, nor change ids through the C library, which would
-    /// change those of this process's threads.
+    /// `step` must not allocate, lock or panic. It must not change ids through the C library, which
+    /// would also change the ids of this process's threads.
     pub unsafe fn new(step: impl Fn() -> nix::Result<()> + Send + Sync + 'static) -> Self {
         Self(Box::new(step))
     }
 }
 
-/// Starts the program of `command` with its arguments and only its variables, in `/` and a process
-/// group of its own. `files`, four at most, become its first descriptors. Blocks until it runs.
+/// Starts the program of `command` with its arguments and only its explicitly set variables. The
+/// program runs in `/`, in a new process group. `files`, at most four, become its first
+/// descriptors. Blocks until the program has started.
 pub(crate) fn start(
     command: &Command,
     files: &[OwnedFd],
@@ -72,10 +73,10 @@ pub(crate) fn start(
         127
     });
     let mut stack = vec![0; STACK_BYTES];
-    // No handler of ours may run in the child.
+    // Block all signals, because none of this process's handlers may run in the child.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
-    // SAFETY: this thread sleeps until the child has left our memory, of which it writes only its
-    // stack, `failure` and this thread's errno.
+    // SAFETY: this thread is suspended until the child stops sharing our memory. The child writes
+    // only to its stack, `failure` and this thread's errno.
     let cloned = unsafe {
         clone(
             child,
@@ -95,7 +96,8 @@ fn pointers(texts: &[CString]) -> Vec<*const c_char> {
     texts.iter().map(|text| text.as_ptr()).chain([ptr::null()]).collect()
 }
 
-/// A core dump of the child would be one of this process, and before Linux 5.16 end it too.
+/// Kills the child without a core dump. A dump would contain this process's memory, and before
+/// Linux 5.16 it would end this process too.
 extern "C" fn end_without_dump(_: i32) {
     // SAFETY: both calls are async-signal-safe.
     unsafe { libc::kill(libc::getpid(), libc::SIGKILL) };
@@ -111,20 +113,20 @@ fn exec(
     setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
     chdir(c"/")?;
     step.map_or(Ok(()), |step| step.0())?;
-    // None of them is below 3, so none is replaced before its turn.
+    // None of these descriptors is below 3, so none is overwritten before it is duplicated.
     for (number, file) in (0..).zip(files) {
-        // SAFETY: only numbers go in, and the table of descriptors is the child's own.
+        // SAFETY: all arguments are plain integers, and the child has its own descriptor table.
         Errno::result(unsafe {
             libc::fcntl(libc::dup2(file.as_raw_fd(), number), libc::F_SETFD, 0)
         })?;
     }
     for signal in Signal::iterator() {
-        // SAFETY: the handler touches no memory, and the table of handlers is the child's own. The
-        // program starts with the defaults.
+        // SAFETY: the handler touches no memory, and the child has its own table of handlers. The
+        // exec resets the handlers to their defaults.
         unsafe { libc::signal(signal as i32, end_without_dump as *const () as libc::sighandler_t) };
     }
     SigSet::empty().thread_set_mask()?;
-    // SAFETY: both lists end with a null pointer, and their texts outlive the call.
+    // SAFETY: both lists end with a null pointer, and their strings outlive the call.
     unsafe { libc::execve(argv[0], argv.as_ptr(), envp.as_ptr()) };
     Err(Errno::last())
 }

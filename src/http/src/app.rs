@@ -1,5 +1,5 @@
-//! The state that handlers share: reading replicated state off the async threads, proposing
-//! changes, and answers with their revision. Knows nothing of single resources.
+//! The state that all handlers share, and their common operations: reading replicated state off the
+//! async threads, proposing changes, and building responses that carry a revision.
 
 use std::{ops::Deref, sync::Arc, time::Duration};
 
@@ -46,22 +46,23 @@ use swell_raft::{Node, View};
 use swell_repositories::{Commits, HostedRepositories};
 use swell_security::ServerIdentity;
 
-/// How many requests read the archive at the same time; the others wait in turn. Each may hold some
-/// dozens of MiB.
+/// Maximum number of requests that read the archive concurrently; further ones queue. Each read may
+/// hold a few dozen MiB.
 const ARCHIVE_READS_MAX: usize = 4;
-/// How many large deliveries of forges are in memory at the same time.
+/// Maximum number of large webhook deliveries that are held in memory at the same time.
 const LARGE_DELIVERIES_MAX: usize = 2;
-/// The log index of the state that was read.
+/// Response header with the log index of the state that was read.
 pub const APPLIED_HEADER: HeaderName = HeaderName::from_static("swell-applied");
-/// Set when the answer repeats that of an earlier request with the same `Idempotency-Key`.
+/// Response header that is set when the response repeats that of an earlier request with the same
+/// `Idempotency-Key`.
 pub const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotency-replayed");
 
-/// The parts that the API is made of.
+/// The services that the API depends on.
 pub struct Api {
     pub node: Node,
-    /// Where changes are proposed: usually the node itself.
+    /// Receives proposed changes. This is usually the node itself.
     pub proposer: Arc<dyn Proposer>,
-    /// The bytes of artifacts, logs and failures' output.
+    /// Stores artifacts, logs, and the output of failed instances.
     pub content: Arc<dyn ContentStore>,
     /// Handles the sessions of agents, gateways and runners.
     pub sessions: Arc<dyn SessionSink>,
@@ -72,42 +73,44 @@ pub struct Api {
     pub git: Option<HostedRepositories>,
     /// Resolves refs to commits.
     pub commits: Commits,
-    /// None for a server without a seal key.
+    /// Creates backups. `None` if this server has no seal key.
     pub backups: Option<swell_backup::Backups>,
     pub options: Options,
 }
 
-/// Limits of the API.
+/// Limits and settings of the API.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How long a client may take to begin, and to send a request's head. 15 s.
+    /// Timeout for a client to start sending, and to send a request's head. Default: 15 s.
     pub head_timeout: Duration,
-    /// How long an answer may take to begin, unless the request is a stream. 30 s: longer than a
-    /// proposal may take.
+    /// Timeout for a response to begin, unless the request is a stream. Default: 30 s, which is
+    /// longer than a proposal may take.
     pub request_timeout: Duration,
-    /// How long a stream may be silent before it is closed. 60 s.
+    /// Time without data after which a stream is closed. Default: 60 s.
     pub idle_timeout: Duration,
-    /// How often a quiet event stream sends its cursor as a heartbeat. 10 s: proxies close
-    /// connections after 30 s or 60 s of silence.
+    /// Interval at which a quiet event stream sends its cursor as a heartbeat. Default: 10 s,
+    /// because proxies close connections after 30 s or 60 s of silence.
     pub heartbeat: Duration,
-    /// The largest artifact that may be uploaded, in bytes. 64 GiB.
+    /// Maximum size of an uploaded artifact, in bytes. Default: 64 GiB.
     pub artifact_bytes_max: u64,
     /// Registries from which images may be pulled.
     pub registries: Vec<RegistrySettings>,
-    /// The most bytes of all caches of builds. Unless set, none is saved.
+    /// Maximum total size of all build caches, in bytes. If it is not set, no cache is saved.
     pub cache_bytes_max: u64,
-    /// How many requests and connections there are at once.
+    /// Limits on concurrent requests and connections.
     pub limits: Limits,
-    /// The part of them that one principal may use. Unless set, all.
+    /// The part of those limits that one principal may use. By default a principal may use all of
+    /// them.
     pub quota: Quota,
-    /// Signs the certificates of machines. Unless set, none can join.
+    /// The identity that signs machines' certificates. Without it, no machine can join.
     pub identity: Option<ServerIdentity>,
-    /// Where the sessions of agents run, so that no request waits behind thousands of them. Unless
-    /// set, they run where requests do.
+    /// A separate runtime for agent sessions, so that no request waits behind thousands of them.
+    /// Without it, sessions share the runtime of requests.
     pub agent_threads: Option<Handle>,
-    /// Unless set, only loopback is served.
+    /// TLS configuration. Without it, only loopback clients are served.
     pub tls: Option<Arc<ApiTls>>,
-    /// The files of the dashboard by name, among them `index.html`. Unless set, there is none.
+    /// The dashboard's files by name, including `index.html`. If this is empty, there is no
+    /// dashboard.
     pub dashboard: &'static [(&'static str, &'static [u8])],
 }
 
@@ -131,12 +134,12 @@ impl Default for Options {
     }
 }
 
-/// The API as handlers share it. One pointer, since the router clones it many times for each
-/// request.
+/// The handle through which handlers share the API's state. It is a single pointer, because the
+/// router clones it many times for each request.
 #[derive(Clone)]
 pub struct App(Arc<AppState>);
 
-/// The parts of the API, and what it keeps between requests.
+/// The API's services, and the state that it keeps between requests.
 pub struct AppState {
     api: Api,
     pub(super) meters: Arc<Meters>,
@@ -211,7 +214,7 @@ impl App {
         }))
     }
 
-    /// Reads this server's state on a blocking thread. It may lag behind the leader's.
+    /// Reads this server's state on a blocking thread. That state may lag behind the leader's.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
@@ -219,9 +222,9 @@ impl App {
         read_blocking(self.node.view(), read).await
     }
 
-    /// Reads a few records on this thread. They are in memory as a rule, and then read sooner than
-    /// another thread wakes up. Whatever grows with the fleet or its history goes through
-    /// [`App::read`].
+    /// Reads a few records on the current thread. They are usually in memory, so reading them is
+    /// faster than waking another thread. Any read that grows with the fleet or its history must
+    /// use [`App::read`].
     pub fn read_here<T>(
         &self,
         read: impl FnOnce(&View) -> Result<T, Problem>,
@@ -229,7 +232,8 @@ impl App {
         read(&self.node.view())
     }
 
-    /// Reads state that includes everything acknowledged so far, for reads that decide something.
+    /// Reads state that includes every write acknowledged so far. Use this when a decision depends
+    /// on the result.
     pub async fn read_latest<T: Send + 'static>(
         &self,
         read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
@@ -259,8 +263,8 @@ impl App {
         Ok(proposed?)
     }
 
-    /// The outcome of an earlier request with the same `Idempotency-Key`. For requests whose action
-    /// depends on state, which may have changed since.
+    /// Returns the outcome of an earlier request with the same `Idempotency-Key`. Handlers need
+    /// this if they derive their action from state, which may have changed since the first request.
     pub async fn remembered(&self, guards: &Guards) -> Result<Option<Outcome>, Problem> {
         let Some(idempotency_key) = guards.idempotency_key.clone() else { return Ok(None) };
         let fingerprint = guards.fingerprint;
@@ -272,8 +276,8 @@ impl App {
     }
 }
 
-/// Reads on a blocking thread, of which consensus uses none. Once this future is dropped, `read`
-/// fails at its next access to `view`.
+/// Runs `read` on a blocking thread; consensus does not use those threads. If this future is
+/// dropped, `read` fails at its next access to `view`.
 pub async fn read_blocking<T: Send + 'static>(
     view: View,
     read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
@@ -285,7 +289,7 @@ pub async fn read_blocking<T: Send + 'static>(
         .unwrap_or_else(|error| Err(Problem::internal(error)))
 }
 
-/// The record under `key`, or the problem that `subject` does not exist.
+/// Returns the record under `key`, or a "not found" error for `subject`.
 pub fn existing<R: Record>(
     view: &impl ReadTables,
     key: &Key,
@@ -294,7 +298,7 @@ pub fn existing<R: Record>(
     view.get(key)?.ok_or_else(|| Rejection::NotFound(subject()).into())
 }
 
-/// An answer about one resource.
+/// A response about one resource.
 pub struct Answer<T> {
     status: StatusCode,
     body: T,
@@ -305,7 +309,7 @@ pub struct Answer<T> {
 }
 
 impl<T> Answer<T> {
-    /// The answer to a read.
+    /// Creates the response to a read.
     pub fn read(view: &View, body: T, revision: Option<u64>) -> Self {
         Self {
             status: StatusCode::OK,
@@ -317,14 +321,14 @@ impl<T> Answer<T> {
         }
     }
 
-    /// Marks it as the answer to a change.
+    /// Marks the response as the result of a change.
     pub fn after(mut self, outcome: &Outcome) -> Self {
         self.replayed = outcome.replayed;
         self
     }
 
-    /// Marks it as created at `location`: 201, also when the answer repeats that of an earlier
-    /// request.
+    /// Marks the resource as created at `location`. The status is 201, even if the response repeats
+    /// that of an earlier request.
     pub fn created(mut self, location: impl Into<String>) -> Self {
         self.status = StatusCode::CREATED;
         self.location = Some(location.into());

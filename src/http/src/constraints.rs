@@ -1,7 +1,9 @@
-//! Completes the OpenAPI document with what the types of handlers do not tell it: patterns and
-//! bounds of inputs, and links from what is created to what can be done with it. A word means one
-//! thing in the whole API, so all of this follows from the names of parameters and fields, and a
-//! new endpoint gets it by using the same words. Enforces nothing.
+//! Adds to the OpenAPI document what the handlers' types do not express: patterns and bounds of
+//! inputs, and links from a created resource to the operations on it.
+//!
+//! A name means the same thing throughout the API, so all of this is derived from the names of
+//! parameters and fields. A new endpoint gets its constraints by using the same names. This module
+//! only documents constraints and does not enforce them.
 
 use serde_json::{Map, Value, json};
 
@@ -12,11 +14,11 @@ use swell_model::{
 };
 
 const NAME: &str = r"[a-z0-9](\.?[a-z0-9_-])*";
-/// Any such number fits 64 bits.
+/// Pattern of a decimal number that always fits in 64 bits.
 const NUMBER: &str = "[0-9]{1,19}";
 const SUBJECT: &str = "(cluster|archive|[^,/]+/[^,]*)";
 
-/// The constraints of the text called `word` in requests below `/v1/COLLECTION`.
+/// The constraints of a string named `word` in requests below `/v1/COLLECTION`.
 fn of_text(collection: &str, word: &str) -> Option<Value> {
     let pattern = |pattern: &str| json!({ "pattern": format!("^{pattern}$") });
     let states = |names: &[&str]| json!({ "enum": ([&["open", "ended"], names].concat()) });
@@ -60,7 +62,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
     })
 }
 
-/// The bounds of the integer called `word`. Those of the API have no sign.
+/// The bounds of an integer named `word`. All integers of the API are unsigned.
 fn of_integer(word: &str, format: &Value) -> Value {
     match word {
         "limit" => json!({ "minimum": 1, "maximum": LIMIT_MAX }),
@@ -105,11 +107,12 @@ fn constrain_body(body: &mut Value, collection: &str, schemas: &mut Value) {
     }
 }
 
-/// Constrains the value called `word`, and all that it is made of. A pattern or a maximum that a
-/// handler states stays.
+/// Recursively adds constraints to the schema of the value named `word`. A pattern or maximum that
+/// a handler declares is kept.
 fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Value) {
     if let Some(name) = referred(schema) {
-        // Taken out meanwhile, so that one that refers to itself ends.
+        // The schema is taken out during the recursion, so that a schema that refers to itself
+        // cannot loop.
         let mut named = schemas[name].take();
         constrain(&mut named, collection, word, schemas);
         schemas[name] = named;
@@ -120,7 +123,7 @@ fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Val
     }
     for variant in elements(schema.get_mut("oneOf")) {
         constrain(variant, collection, word, schemas);
-        // The one key of the object names the variant.
+        // The object's only key names the variant.
         if variant["properties"].as_object().is_some_and(|properties| properties.len() == 1) {
             variant["additionalProperties"] = false.into();
         }
@@ -141,8 +144,8 @@ fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Val
     }
 }
 
-/// Links the answer of `POST /v1/builds` to all operations below `/v1/builds/{id}`, where it has
-/// that field.
+/// Links the response of a creation, such as `POST /v1/builds`, to all operations below
+/// `/v1/builds/{id}`, if the response has the field `id`.
 fn link(created: &mut Value, path: &str, paths: &Value, schemas: &Value) {
     let Some(name) = referred(&created["content"]["application/json"]["schema"]) else { return };
     let mut links = Map::new();

@@ -1,5 +1,4 @@
-//! The files of the dashboard with the headers that keep hostile text harmless. Knows nothing of
-//! what they contain.
+//! Serves the dashboard's files, with security headers that keep injected text harmless.
 
 use std::{collections::BTreeMap, io::Write as _, sync::OnceLock};
 
@@ -11,23 +10,24 @@ use hyper::{
     header::{self, ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue},
 };
 
-/// The page, whose other files have the hash of their content in their names.
+/// The dashboard's page. All other files have the hash of their content in their names.
 pub const INDEX: &str = "index.html";
 
-/// The page runs only its own scripts, reaches only its own origin, and cannot be framed.
+/// The content security policy: the page runs only its own scripts, reaches only its own origin,
+/// and cannot be framed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The files by name, each compressed when it is first asked for.
+/// The files by name. Each is compressed when it is first requested.
 pub struct DashboardFiles(BTreeMap<&'static str, (&'static [u8], OnceLock<Option<Bytes>>)>);
 
 impl DashboardFiles {
-    /// Takes the files as they were built.
+    /// Takes the files as the dashboard's build produced them.
     pub fn new(files: &[(&'static str, &'static [u8])]) -> Self {
         Self(files.iter().map(|(name, bytes)| (*name, (*bytes, OnceLock::new()))).collect())
     }
 
-    /// The answer to a request with `headers`. None if there is no such file.
+    /// The response to a request for `name` with `headers`. `None` if there is no such file.
     pub fn answer(&self, name: &str, headers: &HeaderMap) -> Option<Response> {
         let (bytes, compressed) = self.0.get(name)?;
         let fixed = [
@@ -56,7 +56,7 @@ impl DashboardFiles {
     }
 }
 
-/// None if that makes it no smaller.
+/// Compresses `bytes`. Returns `None` if the result is not smaller.
 fn gzip(bytes: &[u8]) -> Option<Bytes> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(bytes).ok()?;

@@ -1,6 +1,6 @@
-//! The table of endpoints: each with the role that it takes and its handler, from which router,
-//! access rules and OpenAPI document follow. Method and path stand with the handler. Knows nothing
-//! of what handlers do.
+//! The table of endpoints, each with its required role and its handler. The router, the access
+//! rules and the OpenAPI document are generated from this table. Method and path are declared on
+//! the handler.
 
 use axum::{
     extract::DefaultBodyLimit,
@@ -28,21 +28,22 @@ use swell_model::principal::Role;
 /// An endpoint that the OpenAPI document describes.
 pub struct Documented {
     pub needs: Needs,
-    /// The request body is a stream with limits of its own: the request may take longer than the
-    /// request time-out.
+    /// Whether the request body is a stream with its own limits. Such a request may take longer
+    /// than the request timeout.
     pub streams: bool,
-    /// `None`: it reads with GET and changes with other methods.
+    /// The request class. `None` means `Read` for GET and `Change` for other methods.
     pub class: Option<RequestClass>,
     pub routes: UtoipaMethodRouter<App>,
 }
 
-/// An endpoint that OpenAPI cannot describe: a WebSocket, the protocols of git and of runners, the
+/// An endpoint that OpenAPI cannot describe: a WebSocket, the git and runner protocols, or the
 /// dashboard's files.
 pub struct Undocumented {
     pub methods: &'static [Method],
     pub path: &'static str,
     pub needs: Needs,
-    /// It has limits of its own in place of the request time-out, and ends with its token.
+    /// Whether the endpoint has its own limits instead of the request timeout. Such a request is
+    /// cut off when its token ends.
     pub streams: bool,
     pub class: RequestClass,
     pub routes: MethodRouter<App>,
@@ -64,9 +65,11 @@ fn streaming(class: RequestClass, needs: Needs, routes: UtoipaMethodRouter<App>)
     Documented { streams: true, ..on(class, needs, routes) }
 }
 
+/// The endpoints in the OpenAPI document.
+///
 /// Viewers read. Developers create repositories and pipelines, push, build, deploy and roll back.
-/// What concerns everyone (environments and their policy, targets, removing a pipeline) takes an
-/// admin. Agents, gateways and runners have what they need and nothing else.
+/// Changes that affect everyone require an admin: environments and their policy, targets, and
+/// removing a pipeline. Agents, gateways and runners get only the endpoints that they need.
 pub fn documented() -> Vec<Documented> {
     vec![
         on(RequestClass::Change, Needs::Nothing, routes!(health::live)),
@@ -75,7 +78,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(discovery::prometheus)),
         of(Needs::OneOf(&Role::WITH_TOKEN), routes!(cluster::whoami)),
         of(READ, routes!(sign_in::create_link)),
-        // Its body holds the credential.
+        // The credential is in the request body.
         on(RequestClass::Hook, Needs::Nothing, routes!(sign_in::create_session)),
         on(RequestClass::Dashboard, Needs::Nothing, routes!(sign_in::delete_session)),
         of(ADMIN, routes!(tokens::list)),
@@ -130,7 +133,7 @@ pub fn documented() -> Vec<Documented> {
         on(RequestClass::Watch, READ, routes!(log_excerpts::get)),
         of(READ, routes!(log_lines::get)),
         of(READ, routes!(test_results::get)),
-        // Services print what their users entrust to them.
+        // Service output may contain users' data, so viewers cannot read it.
         on(RequestClass::Watch, WORK, routes!(service_logs::read)),
         of(READ, routes!(artifacts::list)),
         of(READ, routes!(artifacts::get)),
@@ -196,7 +199,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(analysis::get)),
         of(READ, routes!(distribution::spread)),
         of(READ, routes!(distribution::ports)),
-        // Its token reaches a release that users do not get yet.
+        // The response has a token that reaches a release before users get it.
         of(WORK, routes!(previews::get)),
         of(WORK, routes!(rollouts::pause)),
         of(WORK, routes!(rollouts::resume)),
@@ -220,8 +223,8 @@ pub fn documented() -> Vec<Documented> {
     ]
 }
 
-/// The endpoints beside the OpenAPI document; `/openapi.json` itself stands with the router, which
-/// makes the document.
+/// The endpoints outside the OpenAPI document. `/openapi.json` itself is defined with the router,
+/// which generates the document.
 pub fn undocumented() -> Vec<Undocumented> {
     let git = routing::get(git::serve).post(git::serve).layer(DefaultBodyLimit::disable());
     let hook = |path| Undocumented {

@@ -1,5 +1,5 @@
-//! Extractors of request bodies, queries, path parameters and the headers that guard a change; what
-//! cannot be parsed is a problem. Knows nothing of single endpoints.
+//! Extractors for request bodies, queries, path parameters, and the headers that guard a change.
+//! Input that cannot be parsed is rejected with an error response.
 
 use axum::{
     body::Bytes,
@@ -20,7 +20,8 @@ use swell_model::{command::IDEMPOTENCY_KEY_BYTES_MAX, digest::Digest};
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The largest JSON body, in bytes.
 pub const JSON_BYTES_MAX: usize = 1 << 20;
-/// The similarity from which a field is suggested for another (Jaro-Winkler, 0 to 1).
+/// Minimum similarity at which a known field is suggested for an unknown one (Jaro-Winkler, 0 to
+/// 1).
 const SIMILARITY_MIN: f64 = 0.75;
 
 /// A JSON body. An empty one counts as `{}`.
@@ -55,7 +56,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
                 hint,
             ));
         }
-        // serde would take a list of the fields' values as well.
+        // serde would also accept a list of the fields' values.
         if !bytes.trim_ascii_start().starts_with(b"{") {
             return Err(unparsable("body", "it is not an object"));
         }
@@ -63,7 +64,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
-/// Parses as JSON Schema reads: `3.0` is an integer, which it is not to serde.
+/// Parses with the semantics of JSON Schema, where `3.0` is an integer. serde alone would reject
+/// it.
 fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(bytes).or_else(|error| {
         if !error.to_string().starts_with("invalid type: floating point") {
@@ -75,7 +77,8 @@ fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     })
 }
 
-/// Replaces whole numbers by integers. The parser has bounded the depth.
+/// Replaces floats that have no fraction by integers. The parser has already limited the nesting
+/// depth.
 fn make_integers(value: &mut Value) {
     match value {
         Value::Object(fields) => fields.values_mut().for_each(make_integers),
@@ -104,8 +107,8 @@ async fn whole_body<S: Send + Sync>(request: Request, state: &S) -> Result<Bytes
 #[derive(Debug, Clone, Copy)]
 struct Received(Digest);
 
-/// Reads the body of a request with an `Idempotency-Key`, so that [`Guards`] can distinguish it
-/// from another request with the same key. Not for streamed bodies: see [`Guards::and`].
+/// Reads the body of a request that has an `Idempotency-Key`, so that [`Guards`] can tell it apart
+/// from another request with the same key. For streamed bodies, use [`Guards::and`] instead.
 pub async fn received(request: Request) -> Result<Request, Problem> {
     if !request.headers().contains_key(IDEMPOTENCY_KEY) {
         return Ok(request);
@@ -151,7 +154,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for At<T> {
     }
 }
 
-/// The innermost cause: axum's outer messages do not help a client.
+/// Returns the innermost cause, because axum's outer messages do not help a client.
 fn deepest(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
@@ -160,8 +163,9 @@ fn deepest(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// The error of a name or an id begins with the value and says how to write it, so it stands alone:
-/// its sender may never have seen JSON.
+/// The error for a body that cannot be parsed. The message for an invalid name or id starts with
+/// the value and explains the format. It is passed on without JSON details, because the user may
+/// never have seen the JSON.
 fn unparsable_body(error: &serde_json::Error) -> Problem {
     let text = error.to_string();
     if !text.starts_with('`') {
@@ -174,7 +178,7 @@ fn unparsable_body(error: &serde_json::Error) -> Problem {
     )
 }
 
-/// A value that cannot be parsed; suggests the most similar field.
+/// The error for a value that cannot be parsed. The hint suggests the most similar field.
 fn unparsable(place: &str, error: &str) -> Problem {
     let hint = match suggestion(error) {
         Some(meant) => format!("did you mean `{meant}`?"),
@@ -183,8 +187,8 @@ fn unparsable(place: &str, error: &str) -> Problem {
     Problem::invalid(format!("failed to parse the {place}: {error}"), hint)
 }
 
-/// The known name most similar to the unknown one in serde's "unknown field `nme`, expected one of
-/// `name`, `file`".
+/// Finds the known name that is most similar to the unknown one in serde's message "unknown field
+/// `nme`, expected one of `name`, `file`".
 fn suggestion(error: &str) -> Option<String> {
     let (_, rest) =
         error.split_once("unknown field `").or_else(|| error.split_once("unknown variant `"))?;
@@ -199,10 +203,11 @@ fn suggestion(error: &str) -> Option<String> {
 
 /// The headers that guard a change: `Idempotency-Key` and `If-Match`.
 pub struct Guards {
-    /// The proposal's key. A client's key counts per method and path: the same key elsewhere is
-    /// another one.
+    /// The proposal's idempotency key. A client's key is scoped to method and path, so the same key
+    /// on another endpoint counts as a different key.
     pub idempotency_key: Option<String>,
-    /// Digest of sender, method, path and body. The same key with another fingerprint is refused.
+    /// Digest of sender, method, path and body. A request that reuses a key with a different
+    /// fingerprint is refused.
     pub fingerprint: Option<Digest>,
     /// The revision that the subject must have.
     pub if_revision: Option<u64>,
@@ -247,7 +252,7 @@ fn fingerprint(parts: &Parts) -> Digest {
         parts.extensions.get::<Caller>().map(|caller| caller.0.to_string()).unwrap_or_default();
     let received =
         parts.extensions.get::<Received>().map(|received| received.0.hex()).unwrap_or_default();
-    // Without the host: a retry may go to another server.
+    // The host is left out, because a retry may go to another server.
     let path = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
     Digest::of(format!("{caller} {} {path} {received}", parts.method).as_bytes())
 }

@@ -1,5 +1,6 @@
-//! The endpoints of a server: REST, event streams, sessions of agents and gateways, git. Handlers
-//! propose commands and read state. They know nothing of the actors that act on what was applied.
+//! The endpoints of a server: REST, event streams, sessions of agents and gateways, and git.
+//! Handlers propose commands and read state. They do not depend on the actors that react to applied
+//! commands.
 //!
 //! - `endpoints`: the table of endpoints, each with its handler and the role that it requires
 //! - `routes`, `constraints`: the router and the OpenAPI document, both made from that table

@@ -1,5 +1,5 @@
-//! Errors of the API as RFC 9457 problems, each with a stable code and a hint. Maps reasons to HTTP
-//! statuses. Knows nothing of routes.
+//! The API's errors as RFC 9457 problems, each with a stable code and a hint. Also maps internal
+//! errors to HTTP statuses.
 
 use std::ops::Deref;
 
@@ -24,7 +24,7 @@ use swell_model::{
 };
 use swell_repositories::ResolveError;
 
-/// An error answer. Boxed, so that results stay small.
+/// An error response. It is boxed so that results stay small.
 #[derive(Debug, Clone, Serialize)]
 #[serde(transparent)]
 pub struct Problem(Box<ProblemView>);
@@ -41,20 +41,20 @@ impl Deref for Problem {
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = Problem)]
 pub struct ProblemView {
-    /// Kind of the problem: `urn:groundswell:problem:` and the code.
+    /// Type of the problem: `urn:groundswell:problem:` followed by the code.
     #[serde(rename = "type")]
     pub kind: String,
-    /// HTTP status in words.
+    /// Reason phrase of the HTTP status.
     pub title: String,
     /// Status code of the HTTP response.
     pub status: u16,
-    /// What failed, on what, and why.
+    /// Description of what failed and why.
     pub detail: String,
-    /// Stable code, for programs.
+    /// Stable error code that programs can match on.
     pub code: String,
-    /// What to do about it.
+    /// Advice on how to fix the error.
     pub hint: String,
-    /// Whether the same request, with the same `Idempotency-Key`, may succeed later.
+    /// Whether the same request may succeed later. Retry it with the same `Idempotency-Key`.
     pub retryable: bool,
     /// Possible values of a missing field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -65,13 +65,13 @@ pub struct ProblemView {
     /// Resource that the error is about, such as `pipeline/shop`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
-    /// Cursor to continue from, if the given one is too old.
+    /// Cursor to continue from, if the request's cursor is too old.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
 impl Problem {
-    /// A problem with its own status and code.
+    /// Creates a problem with the given status and code.
     pub fn new(
         status: StatusCode,
         code: &str,
@@ -93,23 +93,22 @@ impl Problem {
         }))
     }
 
-    /// A wrong value in the request.
+    /// The error for an invalid value in the request.
     pub fn invalid(detail: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid", detail, hint)
     }
 
-    /// A request that has the form that the OpenAPI document describes, and makes no sense all the
-    /// same.
+    /// The error for a request that matches the OpenAPI schema but is semantically invalid.
     pub fn unprocessable(detail: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", detail, hint)
     }
 
-    /// The request needs a deployment of a pipeline, and there is none.
+    /// The error for a request that needs a deployment of a pipeline that has none.
     pub fn not_deployed(detail: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "not_deployed", detail, hint)
     }
 
-    /// A failure of this server. The cause goes to its log, not to the client.
+    /// An internal error of this server. The cause is logged and not sent to the client.
     pub fn internal(cause: impl std::fmt::Display) -> Self {
         tracing::error!(%cause, "request failed");
         let hint = "see the server's log for the cause; `swell doctor` checks for common problems";
@@ -121,7 +120,7 @@ impl Problem {
         )
     }
 
-    /// Marks it as worth a retry.
+    /// Marks the problem as retryable.
     pub fn retryable(mut self) -> Self {
         self.0.retryable = true;
         self
@@ -139,7 +138,7 @@ impl Problem {
         self
     }
 
-    /// Marks it as worth a retry or not.
+    /// Sets whether the problem is retryable.
     pub fn retryable_if(mut self, retryable: bool) -> Self {
         self.0.retryable = retryable;
         self

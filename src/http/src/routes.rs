@@ -49,7 +49,7 @@ use swell_model::digest::Digest;
 
 const DOCUMENT_PATH: &str = "/openapi.json";
 
-/// Made when it is first asked for: most servers never are.
+/// The OpenAPI document is built on first use, because most servers are never asked for it.
 static DOCUMENT: LazyLock<Document> = LazyLock::new(|| Document::new(&openapi()));
 
 #[derive(OpenApi)]
@@ -74,8 +74,8 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
         .route_layer(middleware::from_fn_with_state(app.clone(), access::guard))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
-        // Outermost first. Each call of `layer` would box all below it, and clone them for each
-        // request.
+        // The outermost layer comes first. They are added as one tuple, because each call of
+        // `layer` boxes everything below it, and clones that for each request.
         .layer((
             TraceLayer::new_for_http().make_span_with(span).on_failure(log_failure),
             CatchPanicLayer::custom(panicked),
@@ -85,8 +85,8 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
         .with_state(app)
 }
 
-/// A server that turns requests away for a while says so to whom it turns away, not in a line of
-/// the log for each of them.
+/// Logs a failed request. A 503 is logged only at debug level: the client is told, and an
+/// overloaded server must not log a line for each refusal.
 fn log_failure(failure: ServerErrorsFailureClass, latency: Duration, _: &tracing::Span) {
     let latency_ms = latency.as_millis() as u64;
     match failure {
@@ -184,7 +184,7 @@ impl Document {
     }
 }
 
-/// Adds to every operation the token that it needs, the least role of a person that may call it
+/// Adds to every operation its required token, the lowest role of a person who may call it
 /// (`x-role`), its errors and its constraints.
 fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
     let bearer = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
@@ -216,14 +216,14 @@ fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
             operation.responses.responses.insert("default".to_owned(), problem.into());
         }
     }
-    // The document is built in; a test holds it to its snapshot.
+    // The document is fixed at compile time, and a test compares it with its snapshot.
     let mut document = serde_json::to_value(document).unwrap_or_default();
     constraints::complete(&mut document);
     document
 }
 
 fn span(request: &Request) -> tracing::Span {
-    // Without the query, which may hold secrets.
+    // The query is left out, because it may contain secrets.
     tracing::info_span!("http", method = %request.method(), path = request.uri().path(), principal = tracing::field::Empty)
 }
 

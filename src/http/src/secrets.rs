@@ -1,5 +1,5 @@
-//! The one place where a server seals and opens secrets. The rules say who gets which; knows
-//! nothing of requests.
+//! The only place where a server seals and opens secrets. The model decides who may read which
+//! secret.
 
 use std::{
     collections::BTreeSet,
@@ -26,10 +26,10 @@ use swell_raft::Node;
 use swell_security::{IdentityError, SealKey};
 use swell_system::clock::unix_ms;
 
-/// Reads of one version for one user are one event within this time: a repository is polled every
-/// minute, and anybody can call a webhook.
+/// Within this period, all reads of one version for one user produce a single event. Reads can be
+/// frequent, because repositories are polled and anybody can call a webhook.
 const READ_PERIOD_MS: u64 = 3_600_000;
-/// The most reads that are remembered as recorded.
+/// Maximum number of reads that are remembered as already recorded.
 const RECORDED_MAX: usize = 100_000;
 
 /// The secrets of the cluster, on one server.
@@ -41,7 +41,7 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Without `vault`, this server cannot open references to it.
+    /// Without `vault`, this server cannot open secrets that refer to Vault.
     pub fn new(node: Node, seal_key: SealKey, vault: Option<Arc<Vault>>) -> Self {
         Self { node, seal_key, vault, recorded: Mutex::default() }
     }
@@ -59,19 +59,19 @@ impl Secrets {
         &self.seal_key
     }
 
-    /// Refers to the version that `place` in Vault has now.
+    /// Creates a reference to the current version at `place` in Vault.
     pub(crate) async fn refer(&self, place: &str) -> Result<NewVersion, VaultError> {
         let (reference, value) = self.vault()?.newest(place).await?;
         Ok(NewVersion { content: Content::Vault(reference), is_text: value.as_text().is_some() })
     }
 
-    /// Keys the digest of a request that holds a value, so that nobody who reads the log can test
-    /// guesses against it.
+    /// Turns the digest of a request that contains a secret value into a keyed digest, so that a
+    /// reader of the log cannot test guesses against it.
     pub(crate) fn blind(&self, digest: Digest) -> Digest {
         self.seal_key.blind(digest)
     }
 
-    /// Opens a version, without an event.
+    /// Opens a version without recording an event.
     pub(crate) async fn value(&self, granted: &Granted) -> Result<SecretValue, SecretError> {
         let name = &granted.name;
         let content = granted.content(&self.node.view()).map_err(unavailable(name))?;
@@ -144,8 +144,9 @@ impl SecretSource for Secrets {
     ) -> BoxFuture<'s, Result<SecretValue, SecretError>> {
         Box::pin(async move {
             let mut decided = access::for_server(&self.node.view(), name, &purpose);
-            // Strangers call webhooks. The leader is asked only about a secret that may have been
-            // set just now, or that a developer sends.
+            // Anybody can call a webhook, so avoid asking the leader. The latest state is read only
+            // if the secret may have just been set, or if it is a login that a developer has sent
+            // somewhere.
             if decided.is_err() || matches!(purpose, Purpose::Login { .. }) {
                 decided = access::for_server(
                     &self.node.linearizable_view().await.map_err(unavailable(name))?,
@@ -168,7 +169,8 @@ impl SecretSource for Secrets {
     }
 }
 
-/// Binds a ciphertext to its secret, so that it opens as no other.
+/// The context that binds a ciphertext to its secret's name, so that it cannot be opened as another
+/// secret.
 fn sealed_for(name: &SecretName) -> String {
     format!("secret {name}")
 }

@@ -1,5 +1,5 @@
-//! Serves the API on a socket: bounded connections and waits, and a graceful stop that waits for
-//! answers but not for streams. Knows nothing of routes.
+//! Serves the API on a socket, with limits on connections and timeouts. A graceful shutdown waits
+//! for responses, but not for streams.
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,34 +42,34 @@ use crate::{
 use swell_security::protocols::AGENT_SESSION;
 use swell_system::sockets::{Speaks, prepare, speaks};
 
-/// Interval and time-out of HTTP/2 pings.
+/// Interval and timeout of HTTP/2 pings.
 const PING_EVERY: Duration = Duration::from_secs(20);
 /// How many requests one HTTP/2 connection may have at once.
 const STREAMS_MAX: u32 = 256;
-/// The buffer of an HTTP/1 connection, in bytes: a head that does not fit is refused with 431.
-/// HTTP/2 allows heads of 16 KiB.
+/// Buffer size of an HTTP/1 connection, in bytes. A request head that does not fit is refused
+/// with 431. HTTP/2 allows heads of 16 KiB.
 const BUFFER_BYTES: usize = 64 << 10;
-/// How long requests may take to finish when the server stops. Then streams are closed, and their
-/// clients resume at another server; WebSockets end with the process.
+/// Time that requests get to finish when the server stops. After that, streams are closed and their
+/// clients resume on another server. WebSockets end with the process.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long an idle connection may take to end when its place is needed.
+/// Time that an idle connection gets to close when it is evicted.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
 /// Delay after a failed accept, such as for too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// How many waiting connections are closed then.
+/// Number of waiting connections that are closed after a failed accept.
 const ACCEPT_FAILED_SHED: usize = 64;
-/// How the connection of an agent's session begins.
+/// The first bytes of a plain connection that opens an agent's session.
 const AGENT_REQUEST: &[u8] = b"GET /v1/agents/session ";
 /// The first byte of TLS: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Handshakes that compete with requests for their threads; the others wait in turn.
+/// Maximum number of TLS handshakes that compete with requests for threads. Further ones queue.
 const HANDSHAKES_MAX: usize = 4;
 
-/// Serves the API over HTTP/1.1 and HTTP/2 until `stop` completes; then gives requests five seconds
-/// to finish. Only loopback may do without TLS.
+/// Serves the API over HTTP/1.1 and HTTP/2 until `stop` completes, and then gives requests five
+/// seconds to finish. Only loopback clients may connect without TLS.
 ///
-/// Accepting waits for nothing: requests are bounded by what they are for (`request_classes`), and
-/// connections without one apart from them.
+/// Accepting a connection never waits. Requests are limited by class (`request_classes`), and
+/// connections without a request have a separate limit.
 pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Output = ()>) {
     let front = Arc::new(Front::new(api));
     let mut incoming = select_all(listeners.into_iter().map(TcpListenerStream::new));
@@ -89,7 +89,8 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
                 }
             },
         };
-        // Each poll of a token takes its lock, so connections share none.
+        // Polling a cancellation token takes its lock, so each connection gets its own child
+        // tokens.
         let (front, ending, cut) = (Arc::clone(&front), ending.child_token(), cut.child_token());
         let connection = Connection::accept(&front.connections);
         tasks.spawn(async move {
@@ -177,8 +178,8 @@ impl Front {
         let Some(threads) = self.agent_threads.clone().filter(|_| is_agent) else {
             return self.serve_opened(stream, opening, connection, ending).await;
         };
-        // A socket is watched by the threads on which it was registered. The handshakes of a fleet
-        // that comes back are computed there too.
+        // Move the socket to the agents' runtime, because a socket is polled by the runtime on
+        // which it was registered. The TLS handshakes of a reconnecting fleet then run there too.
         let (stream, ending) = (stream.into_std()?, ending.clone());
         let served = async move {
             self.serve_opened(TcpStream::from_std(stream)?, opening, connection, &ending).await
@@ -186,8 +187,8 @@ impl Front {
         AbortOnDropHandle::new(threads.spawn(served)).await?
     }
 
-    /// Bounds a step of a connection that has not asked for anything: by time, and by its place
-    /// among those that wait.
+    /// Runs a step of a connection that has sent no request yet. The step is aborted on timeout, or
+    /// when the connection is evicted.
     async fn before_requests<T>(
         &self,
         connection: &Connection,
@@ -201,12 +202,11 @@ impl Front {
         }
     }
 
-    /// Looks at the beginning of a connection. Also returns whether it is for the session of an
-    /// agent.
+    /// Inspects the first bytes of a connection. Also returns whether it opens an agent's session.
     async fn opening(&self, stream: &mut TcpStream) -> Result<(Opening, bool), BoxError> {
         let spoken = speaks(stream, self.head_timeout).await?;
         let mut start = [0; AGENT_REQUEST.len()];
-        // Does not wait: `speaks` has seen the first bytes.
+        // This does not wait, because `speaks` has already seen the first bytes.
         stream.peek(&mut start).await?;
         if start[0] != TLS_HANDSHAKE {
             return Ok((Opening::Plain(spoken), start == AGENT_REQUEST));
@@ -219,7 +219,7 @@ impl Front {
             .alpn()
             .is_some_and(|mut offered| offered.any(|name| name == AGENT_SESSION));
         if !is_agent {
-            // Its handshake is computed as soon as its turn is over.
+            // Wait for a turn. The handshake is computed right after the permit is released.
             let _turn = self.handshakes.acquire().await?;
             tokio::task::yield_now().await;
         }

@@ -1,7 +1,7 @@
-//! Accounts and orders at ACME authorities (RFC 8555). Knows nothing of when an order is due.
+//! Registers accounts and orders certificates at ACME authorities (RFC 8555).
 //!
-//! The challenge is `http-01`. Its answer is the token and the account's thumbprint, so gateways
-//! need not hear of each order.
+//! The challenge is `http-01`. Its answer consists of the token and the account's thumbprint, so
+//! gateways can answer without being told about each order.
 
 use std::{fmt::Display, pin::Pin, sync::Arc, time::Duration};
 
@@ -31,17 +31,17 @@ use swell_security::{
 const REQUEST_TIMEOUT: Millis = Millis::from_secs(20);
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// Time for a whole registration or order, and for each of the two waits in an order.
+/// Timeout for a whole registration or order.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(100));
 
 const ACCOUNT_PURPOSE: &str = "acme account";
 
-/// The client of all authorities. Keys leave it only sealed.
+/// The client for all ACME authorities. It returns private keys only in sealed form.
 #[derive(Clone)]
 pub struct Acme {
     pub seal_key: SealKey,
-    /// Has the keys of external account bindings.
+    /// Provides the keys of external account bindings.
     pub secrets: Arc<dyn SecretSource>,
 }
 
@@ -116,7 +116,7 @@ impl Acme {
         let chain = order.poll_certificate(&POLLING).await.map_err(refused)?;
         let SiteCertificate { names, not_before, not_after, .. } =
             SiteCertificate::parse(&chain, &key).map_err(failed)?;
-        // An expired one would be ordered again at once, and for ever.
+        // Reject an expired certificate, which would otherwise be reordered in an endless loop.
         if !names.contains(&host.to_string()) || not_after.0 <= swell_system::clock::unix_ms() {
             return Err(failed(
                 "the authority sent a certificate that has expired, or is for another host",
@@ -130,7 +130,8 @@ impl Acme {
     }
 }
 
-/// Has the authority ask a gateway, unless it has done so lately.
+/// Asks the authority to validate the host through a gateway, unless a recent validation is still
+/// valid.
 async fn validate(order: &mut Order) -> Result<(), OrderError> {
     if let Some(mut authorization) =
         order.authorizations().next().await.transpose().map_err(refused)?
@@ -145,7 +146,7 @@ async fn validate(order: &mut Order) -> Result<(), OrderError> {
     if matches!(ended, Ok(OrderStatus::Ready)) {
         return Ok(());
     }
-    // The challenge says more than the order.
+    // The challenge has a more specific error than the order.
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
         && let Ok(state) = authorization.refresh().await
         && let Some(detail) =
@@ -181,7 +182,7 @@ fn builder(authority: &Authority) -> Result<AccountBuilder, OrderError> {
     ))))
 }
 
-/// The library's requests, made by this crate's rule for proxies and certificates.
+/// Sends the ACME library's requests according to this crate's rule for proxies and certificates.
 struct Http(Client);
 
 impl HttpClient for Http {

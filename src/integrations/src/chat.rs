@@ -3,12 +3,12 @@
 
 use serde_json::{Value, json};
 
-/// The most events that a message names; it counts the others.
+/// Maximum number of events that a message lists. The rest are only counted.
 const LINES_MAX: usize = 5;
 const REASON_CHARS_MAX: usize = 300;
 
-/// The message about `count` events, of which `events` are the first, as the API shows them. Each
-/// gets a sentence, and a link into the dashboard at `dashboard`.
+/// Builds the message about `count` events. `events` holds the first of them, as the API renders
+/// them. Each listed event gets a sentence and a link into the dashboard at `dashboard`.
 pub(crate) fn payload(events: &[Value], count: u64, dashboard: &str) -> String {
     let line = |event: &Value| {
         let text = |key: &str| event[key].as_str().unwrap_or_default();
@@ -37,8 +37,8 @@ fn page(event: &Value) -> String {
     }
 }
 
-/// Text that people and services wrote must not mention a channel, or hide an address behind a
-/// label. It becomes one line.
+/// Escapes untrusted text so that it cannot mention a channel or hide a URL behind a label. The
+/// result is a single line.
 fn harmless(text: &str) -> String {
     let escaped =
         text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("](", "] (");

@@ -1,5 +1,4 @@
-//! Builds HTTP clients by the crate's rule for proxies and certificates. Knows nothing of what they
-//! request.
+//! Builds HTTP clients according to the crate's rule for proxies and certificates.
 
 use std::{error::Error as _, io, iter, time::Duration};
 
@@ -15,7 +14,7 @@ pub(crate) enum Destination {
     Https,
     /// https, verified by these authorities alone.
     HttpsVerifiedBy(Vec<Certificate>),
-    /// The https of a forge or a public certificate authority, reached through `https_proxy`.
+    /// https to a forge or a public certificate authority, reached through `https_proxy`.
     HttpsPublic,
 }
 
@@ -32,7 +31,8 @@ impl Destination {
 
 /// Builds a client. `timeout` covers a whole request, from connecting to the end of the body.
 pub(crate) fn build(destination: Destination, timeout: Duration) -> reqwest::Result<Client> {
-    // No connection is kept: it would end with the threads of the leadership that opened it.
+    // Do not pool connections: a pooled connection would die with the threads of the leadership
+    // term that opened it.
     let client = Client::builder().redirect(redirect::Policy::none()).pool_max_idle_per_host(0);
     let client = match destination {
         Destination::Http => client.no_proxy().tls_certs_only([]),

@@ -1,4 +1,4 @@
-//! Sends commit statuses in the dialect of each forge. Knows nothing of which is sent when.
+//! Sends commit statuses in the API format of each forge.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,8 +25,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// The client of the forges' APIs.
 pub struct CommitStatuses {
     secrets: Arc<dyn SecretSource>,
-    /// For http and for https. The system's authorities are read only where they are needed: a
-    /// machine may have none.
+    /// The clients for http and for https, each built on first use. The system's CA certificates
+    /// are loaded only if needed, because a machine may have none.
     clients: [OnceCell<Client>; 2],
 }
 
@@ -88,12 +88,12 @@ impl StatusSender for CommitStatuses {
     }
 }
 
-/// The path below the forge's API, and the body.
+/// Builds the request's path, relative to the forge's API, and its body.
 fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, Value) {
     let PendingStatus { pipeline, commit, git_ref, build, state, .. } = status;
     let (name, description) =
         (format!("swell/{pipeline}"), format!("{state}: swell status {build}"));
-    // Data Center knows stopped builds only from version 8.
+    // Bitbucket Data Center supports stopped builds only from version 8 on.
     let (github, gitlab, cloud, center) = match CommitState::from(*state) {
         CommitState::Pending => ("pending", "pending", "INPROGRESS", "INPROGRESS"),
         CommitState::Running => ("pending", "running", "INPROGRESS", "INPROGRESS"),
@@ -101,12 +101,13 @@ fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, 
         CommitState::Failure => ("failure", "failed", "FAILED", "FAILED"),
         CommitState::Stopped => ("error", "canceled", "STOPPED", "FAILED"),
     };
-    // Both kinds of Bitbucket demand a link.
+    // Both kinds of Bitbucket require a link.
     let bitbucket = |state: &str, key: &str| json!({ "state": state, "key": key, "name": name, "description": description, "url": forge.url });
     match forge.provider {
         Provider::Gitlab => {
             let mut body = json!({ "state": gitlab, "name": name, "description": description });
-            // Without one it looks for a branch with the commit, which a fork's has not.
+            // Without a ref, GitLab looks for a branch that contains the commit, and a fork's
+            // commit has none.
             if git_ref != "HEAD" {
                 body["ref"] = json!(
                     git_ref
@@ -118,7 +119,7 @@ fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, 
             (format!("projects/{}/statuses/{commit}", repository.replace('/', "%2F")), body)
         }
         Provider::BitbucketCloud => {
-            // Its keys have at most 40 characters.
+            // Bitbucket Cloud limits keys to 40 characters.
             let key = Digest::of(name.as_bytes()).hex();
             (
                 format!("repositories/{repository}/commit/{commit}/statuses/build"),

@@ -1,4 +1,4 @@
-//! The requests of HTTP and Prometheus gates. Knows nothing of rollouts, or of what passes a gate.
+//! Sends the requests of HTTP and Prometheus gates. The caller decides whether a gate passes.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -33,10 +33,10 @@ pub struct Gates {
 }
 
 impl Gates {
-    /// Checks the settings, without a request. Blocking.
+    /// Validates the settings without sending a request. Blocking.
     ///
     /// # Errors
-    /// The first mistake in them.
+    /// The first mistake in the settings.
     pub fn open(prometheus: Option<&PrometheusSettings>) -> Result<Self, GatesError> {
         let prometheus = prometheus.map(Prometheus::open).transpose()?;
         Ok(Self {

@@ -1,23 +1,22 @@
-//! The HTTP clients with which a server reaches other systems. Knows nothing of when they are
-//! called, or of the API.
+//! The HTTP clients with which a server reaches other systems.
 //!
 //! All of them follow one rule for proxies and certificates:
 //!
-//! - Requests go directly to their address. Only the https of forges and of public certificate
-//!   authorities is reached through `https_proxy`. Plain HTTP never goes through a proxy, which
-//!   would see the credentials.
-//! - https is verified by the system's authorities, or by those in `SSL_CERT_FILE`. Where a setting
-//!   names a `ca_file`, only that file counts.
+//! - Requests go directly to their address. Only https requests to forges and to public certificate
+//!   authorities go through `https_proxy`. Plain HTTP never goes through a proxy, which would see
+//!   the credentials.
+//! - https is verified with the system's CA certificates, or with those in `SSL_CERT_FILE`. If a
+//!   setting names a `ca_file`, only that file is trusted.
 //! - No redirect is followed, and every request has a timeout.
 //!
 //! The modules:
 //!
 //! - `acme`: accounts and orders at certificate authorities
-//! - `client`: builds every client by that rule
+//! - `client`: builds every client according to that rule
 //! - `commit_statuses`: the states of builds, sent to forges
 //! - `gates`: the requests of HTTP and Prometheus gates
 //! - `prometheus`: instant queries, and their answers as one number
-//! - `vault`: reads the secrets that Vault keeps
+//! - `vault`: reads secrets from Vault
 //! - `chat`: notifications as messages for Slack and Mattermost
 //! - `webhooks`: notifications as signed requests to their receivers
 

@@ -1,5 +1,5 @@
-//! Sends instant queries to one Prometheus. Its URL and credentials appear in no message. Knows
-//! nothing of what the numbers mean.
+//! Sends instant queries to one Prometheus server. Its URL and credentials never appear in a
+//! message.
 
 mod answer;
 
@@ -18,11 +18,13 @@ use swell_security::tokens;
 use swell_system::clock::unix_ms;
 
 const TIMEOUT: Millis = Millis::from_secs(10);
-/// The most queries at once, of all rollouts. Prometheus runs 20 by default, and has other users.
+/// Maximum concurrent queries across all rollouts. Prometheus runs 20 at a time by default, and has
+/// other users too.
 const QUERIES_MAX: usize = 8;
-/// One number takes far less. The rest is room to recognize a result of many series.
+/// Maximum size of a response. One number needs far less, but the room lets a result with many
+/// series be recognized as such.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The bound that [`QueryError::Failed`] promises.
+/// The maximum message length that [`QueryError::Failed`] promises.
 const MESSAGE_BYTES_MAX: usize = 300;
 
 /// The settings `prometheus` and `prometheus_token_file` of a server.
@@ -71,7 +73,7 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Checks the settings and the token's file, without a request. Blocking.
+    /// Validates the settings and the token file without sending a request. Blocking.
     pub(crate) fn open(settings: &PrometheusSettings) -> Result<Self, PrometheusError> {
         let mut url = Url::parse(&settings.url).map_err(|_| PrometheusError::Url)?;
         let destination = Destination::of_scheme(url.scheme()).ok_or(PrometheusError::Url)?;
@@ -91,7 +93,7 @@ impl Prometheus {
         })
     }
 
-    /// Evaluates `query` at `ago` before the present, by this server's clock.
+    /// Evaluates `query` at the time `ago` before now, by this server's clock.
     pub(crate) async fn query(&self, query: &str, ago: Millis) -> Result<f64, QueryError> {
         let request = self.request(query, ago).await.map_err(|why| failed(why, &[]))?;
         let Ok(_permit) = tokio::time::timeout(TIMEOUT.as_duration(), self.running.acquire()).await
@@ -158,15 +160,15 @@ fn secrets_of(request: &Request) -> Vec<String> {
         && let Ok(login) = STANDARD.decode(credentials)
         && let Some((user, password)) = String::from_utf8_lossy(&login).split_once(':')
     {
-        // Without a password, the user is a token.
+        // Without a password, the user name serves as a token.
         secrets.push(if password.is_empty() { user } else { password }.to_owned());
     }
     secrets.retain(|secret| !secret.is_empty());
     secrets
 }
 
-/// Makes a message fit for events and terminals. Secrets are masked before it is cut, so that no
-/// part of one remains.
+/// Sanitizes a message for events and terminals. Secrets are masked before the message is
+/// truncated, so that no part of one remains.
 fn failed(why: String, secrets: &[String]) -> QueryError {
     let mut why = secrets
         .iter()

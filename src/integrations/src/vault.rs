@@ -1,5 +1,5 @@
-//! Reads fields of Vault's key-value store of version 2, and renews the server's token. Values stay
-//! in memory, and no message quotes an answer. Knows nothing of who gets them.
+//! Reads fields from Vault's key-value store (version 2), and renews the server's Vault token.
+//! Values are kept only in memory, and no message quotes a response.
 
 use std::{
     collections::BTreeMap,
@@ -25,20 +25,21 @@ use swell_system::{error_chain::chain, sockets::is_loopback};
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const REFERENCE_BYTES_MAX: usize = 512;
-/// All who ask for a value within this time share one request, whatever its result.
+/// All reads of a value within this time share one request, whether it succeeds or fails.
 const SHARED_FOR: Duration = Duration::from_secs(10);
-/// The most values in memory.
+/// Maximum number of values that are cached in memory.
 const READS_MAX: usize = 1024;
-/// Pauses between renewals: after a failure, and the longest.
+/// Delay before a failed token renewal is retried, in seconds.
 const RENEW_AGAIN_SECS: u64 = 30;
 const RENEW_SECS_MAX: u64 = 3600;
 
-/// `[vault]` of the server's file.
+/// The `[vault]` section of the server's configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VaultSettings {
     address: String,
-    /// Read for each request, so that another program may replace it.
+    /// The file with the Vault token. It is read for each request, so that another program may
+    /// replace it.
     token_file: PathBuf,
     namespace: Option<String>,
     ca_file: Option<PathBuf>,
@@ -67,15 +68,15 @@ type Read = Shared<BoxFuture<'static, Result<SecretValue, VaultError>>>;
 pub struct Vault {
     settings: VaultSettings,
     client: Client,
-    /// The last read of each value, with its beginning.
+    /// The last read of each value, with its start time.
     reads: Mutex<BTreeMap<VaultReference, (Instant, Read)>>,
 }
 
 impl Vault {
-    /// Checks the settings, without a request. Blocking.
+    /// Validates the settings without sending a request. Blocking.
     ///
     /// # Errors
-    /// The first mistake in them.
+    /// The first mistake in the settings.
     pub fn open(settings: VaultSettings) -> Result<Self, VaultError> {
         let wrong = |key: &str, error: &dyn std::fmt::Display| {
             VaultError::Settings(format!("`{key}`: {error}"))
@@ -110,7 +111,7 @@ impl Vault {
                     .as_u64()
                     .filter(|secs| *secs > 0)
                     .map_or(RENEW_SECS_MAX, |secs| secs / 3),
-                // The token is not of a kind that is renewed.
+                // The token is not renewable.
                 Err(VaultError::Refused(_, StatusCode::BAD_REQUEST)) => RENEW_SECS_MAX,
                 Err(error) => {
                     tracing::warn!(%error, "failed to renew the token for Vault");
@@ -144,8 +145,8 @@ impl Vault {
         field_of(&answer, &reference).map(|value| (reference, value))
     }
 
-    /// Reads a value. While Vault is away, returns what it gave last: a rollback should not wait
-    /// for it.
+    /// Reads a value. While Vault is unreachable, returns the last value that was read, so that a
+    /// rollback need not wait for Vault.
     pub fn read(self: &Arc<Self>, reference: &VaultReference) -> Read {
         let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
         let last = match reads.get(reference) {
@@ -168,7 +169,7 @@ impl Vault {
             }
         };
         let read = read.boxed().shared();
-        // It ends also when all who asked have left.
+        // Run the read in its own task, so that it completes even if all callers give up.
         tokio::spawn(read.clone());
         reads.insert(reference.clone(), (Instant::now(), read.clone()));
         if reads.len() > READS_MAX {

@@ -1,6 +1,6 @@
-//! Receivers of notifications over HTTP, signed as Standard Webhooks says (standardwebhooks.com).
-//! Addresses and secrets come from the server's file and reach neither state nor the log. Knows
-//! nothing of what is sent when.
+//! Delivers notifications to webhooks over HTTP, signed according to Standard Webhooks
+//! (standardwebhooks.com). URLs and secrets come from the server's configuration file, and never
+//! reach the replicated state or the log.
 
 use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -23,27 +23,27 @@ use swell_model::{
 use swell_security::hook_signatures::hmac_sha256;
 use swell_system::{clock::unix_ms, error_chain};
 
-/// Each receiver reads the event log for itself.
+/// Maximum number of webhooks. Each one reads the event log separately.
 const RECEIVERS_MAX: usize = 16;
 /// How long a receiver may take to answer. Only the head of its answer is read.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// The lengths of a secret that the standard allows. The longest is a block of SHA-256.
+/// The minimum length of a secret that the standard allows. The maximum is one SHA-256 block.
 const SECRET_BYTES_MIN: usize = 24;
 const SECRET_BYTES_MAX: usize = 64;
 
-/// A `[[webhook]]` of the server's file.
+/// A `[[webhook]]` section of the server's configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookSettings {
     name: ReceiverName,
     url: String,
-    /// The secret that signs each delivery. A chat takes none.
+    /// The file with the secret that signs each delivery. A chat webhook has none.
     secret_file: Option<PathBuf>,
     #[serde(default)]
     format: Format,
     /// The address at which people reach the dashboard, for the links in a chat's messages.
     dashboard_url: Option<String>,
-    /// All, unless set.
+    /// The topics to deliver. The default is all topics.
     topics: Option<BTreeSet<Topic>>,
 }
 
@@ -58,13 +58,13 @@ enum Format {
     Chat,
 }
 
-/// A [`Format`] with what it needs.
+/// A [`Format`] together with the settings that it needs.
 enum Delivery {
     Events(SigningKey),
     Chat { dashboard: Url },
 }
 
-/// A mistake in the webhooks of the server's file.
+/// A mistake in the webhooks of the server's configuration file.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookError {
     #[error("there are more than {RECEIVERS_MAX} webhooks; let one receiver pass notifications on")]
@@ -94,10 +94,10 @@ pub enum WebhookError {
 /// Renders an event as the API shows it.
 pub type RenderEvent = fn(Event) -> Value;
 
-/// The receivers that `settings` describe, with their secrets read.
+/// Builds the receivers that `settings` describe, and reads their secrets.
 ///
 /// # Errors
-/// The first mistake in them.
+/// The first mistake in the settings.
 pub fn receivers(
     settings: &[WebhookSettings],
     render: RenderEvent,
@@ -181,7 +181,7 @@ impl NotificationReceiver for Webhook {
             }
         };
         Box::pin(async move {
-            // The address may hold a secret of the receiver.
+            // Leave the URL out of errors, because it may contain a secret of the receiver.
             let status = request
                 .send()
                 .await

@@ -11,11 +11,11 @@ use crate::{
     units::Timestamp,
 };
 
-/// An actor that keeps failing. The record is removed when it works again.
+/// The record of an actor that keeps failing. The record is removed when the actor works again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorFailure {
-    /// Subject of the actor. Those without one of their own share the cluster, and the record is of
-    /// the first that failed.
+    /// Subject of the actor. Actors without a subject of their own share the cluster's subject, and
+    /// the record then describes the first of them that failed.
     pub subject: Subject,
     /// The actor's last error.
     pub why: String,
@@ -23,8 +23,8 @@ pub struct ActorFailure {
     pub since: Timestamp,
 }
 
-/// Returns the changes after which exactly the subjects of `failing` have a record: the error of a
-/// new one, none for one that works again.
+/// Returns the changes that bring `recorded` in line with `failing`: the error for each subject
+/// that has begun to fail, and `None` for each subject that has recovered.
 pub fn changes(
     recorded: &[ActorFailure],
     failing: &BTreeMap<Subject, String>,
@@ -42,7 +42,7 @@ pub fn changes(
     new.chain(over.map(|subject| (subject.clone(), None))).collect()
 }
 
-/// The key of the record on `subject`.
+/// The key of the failure record for `subject`.
 pub fn actor_failure_key(subject: &Subject) -> Key {
     key(subject.to_string().as_str())
 }

@@ -1,5 +1,4 @@
-//! Decides which deployments and builds a person should look at now. Knows nothing of how they are
-//! shown.
+//! Decides which deployments and builds need a person's attention now.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,21 +11,21 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// A rollback or a failed build is listed for a day, unless a later one takes its place.
+/// Time for which a rollback or a failed build stays listed, unless a later one replaces it.
 const LISTED_FOR: Millis = Millis::from_secs(86_400);
 
-/// The newest builds of a pipeline, among which that of the default branch is looked for.
+/// Number of a pipeline's newest builds that are searched for a build of the default branch.
 const BUILDS_READ_MAX: usize = 20;
 
-/// Reason why a person should look at something. The gravest sorts first.
+/// Reason why a deployment or a build needs attention. The most severe reason sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AttentionKind {
     /// A deployment is not healthy now.
     Broken,
-    /// A rollout is paused or has failed, and does not go on by itself.
+    /// A rollout is paused or has failed, and does not continue until a person decides.
     NeedsDecision,
-    /// The last rollout of a deployment went back.
+    /// The last rollout of a deployment was rolled back.
     RolledBack,
     /// The last build of a default branch failed.
     BuildFailed,
@@ -40,7 +39,8 @@ impl AttentionKind {
     }
 }
 
-/// The last rollout of `deployment`, if it ended badly and no other has begun since.
+/// The last rollout of `deployment`, if it failed or was rolled back and no other rollout has begun
+/// since. Canceled rollouts are skipped.
 pub fn bad_end(deployment: &Deployment) -> Option<(AttentionKind, &PastRollout)> {
     let last = deployment
         .history

@@ -1,5 +1,5 @@
-//! Backups: the content that they hold, their description, and the cluster's record of them. Knows
-//! nothing of files or encryption.
+//! Defines the content that a backup holds, its manifest, and the cluster's record of backups.
+//! Writing and encrypting the files happens outside this crate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,25 +23,25 @@ use crate::{
     units::Timestamp,
 };
 
-/// The moment of a cluster that a backup or a data folder holds.
+/// The point in a cluster's history that a backup or a data directory holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPoint {
     /// Time of the last command, by the cluster's clock.
     pub at: Timestamp,
     pub generation: u64,
-    /// Term of the last log entry. Of two survivors the one with the higher term is ahead, and then
-    /// the one with the higher index.
+    /// Term of the last log entry. Of two surviving servers, the one with the higher term is ahead.
+    /// If the terms are equal, the higher index decides.
     pub term: u64,
     /// Index of the last log entry.
     pub index: u64,
     pub last_event: EventSeq,
-    /// The chain's hash over all events.
+    /// Head of the hash chain, which covers all events.
     pub event_head: Digest,
-    /// Addresses of the servers' APIs, at which the fleet looks for the cluster.
+    /// Addresses of the servers' APIs, which the fleet uses to reach the cluster.
     pub servers: BTreeMap<u64, String>,
 }
 
-/// The last part of a backup, which vouches for all others.
+/// The last part of a backup. It holds the hashes by which all other parts are verified.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupManifest {
     pub point: RecoveryPoint,
@@ -51,39 +51,40 @@ pub struct BackupManifest {
 }
 
 impl BackupManifest {
-    /// The name of the backup in the event `backup.created`.
+    /// The digest that identifies the backup in the event `backup.created`.
     pub fn digest(&self) -> Digest {
         // A struct of plain fields always serializes.
         Digest::of(&rmp_serde::to_vec_named(self).unwrap_or_default())
     }
 }
 
-/// Amounts that a backup holds, before compression.
+/// Counts and sizes of a backup's contents, before compression.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupTotals {
     pub state_bytes: u64,
     pub events: u64,
-    /// Ranges of events that are not archived yet and that the server did not have.
+    /// Number of event ranges that the backup lacks: they are not archived yet, and the server did
+    /// not have them.
     pub event_gaps: u64,
     pub objects: u64,
     pub object_bytes: u64,
-    /// Objects of [`essential_content`] that no server could deliver.
+    /// Number of objects of [`essential_content`] that no server could deliver.
     pub missing_objects: u64,
 }
 
-/// Record of the cluster's preparations for the loss of its servers. There is one.
+/// The single record of the cluster's last backup and last export of the seal key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
     /// Time at which the newest backup was finished.
     pub created_at: Option<Timestamp>,
-    /// Objects that the newest backup lacks.
+    /// Number of objects that the newest backup lacks.
     pub missing_objects: u64,
-    /// Last time at which the seal key left the servers, alone or in a backup.
+    /// Time at which the seal key was last exported, alone or in a backup.
     pub seal_key_exported_at: Option<Timestamp>,
 }
 
 impl BackupStatus {
-    /// Reads the record, which is the default one until something is recorded.
+    /// Reads the record, or returns the default if nothing has been recorded yet.
     pub fn load<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         Ok(tables.get(&Key::all())?.unwrap_or_default())
     }
@@ -97,19 +98,23 @@ impl Record for BackupStatus {
     }
 }
 
-/// The generation that follows `former`: the time in seconds, so that a second restore of one
-/// backup outranks the first, of which the backup knows nothing.
+/// The generation that follows `former`: at least the current time in seconds. A counter would not
+/// do, because a backup has no record of earlier restores, and a second restore of the same backup
+/// must outrank the first.
 pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     former.saturating_add(1).max(now.0 / 1000)
 }
 
-/// The longest that a gateway waits for the fleet's reports: longer than a target takes to be
-/// declared lost.
+/// The longest time that a gateway waits for the fleet's reports. It exceeds the time after which a
+/// target is declared lost.
 const REPORTS_AWAITED_MAX: Duration = Duration::from_secs(90);
 
-/// The log index from which routes are good for a gateway that holds those of `held` and has
-/// `waited`. None while it should keep its own: they are of an earlier generation, and restored
-/// state names instances that may be long gone.
+/// Returns the first log index whose routes may be sent to a gateway that holds routes of version
+/// `held` and has waited for `waited`.
+///
+/// Returns `None` while the gateway should keep its own routes. That is the case after a restore:
+/// the gateway's routes are of an earlier generation, but until the fleet has reported, the
+/// restored state lists instances that may be long gone.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -125,7 +130,7 @@ pub fn first_routes<T: ReadTables>(
     Ok((waited > REPORTS_AWAITED_MAX || has_fleet_reported(tables)?).then_some(cluster.revision))
 }
 
-/// Whether each target has reported to a present server, or is lost.
+/// Whether every target is either connected to a current server or lost.
 fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     let mut known = lost(tables)?;
     for server in Servers::load(tables)?.members.into_keys() {
@@ -134,9 +139,9 @@ fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     Ok(known.len() >= u64::from(Cluster::load(tables)?.target_count))
 }
 
-/// The content without which a cluster cannot go on: bundles of hosted repositories, images,
+/// The content that a cluster needs to keep working: bundles of hosted repositories, images,
 /// segments of the archive, and the artifacts that run or could be rolled back to. The caller adds
-/// the segments that other segments list.
+/// the segments that are listed only in other segments.
 pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, TablesError> {
     let mut needed = BTreeSet::new();
     tables.for_each(Scan::all(), |uses: ArtifactUse| {
@@ -161,7 +166,7 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
     Ok(content)
 }
 
-/// The artifacts that only retention keeps, and that a backup leaves out.
+/// The artifacts that a backup leaves out, because they are kept only for retention.
 pub fn left_out_artifacts<T: ReadTables>(tables: &T) -> Result<Vec<Digest>, TablesError> {
     let (essential, mut left_out) = (essential_content(tables)?, Vec::new());
     tables.for_each(Scan::all(), |artifact: Artifact| {
@@ -173,8 +178,8 @@ pub fn left_out_artifacts<T: ReadTables>(tables: &T) -> Result<Vec<Digest>, Tabl
     Ok(left_out)
 }
 
-/// The public keys in a file of recipients. None if it holds none, or anything else, such as a
-/// secret key, which must not be sent anywhere.
+/// Parses the public keys in a file of recipients. Returns `None` if the file has no keys or has
+/// any other content. Other content could be a secret key, which must not be sent anywhere.
 pub fn recipients_in(text: &str) -> Option<Vec<String>> {
     let lines =
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -1,5 +1,5 @@
-//! Changes of records by applied commands, for projections and actors. Events, in contrast, are for
-//! people and for audit. Knows nothing of who follows the changes.
+//! The record changes that applied commands publish to projections and actors. Events, in contrast,
+//! are for people and for the audit.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,8 +21,8 @@ use crate::{
     task::TaskRun,
 };
 
-/// A changed record as it is now. Records that nobody follows, such as answers and indexes, have no
-/// change.
+/// The new value of a changed record. Records without subscribers, such as stored answers and
+/// indexes, publish no change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     Cluster(Arc<Cluster>),
@@ -61,7 +61,7 @@ pub enum Change {
 pub struct AppliedBatch {
     /// Log index of the last entry of the batch.
     pub index: u64,
-    /// Changed records; a record that changed more than once in one command appears once.
+    /// The changed records. A record that one command changed several times appears once.
     pub changes: Vec<Change>,
     /// Appended events, oldest first.
     pub events: Vec<Arc<Event>>,
@@ -71,23 +71,24 @@ pub struct AppliedBatch {
 pub struct RecordingTables<'t, T> {
     tables: &'t mut T,
     changes: BTreeMap<(Table, Key), Option<Change>>,
-    /// Uses of releases before and after, for each record with uses.
+    /// The uses of releases before and after the changes, for each changed record that can use
+    /// releases.
     uses: BTreeMap<(Table, Key), (Uses, Uses)>,
 }
 
 impl<'t, T> RecordingTables<'t, T> {
-    /// Records the changes to `tables` from now on.
+    /// Wraps `tables`, and records all changes from now on.
     pub fn new(tables: &'t mut T) -> Self {
         Self { tables, changes: BTreeMap::new(), uses: BTreeMap::new() }
     }
 
-    /// Returns the changes by table and key, each record once.
+    /// Returns one change for each changed record, ordered by table and key.
     pub fn into_changes(self) -> Vec<Change> {
         self.changes.into_values().flatten().collect()
     }
 
-    /// Takes the uses of releases before and after, for each record that changed since the last
-    /// call.
+    /// Removes and returns the old and new uses of releases for each record that changed since the
+    /// last call.
     pub(crate) fn take_uses(&mut self) -> Vec<(Uses, Uses)> {
         std::mem::take(&mut self.uses).into_values().collect()
     }

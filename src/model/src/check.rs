@@ -1,7 +1,7 @@
-//! Names the safety checks of the rules, so that the simulation can remove each one and prove that
-//! it notices. Knows nothing of what they check.
+//! Names the safety checks in the rules, so that the simulation can disable each one and prove that
+//! it detects the resulting bug.
 
-/// A check of the rules that the simulation removes.
+/// A safety check that the simulation can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
     /// No more builds of a pipeline are assigned than its concurrency allows.
@@ -10,25 +10,25 @@ pub(crate) enum Check {
     LiveAttempt,
     /// Only the live attempt changes its build.
     Fence,
-    /// A command of another epoch is refused.
+    /// A command from another epoch is rejected.
     Epoch,
-    /// Changing targets respects `max_unavailable` and `spread`.
+    /// Assigning a release to targets respects `max_unavailable` and `spread`.
     Availability,
     /// Reverting targets respects `rollback.max_unavailable` and `spread`.
     RollbackAvailability,
-    /// The condition of a passing verdict holds when it is applied.
+    /// The condition of a passing verdict still holds when the verdict is applied.
     Verdict,
-    /// A rollout changes only targets of its present wave.
+    /// A rollout changes only targets of its current wave.
     Membership,
     /// A rollback ends only after every touched target was reverted.
     EveryTargetReverted,
     /// A release that was rolled back is not deployed again.
     Quarantine,
-    /// Only a rollout that goes forward assigns its release.
+    /// A rollout assigns its release only while it moves forward.
     Forward,
     /// A build takes only transitions of its state machine.
     BuildArrow,
-    /// An artifact that something needs is not deleted.
+    /// An artifact that is still needed is not deleted.
     ArtifactNeeded,
     /// Instances of a service whose targets are all lost stay in the routes.
     #[cfg(any(test, feature = "testing"))]
@@ -36,38 +36,38 @@ pub(crate) enum Check {
     /// Instances of lost targets leave the routes while other targets serve.
     #[cfg(any(test, feature = "testing"))]
     LostInstancesLeave,
-    /// A weight is at most the share of targets that are healthy on the new release.
+    /// The new release's traffic weight is at most the share of targets that are healthy on it.
     HealthyShare,
     /// A warm instance is in the routes only while the split names its release.
     #[cfg(any(test, feature = "testing"))]
     WarmNeedsSplit,
     /// A target that is connected is not declared lost.
     ConnectedIsNotLost,
-    /// A report that is not newer than the last one changes nothing.
+    /// A report that is not newer than the recorded one changes nothing.
     ReportOrder,
-    /// A target runs a pipeline of one environment only.
+    /// A target runs each pipeline for only one environment.
     SharedTarget,
-    /// A wall clock that jumps is not adopted.
+    /// A jump of the wall clock is not adopted as the cluster's time.
     Clock,
     /// A wall clock that jumped is confirmed only after it was steady for long enough.
     ClockConfirmation,
-    /// An attempt of a task is started once.
+    /// An attempt of a task is started at most once.
     TaskStartsOnce,
-    /// Only an idempotent task runs again by itself.
+    /// Only an idempotent task is retried automatically.
     TaskIdempotent,
-    /// A token or key that was revoked proves nothing.
+    /// A revoked token or key no longer authenticates anyone.
     Revocation,
     /// A key ages with the cluster's uptime, not by a wall clock.
     KeyUptime,
-    /// A key may renew for some time after its expiry.
+    /// A key can be renewed for a grace period after it expires.
     RenewalGrace,
-    /// A join token ends with the cluster's uptime too.
+    /// A join token expires by the cluster's uptime as well as by the wall clock.
     JoinTokenUptime,
-    /// A join token lets in no more machines than it has uses.
+    /// A join token admits no more machines than it has uses.
     JoinTokenUses,
-    /// A joiner does not get the name of another machine.
+    /// A joining machine cannot take the name of another machine.
     NameTaken,
-    /// A member is known by its key, whichever CA signed its certificate.
+    /// A member server is recognized by its key, whichever CA signed its certificate.
     KnownServerKey,
     /// A server that was removed is refused on the peer port.
     RemovedServer,
@@ -94,7 +94,7 @@ mod removal {
         static REMOVED: Cell<Option<Check>> = const { Cell::new(None) };
     }
 
-    /// Removes a check from the rules in this thread until it is dropped.
+    /// A guard that disables a check in this thread until the guard is dropped.
     pub(crate) struct Removal(());
 
     impl Removal {

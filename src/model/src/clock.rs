@@ -1,36 +1,43 @@
-//! The time in state, which follows the leader's wall clock only as far as that is plausible, so
-//! that a jump of the clock expires nothing. Knows nothing of leaders or of what the time is used
-//! for.
+//! The cluster's time as state records it, called the adopted time. It follows the leader's wall
+//! clock only at a plausible rate, so that a jump of that clock makes nothing expire.
 
 use serde::{Deserialize, Serialize};
 
 use crate::units::{Millis, Timestamp};
 
-/// The most by which one command advances the time beyond the monotonic time that passed.
+/// The maximum by which one command advances the adopted time, on top of the monotonic time that
+/// has passed.
 pub const CLOCK_STEP_MAX: Millis = Millis::from_secs(5);
 
-/// Speed at which the adopted time catches up with the wall clock, as a multiple of monotonic time
-/// and in addition to it.
+/// Extra speed at which the adopted time catches up with the wall clock, as a multiple of monotonic
+/// time. It is added to the normal speed.
 const EXTRA_SPEED: u64 = 5;
 
-/// Time for which the wall clock must be ahead by the same amount before its leader may confirm it.
+/// Time for which the leader's wall clock must be ahead by the same amount before the leader may
+/// confirm that clock.
 pub const CLOCK_CONFIRM_AFTER: Millis = Millis::from_secs(600);
 
-/// The latest wall clock by which a cluster begins: 2031. Nothing else tells whether the first one
-/// is right, and time never runs back. Neither this nor [`BEGINNING`] may change once released,
-/// since servers of all versions must adopt the same time.
+/// The latest wall-clock time that a new cluster accepts as its first time: the start of 2031. The
+/// limit exists because the first time cannot be checked against anything else, and the adopted
+/// time never runs backward.
+///
+/// Neither this constant nor [`BEGINNING`] may change once released, since servers of all versions
+/// must adopt the same time.
 const BEGINNING_MAX: Timestamp = Timestamp(1_924_992_000_000);
 
-/// Time of a cluster whose first wall clock is later than [`BEGINNING_MAX`], until one is
-/// confirmed: 2026.
+/// The time at which a cluster starts if its first wall clock is later than [`BEGINNING_MAX`]: the
+/// start of 2026. The cluster counts from there until a wall clock is confirmed.
 const BEGINNING: Timestamp = Timestamp(1_767_225_600_000);
 
-/// Difference up to which two wall clocks agree. More than reading another server's clock may take.
+/// The largest difference at which two wall clocks still agree. It exceeds the time that reading
+/// another server's clock may take.
 const CLOCK_SKEW_MAX: Millis = Millis::from_secs(2);
 
-/// The latest time that the clocks of a majority have reached, so that a minority moves it neither
-/// way. `others` has an item for each other voter, `None` where its clock is not known. It is `own`
-/// where that agrees, and where too few clocks are known.
+/// Returns the latest time that the clocks of a majority have reached, so that a minority cannot
+/// move the time in either direction.
+///
+/// `others` has an item for each other voter, which is `None` if that voter's clock is unknown.
+/// Returns `own` if it agrees with the majority's time, or if too few clocks are known.
 pub fn majority_time(own: Timestamp, others: &[Option<Timestamp>]) -> Timestamp {
     let mut known: Vec<Timestamp> = others.iter().flatten().copied().chain([own]).collect();
     known.sort_unstable();
@@ -38,7 +45,8 @@ pub fn majority_time(own: Timestamp, others: &[Option<Timestamp>]) -> Timestamp 
     reached.filter(|reached| reached.0.abs_diff(own.0) > CLOCK_SKEW_MAX.0).unwrap_or(own)
 }
 
-/// Monotonic time of the process that proposed a command. Times of two runs cannot be compared.
+/// Monotonic time of the process that proposed a command. Times from different runs of the process
+/// cannot be compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MonotonicTime {
     /// A random number for each start of a process.
@@ -50,18 +58,20 @@ pub struct MonotonicTime {
 /// A wall clock that is ahead of the adopted time by more than [`CLOCK_STEP_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockDisagreement {
-    /// Monotonic time at which it was first noticed.
+    /// Monotonic time at which the disagreement was first noticed.
     pub since: Millis,
-    /// Wall clock minus monotonic time, which stays the same while both advance alike.
+    /// Wall clock minus monotonic time. The offset stays constant while both clocks advance at the
+    /// same rate.
     offset: u64,
 }
 
-/// The adopted time, which never runs backwards, with the clocks of the last command.
+/// The adopted time, which never runs backward, together with the clock readings of the last
+/// command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClusterClock {
     pub now: Timestamp,
-    /// Sum of the monotonic time between commands. No wall clock moves it, and it stands still
-    /// while the servers are down.
+    /// Sum of the monotonic time between commands. It is independent of wall clocks, and does not
+    /// advance while the servers are down.
     pub uptime: Millis,
     /// Monotonic time of the last command.
     last: MonotonicTime,
@@ -69,11 +79,12 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Adopts `wall` as far as it is plausible `monotonic` time after the last command.
+    /// Moves the adopted time toward `wall`, as far as is plausible for the `monotonic` time that
+    /// has passed since the last command.
     ///
     /// - If the wall clock is ahead, the time advances by up to [`CLOCK_STEP_MAX`] more than has
-    ///   passed, and at most six times as fast as monotonic time. So a flood of commands adopts a
-    ///   jump no sooner than a few would.
+    ///   passed, and at most six times as fast as monotonic time. A flood of commands therefore
+    ///   adopts a jump no sooner than a few commands would.
     /// - If the wall clock is behind, the time advances at half speed instead of standing still.
     /// - The first wall clock is adopted as it is, unless it is later than [`BEGINNING_MAX`].
     pub fn advance(&mut self, wall: Timestamp, monotonic: MonotonicTime) {
@@ -100,8 +111,8 @@ impl ClusterClock {
         let earliest = self.now.0.saturating_add(passed / 2);
         let latest = self.now.0.saturating_add(passed).saturating_add(step);
         self.now = Timestamp(wall.0.clamp(earliest, latest));
-        // Less is caught up with soon: each command that comes a little late makes such a
-        // difference, also by a correct clock.
+        // A smaller lead is no disagreement, since the adopted time soon catches up. Even with a
+        // correct clock, each command that arrives a little late causes such a lead.
         self.disagreement = (wall.0 > latest.saturating_add(CLOCK_STEP_MAX.0)).then(|| {
             let offset = wall.0.saturating_sub(elapsed.0);
             let known = self
@@ -198,8 +209,8 @@ mod tests {
     #[test]
     fn correct_clock_never_disagrees_however_its_commands_come() {
         let mut clock = running(1);
-        // Both clocks read 20 ms apart, several commands within a millisecond, one that others
-        // overtook, and a slow one.
+        // The cases: the two clocks are read 20 ms apart, several commands come within a
+        // millisecond, one command is overtaken by others, and one is slow.
         for (wall, elapsed) in [
             (2000, 2020),
             (2021, 2021),
@@ -223,7 +234,7 @@ mod tests {
         let mut clock = ClusterClock::default();
         clock.advance(Timestamp(BEGINNING.0 + 70 * YEAR), at(1, 0));
         assert!(clock.now.0 <= BEGINNING.0 + CLOCK_STEP_MAX.0, "{clock:?}");
-        // The wall clock is set right, and adopted as any other that is ahead.
+        // The wall clock is corrected, and is then adopted like any clock that is ahead.
         let right = |second: u64| Timestamp(BEGINNING.0 + YEAR / 2 + second * 1000);
         (1..=601).for_each(|second| clock.advance(right(second), at(1, second * 1000)));
         assert!(clock.is_steadily_ahead());
@@ -261,7 +272,7 @@ mod tests {
             let (mut clock, mut elapsed, mut offset, mut run) = (running(1), 1000, 0i64, 1);
             for (passed, jump, restart) in steps {
                 elapsed += passed;
-                // A jump of one means a year; another process now and then.
+                // A jump of 1 or -1 means a year. The process also changes now and then.
                 offset = match jump { 1 => YEAR as i64, -1 => -(YEAR as i64), small => small + if offset.unsigned_abs() < YEAR { 0 } else { offset } };
                 run += u64::from(restart == 0);
                 let before = clock;

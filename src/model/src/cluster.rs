@@ -1,5 +1,5 @@
-//! Records of the cluster as a whole: its leadership, time and next numbers, and the answers that
-//! are kept for retries.
+//! Records about the cluster as a whole: its leader, its time, its counters, and the answers that
+//! are stored for retries.
 
 pub(crate) mod apply;
 
@@ -22,51 +22,52 @@ use crate::{
 /// Time for which the answer to a command with an idempotency key is kept.
 pub const IDEMPOTENCY_KEY_AGE_MAX: Millis = Millis(24 * 3_600_000);
 
-/// The most answers that are kept.
+/// Maximum number of stored answers.
 pub const IDEMPOTENCY_KEYS_MAX: u64 = 200_000;
 
-/// The record of the cluster as a whole, of which there is one.
+/// The single record about the cluster as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// Raised by a restore or recovery. Agents and gateways ignore states of an earlier generation:
     /// see [`BeginGeneration`](crate::command::ClusterAction::BeginGeneration).
     pub generation: u64,
     pub epoch: Epoch,
-    /// Id of the server that leads.
+    /// Id of the current leader.
     pub leader: u64,
     pub clock: ClusterClock,
-    /// The chain's hash over all events.
+    /// Head of the hash chain, which covers all events.
     pub event_head: Digest,
     /// Sequence number of the newest event.
     pub last_event: EventSeq,
-    /// The log index of the last command that was not rejected, with or without an event.
+    /// Log index of the last accepted command, whether or not it appended an event.
     pub revision: u64,
-    /// Sequence number of the last event that left the event log for the archive.
+    /// Sequence number of the last event that was moved from the event log to the archive.
     #[serde(default)]
     pub events_archived_to: EventSeq,
-    /// The chain's hash at that event, from which the chain in the event log continues.
+    /// The chain's hash at the last archived event. The chain in the event log continues from this
+    /// hash.
     #[serde(default)]
     pub events_archived_head: Digest,
     /// Number of all events, archived ones included.
     pub event_count: u64,
     pub next_build: u64,
     pub next_rollout: u64,
-    /// Number of the last run of a task.
+    /// Number of the newest task run.
     pub last_task: u64,
     pub next_target: u32,
-    /// Number of targets in the fleet. Numbers of removed ones never return, so
-    /// [`next_target`](Self::next_target) is no count.
+    /// Number of targets in the fleet. The numbers of removed targets are never reused, so
+    /// [`next_target`](Self::next_target) is not a count.
     pub target_count: u32,
     /// Number of the next segment of the archive.
     #[serde(default)]
     pub next_segment: u64,
-    /// Number of kept answers.
+    /// Number of answers that are stored for retries.
     pub idempotency_key_count: u64,
-    /// How full the leader last found the content store.
+    /// Fill level of the content store, as the leader last measured it.
     #[serde(default)]
     pub content_level: Level,
-    /// Whether the index of targets by label is complete. It is not in a cluster that was founded
-    /// before there was one.
+    /// Whether the index of targets by label is complete. The index is incomplete in a cluster that
+    /// was founded before the index existed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_label_index: bool,
 }
@@ -98,7 +99,7 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// Reads the record. Before the first command it is the default one.
+    /// Reads the record, or returns the default before the first command.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -120,12 +121,12 @@ impl Record for Cluster {
     }
 }
 
-/// The answer to a command with an idempotency key, which a retry gets as well.
+/// The stored answer to a command with an idempotency key. A retry gets the same answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRecord {
     /// The idempotency key.
     pub key: String,
-    /// Digest of the request that the key stands for, if the proposer gave one.
+    /// Digest of the request that used the key, if the proposer gave one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprint: Option<Digest>,
     pub at: Timestamp,
@@ -136,7 +137,7 @@ impl IdempotencyRecord {
     /// Returns the answer for a retry with `fingerprint`.
     ///
     /// # Errors
-    /// [`Rejection::IdempotencyKeyReused`] where the key stood for another request.
+    /// [`Rejection::IdempotencyKeyReused`] if the key was used for a different request.
     pub fn replay(self, fingerprint: Option<Digest>) -> Result<Outcome, Rejection> {
         if self.fingerprint != fingerprint {
             return Err(Rejection::IdempotencyKeyReused);
@@ -153,7 +154,7 @@ impl Record for IdempotencyRecord {
     }
 }
 
-/// Index of answers by time.
+/// An entry in the index of stored answers by time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKeyByTime {
     pub at: Timestamp,

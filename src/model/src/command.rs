@@ -1,5 +1,6 @@
-//! The commands of the state machine, which are written into the log. Each action says what it
-//! changes, which events it appends, who proposes it, and when it is rejected.
+//! The commands of the state machine, which are written to the Raft log. The comment on each action
+//! says what it changes, which events it appends (names such as `build.queued`), who proposes it,
+//! and when it is rejected.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +50,8 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 200;
 pub struct Command {
     pub action: Action,
     pub principal: Principal,
-    /// Time of the proposal, by the leader's wall clock. State adopts it only as far as it is
-    /// plausible: [`crate::clock::ClusterClock`].
+    /// Time of the proposal, by the leader's wall clock. State adopts this time only as far as is
+    /// plausible: see [`crate::clock::ClusterClock`].
     pub at: Timestamp,
     /// Time of the proposal, by the leader's monotonic clock.
     #[serde(default)]
@@ -58,11 +59,12 @@ pub struct Command {
     /// A retry with the same key gets the first answer.
     #[serde(default)]
     pub idempotency_key: Option<String>,
-    /// Digest of the request that the key stands for. The key with another digest is rejected.
+    /// Digest of the request that uses the idempotency key. A command with the same key and a
+    /// different digest is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprint: Option<Digest>,
-    /// Leadership of the actor that proposes it; a command of another one is rejected. None where
-    /// no actor of a leader proposes it.
+    /// Epoch of the leader whose actor proposes the command. A command from another epoch is
+    /// rejected. `None` if the proposer is not one of the leader's actors.
     #[serde(default)]
     pub epoch: Option<Epoch>,
     /// Revision that the subject must have (`If-Match`).
@@ -85,7 +87,7 @@ pub struct Outcome {
     pub replayed: bool,
 }
 
-/// Actions by resource.
+/// All actions, grouped by the resource that they change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Action {
     Cluster(ClusterAction),
@@ -103,7 +105,7 @@ pub enum Action {
     Certificate(CertificateAction),
     Archive(ArchiveAction),
     Environment(EnvironmentAction),
-    /// Targets and runners.
+    /// An action on targets, runners or gateways.
     Fleet(FleetAction),
     Rollout(RolloutAction),
     Task(TaskAction),
@@ -111,25 +113,25 @@ pub enum Action {
     Flag(FlagAction),
 }
 
-/// Actions on the cluster as a whole. Proposed by its leader unless they say otherwise.
+/// Actions on the cluster as a whole. The leader proposes them, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ClusterAction {
-    /// Begins a leadership: commands of an older epoch are rejected from now on. Rejected if a
-    /// newer one has begun.
+    /// Begins a new leader's epoch. Commands from older epochs are rejected from now on. Rejected
+    /// if this epoch or a newer one has already begun.
     BeginEpoch {
         /// Raft term of the new leader.
         epoch: Epoch,
         server: u64,
     },
-    /// Begins a later generation, which the fleet obeys although state went back. Applied without a
-    /// network, by a restore or recovery.
+    /// Begins a later generation, so that the fleet accepts the cluster's state although that state
+    /// has gone back in time. A restore or recovery applies this action offline.
     BeginGeneration { generation: u64 },
-    /// Announces a backup before any of it leaves a server: `backup.started`. Proposed by admins
-    /// and by schedules.
+    /// Records the start of a backup, before any of its data leaves a server: `backup.started`.
+    /// Proposed by admins and by schedules.
     BeginBackup,
     /// Records a finished backup by the digest of its manifest: `backup.created`.
     RecordBackup { manifest: Digest, missing_objects: u64 },
-    /// Records that an admin gets the seal key: `cluster.seal-key-exported`.
+    /// Records that an admin exports the seal key: `cluster.seal-key-exported`.
     ExportSealKey,
     /// Removes the events up to and including `up_to` from the servers' event logs, after they were
     /// written to a segment: `cluster.events-archived`.
@@ -138,29 +140,30 @@ pub enum ClusterAction {
         up_to: EventSeq,
         /// The chain's hash over all events up to and including `up_to`.
         chain_head: Digest,
-        /// The segment with the events, which state lists from now on.
+        /// The segment that holds the events. State lists the segment from now on.
         segment: SegmentSummary,
-        /// The last of the events between the archive and the segment, if there are any, which no
-        /// server has: `cluster.events-lost`.
+        /// Set if no server has the events between the end of the archive and the start of the
+        /// segment. Names the last of these lost events: `cluster.events-lost`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_up_to: Option<EventSeq>,
     },
-    /// Adopts the leader's wall clock, which is ahead of the adopted time by more than is
-    /// plausible: `cluster.time-confirmed`. Rejected until it has been ahead by the same amount for
+    /// Adopts the leader's wall clock although it is implausibly far ahead of the adopted time:
+    /// `cluster.time-confirmed`. Rejected until the clock has been ahead by the same amount for
     /// [`crate::clock::CLOCK_CONFIRM_AFTER`].
     ConfirmTime,
-    /// Takes the next step of a [`Cleanup`](crate::lifecycle::Cleanup), the last with
-    /// `cleanup.finished`. For a repository it is proposed once the cache is gone.
+    /// Takes the next step of a [`Cleanup`](crate::lifecycle::Cleanup). The last step appends
+    /// `cleanup.finished`. For a repository, the action is proposed once the repository's cache is
+    /// gone.
     CleanUp { subject: Subject },
-    /// Records how far a receiver of notifications has got. Appends no event, which the receiver
-    /// would have to pass in turn.
+    /// Records how far notifications have been delivered to a receiver. Appends no event, because
+    /// the receiver's cursor would then have to advance past that event too.
     RecordNotified { cursor: NotificationCursor },
     /// Records that the actor of a resource keeps failing, or works again: `actor.failed`,
     /// `actor.recovered`.
     RecordActorFailure {
-        /// Subject of the actor. The cluster's is the scheduler.
+        /// Subject of the actor. Actors without a subject of their own use the cluster's.
         subject: Subject,
-        /// Last error of the actor. None if it works again, or its resource is gone.
+        /// Last error of the actor. `None` if the actor works again, or if its resource is gone.
         why: Option<String>,
     },
 }
@@ -168,74 +171,74 @@ pub enum ClusterAction {
 /// Actions on hosted repositories.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum RepositoryAction {
-    /// Creates a repository without refs. Proposed by people. Rejected where the name is taken.
+    /// Creates a repository without refs. Proposed by users. Rejected if the name is taken.
     Create {
         name: RepositoryName,
         /// The branch that `HEAD` names.
         default_branch: String,
     },
-    /// Changes the branch that `HEAD` names: `repository.edited`. Proposed by people.
+    /// Changes the branch that `HEAD` names: `repository.edited`. Proposed by users.
     SetDefaultBranch { name: RepositoryName, branch: String },
-    /// Renames a repository, also in its pipelines: `repository.renamed`. Proposed by people.
-    /// Rejected while one of them builds.
+    /// Renames a repository, and updates the pipelines that use it: `repository.renamed`. Proposed
+    /// by users. Rejected while one of these pipelines is building.
     Rename { name: RepositoryName, to: RepositoryName },
-    /// Removes a repository with its refs and bundles: `repository.removed`. Proposed by people.
-    /// Rejected while a pipeline has it.
+    /// Removes a repository with its refs and bundles: `repository.removed`. Proposed by users.
+    /// Rejected while a pipeline uses the repository.
     Remove { name: RepositoryName },
-    /// Moves refs, all or none, after the objects were stored: `repository.ref-moved` for each.
-    /// Proposed for the pusher. Rejected when a ref is no longer where the pusher saw it, or a
-    /// protected branch would lose commits.
+    /// Moves refs atomically, after the pushed objects were stored: `repository.ref-moved` for each
+    /// ref. Proposed on behalf of the pusher. Rejected if a ref has moved since the pusher saw it,
+    /// or if a protected branch would lose commits.
     Push {
         repository: RepositoryName,
         /// Old and new commits of the refs that are moved, created or deleted.
         updates: Vec<RefUpdate>,
-        /// The bundle with the new objects, where there are any.
+        /// The bundle with the new objects, if the push has any.
         bundle: Option<(Digest, ByteSize)>,
     },
-    /// Protects a branch, or with `*` at the end all that begin so: `repository.branch-protected`.
-    /// Proposed by people.
+    /// Protects a branch: `repository.branch-protected`. A name that ends in `*` protects all
+    /// branches with that prefix. Proposed by users.
     Protect { repository: RepositoryName, branch: String },
-    /// Ends a protection: `repository.branch-unprotected`. Proposed by administrators.
+    /// Removes the protection of a branch: `repository.branch-unprotected`. Proposed by admins.
     Unprotect { repository: RepositoryName, branch: String },
-    /// Puts one bundle that has all of their objects in the place of several:
-    /// `repository.bundles-merged`. Proposed by a server. Refused where these are not all there any
-    /// more, as after another merge.
+    /// Replaces several bundles with one that has all of their objects:
+    /// `repository.bundles-merged`. Proposed by a server. Rejected if any of the replaced bundles
+    /// is gone, for example after another merge.
     MergeBundles { repository: RepositoryName, replaced: BundleRange, bundle: (Digest, ByteSize) },
 }
 
 /// Actions on pipelines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum PipelineAction {
-    /// Creates a pipeline. Proposed by people. Rejected where the name is taken, or the repository
-    /// does not exist.
+    /// Creates a pipeline. Proposed by users. Rejected if the name is taken or the repository does
+    /// not exist.
     Create {
         name: PipelineName,
         source: Source,
         /// The path of its pipeline file.
         file: String,
-        /// Builds that may run at the same time, at least 1.
+        /// Number of builds that may run at the same time, at least 1.
         concurrency: u32,
         /// Whether a newer push supersedes queued builds.
         supersede: bool,
         retention: Retention,
     },
-    /// Changes settings of a pipeline: `pipeline.edited` for each. Proposed by people. Rejected
-    /// where builds that have not ended depend on one.
+    /// Changes settings of a pipeline: `pipeline.edited` for each setting. Proposed by users.
+    /// Rejected if an unfinished build depends on a changed setting.
     Edit { name: PipelineName, edit: PipelineEdit },
-    /// Renames a pipeline with its history: `pipeline.renamed`. Proposed by people. Rejected as a
-    /// removal is.
+    /// Renames a pipeline with its history: `pipeline.renamed`. Proposed by users. Rejected under
+    /// the same conditions as a removal.
     Rename { name: PipelineName, to: PipelineName },
-    /// Removes a pipeline with its history. Proposed by people. Rejected while a build of it has
-    /// not ended, or an environment runs it.
+    /// Removes a pipeline with its history. Proposed by users. Rejected while the pipeline has an
+    /// unfinished build or an environment runs it.
     Remove { name: PipelineName },
-    /// Records that a moved ref leads to no build of these pipelines: `pipeline.push-skipped` for
-    /// each that is still there. Proposed by the pipelines' actors.
+    /// Records that a push starts no build of these pipelines: `pipeline.push-skipped` for each
+    /// pipeline that still exists. Proposed by the pipelines' actors.
     SkipPush {
         git_ref: String,
         /// Commit of the ref. None if the ref was deleted.
         commit: Option<CommitId>,
-        /// At most [`crate::pipeline::SKIPPED_AT_ONCE_MAX`], each with the reason why it does not
-        /// build.
+        /// At most [`crate::pipeline::SKIPPED_AT_ONCE_MAX`] pipelines, each with the reason why it
+        /// skips the push.
         pipelines: BTreeMap<PipelineName, SkipReason>,
     },
 }
@@ -251,60 +254,62 @@ pub struct StoredArtifact {
     pub unpacked_size: ByteSize,
     /// Digest of the manifest.
     pub manifest: Digest,
-    /// Manifest that state has for the artifact, where the content store has lost it. The new one
-    /// takes its place.
+    /// The manifest that state records for the artifact, if the content store has lost that
+    /// manifest. The new manifest then replaces it.
     pub lost_manifest: Option<Digest>,
-    /// Its signed provenance, which a server sets. None where it was built elsewhere.
+    /// Digest of the artifact's signed provenance, which a server sets. `None` if the artifact was
+    /// built elsewhere.
     pub provenance: Option<Digest>,
 }
 
-/// Actions on builds. Those with an attempt are proposed by its runner, and rejected unless it is
-/// the live attempt.
+/// Actions on builds. An action that names an attempt is proposed by that attempt's runner, and is
+/// rejected unless the attempt is the live one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum BuildAction {
-    /// Queues a build of a commit: `build.queued`. A commit that has a build is not built again,
-    /// unless `again` is set. Proposed by the pipeline's actor after a push, and by people.
-    /// Rejected while too many builds of the pipeline have not ended.
+    /// Queues a build of a commit: `build.queued`. A commit that already has a build is not built
+    /// again, unless `again` is set. Proposed by the pipeline's actor after a push, and by users.
+    /// Rejected while the pipeline has too many unfinished builds.
     Request {
         pipeline: PipelineName,
         commit: CommitId,
-        /// The ref that led to it.
+        /// The ref for which the commit is built.
         git_ref: String,
-        /// Cause of the build. A push is also recorded as considered.
+        /// Cause of the build. For a push, state also records that the pipeline has considered the
+        /// ref at this commit.
         cause: Cause,
-        /// Builds the commit although it has a build.
+        /// Whether to build the commit even if it already has a build.
         again: bool,
         /// Resources that a runner must have free to be assigned the build.
         resources: Resources,
     },
-    /// Makes a release of an artifact that was built elsewhere, through a build that begins at its
-    /// upload. Proposed by people.
+    /// Creates a release from an artifact that was built elsewhere. The import is recorded as a
+    /// build that begins at the upload phase. Proposed by users.
     ImportArtifact {
         pipeline: PipelineName,
         commit: CommitId,
-        /// The ref that led to it.
+        /// The ref for which the artifact was built.
         git_ref: String,
         artifact: StoredArtifact,
         file: Box<PipelineFile>,
     },
     /// Assigns a queued build to a runner, as a new attempt: `build.assigned`. Proposed by the
-    /// scheduler. Rejected when as many builds of the pipeline run as its concurrency allows, and
-    /// after the last attempt.
+    /// scheduler. Rejected if the pipeline has reached its concurrency limit, or if the build has
+    /// used all of its attempts.
     Assign { build: BuildId, runner: RunnerName },
     /// Records that the runner has accepted the attempt: `build.started`.
     Acknowledge {
         build: BuildId,
         attempt: u32,
-        /// Reason why its phases run without isolation. None if they are isolated.
+        /// Reason why the attempt's phases run without isolation. `None` if they are isolated.
         unisolated: Option<String>,
     },
     /// Records that a phase began or ended. Rejected before the attempt is acknowledged.
     RecordPhase { build: BuildId, attempt: u32, phase: PhaseRecord },
-    /// Records the findings of the live attempt, in place of earlier ones.
+    /// Records the facts that the live attempt has found, replacing earlier ones.
     RecordFacts { build: BuildId, attempt: u32, facts: Box<crate::build::facts::AttemptFacts> },
-    /// Ends the build with its artifact, makes the release (`build.succeeded`, `release.created`)
-    /// and creates the rollouts that start automatically. Ends a build as canceled if that was
-    /// asked before. Rejected before the upload.
+    /// Ends the build with its artifact, creates the release (`build.succeeded`, `release.created`)
+    /// and creates the automatic rollouts. If cancellation was requested before, the build ends as
+    /// canceled instead. Rejected before the upload phase.
     Succeed {
         build: BuildId,
         attempt: u32,
@@ -313,14 +318,14 @@ pub enum BuildAction {
         file: Box<PipelineFile>,
         log: Option<Digest>,
     },
-    /// Ends the attempt without an artifact. After a fault of the infrastructure the build is
-    /// queued again, up to its last attempt; after a failure of its own it ends. Also proposed by
-    /// the build's actor, when the runner does not have the attempt or is silent.
+    /// Ends the attempt without an artifact. After an infrastructure fault, the build is queued
+    /// again while it has attempts left. If the build itself failed, it ends. The build's actor
+    /// also proposes this action if the runner does not have the attempt or does not respond.
     EndAttempt { build: BuildId, attempt: u32, end: AttemptEnd, log: Option<Digest> },
-    /// Cancels a build: at once where no attempt is live, else its runner stops the attempt first.
-    /// Proposed by people. Rejected after its end.
+    /// Cancels a build. Without a live attempt the build ends at once; otherwise the runner stops
+    /// the attempt first. Proposed by users. Rejected if the build has ended.
     Cancel { build: BuildId, why: Option<String> },
-    /// Queues another build of the same commit. Proposed by people. Rejected unless the build has
+    /// Queues another build of the same commit. Proposed by users. Rejected unless the build has
     /// ended without a release.
     Retry { build: BuildId },
 }
@@ -329,11 +334,12 @@ pub enum BuildAction {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ArtifactAction {
     /// Marks artifacts as deleted, after which their bytes are removed from the content store.
-    /// Proposed by the leader when retention no longer keeps them. Rejected while an environment
-    /// could go back to one. One whose pipeline keeps artifacts for longer by now stays, and
-    /// expires later.
+    /// Proposed by the leader when their retention has expired. Rejected while an environment could
+    /// roll back to one of them. If a pipeline's retention has been extended in the meantime, its
+    /// artifact stays and expires later.
     Delete { digests: Vec<Digest> },
-    /// The same whatever retention says, for artifacts that a restored backup left out.
+    /// Marks artifacts as deleted regardless of retention. Used for the artifacts that a restored
+    /// backup left out.
     Abandon { digests: Vec<Digest> },
     /// Records how full the content store is: `cluster.content-level-changed`. Proposed by the
     /// leader.
@@ -343,61 +349,62 @@ pub enum ArtifactAction {
 /// Actions on the archive. Proposed by the leader's archiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ArchiveAction {
-    /// Removes the records of a segment from state: `build.archived`, `rollout.archived`,
-    /// `release.archived`. A record that something refers to stays and is due again a day later.
+    /// Removes from state the records that a segment holds: `build.archived`, `rollout.archived`,
+    /// `release.archived`. A record that is still referenced stays, and is due again a day later.
     ArchiveRecords {
-        /// At most [`crate::archive::ARCHIVED_AT_ONCE_MAX`], each due.
+        /// At most [`crate::archive::ARCHIVED_AT_ONCE_MAX`] entries, each of which must be due.
         entries: Vec<SealedEntry>,
-        /// The segment with the records, which state lists from now on.
+        /// The segment that holds the records. State lists the segment from now on.
         segment: SegmentSummary,
     },
-    /// Postpones due records that cannot leave state now. They are due again a day later, or get a
-    /// new entry when nothing uses them any more.
+    /// Postpones records that are due but cannot be archived yet. Each record is due again a day
+    /// later, or gets a new entry once nothing uses it.
     PostponeRecords {
-        /// At most [`crate::archive::ARCHIVED_AT_ONCE_MAX`], each due.
+        /// At most [`crate::archive::ARCHIVED_AT_ONCE_MAX`] entries, each of which must be due.
         entries: Vec<ArchiveEntry>,
     },
     /// Replaces several segments by one with the same records.
     MergeSegments {
         /// Level of the replaced segments. The new one is a level higher.
         level: u32,
-        /// Numbers of these segments: the oldest of their kind and level, oldest first.
+        /// Numbers of the replaced segments, oldest first. They must be the oldest segments of
+        /// their kind and level.
         numbers: Vec<u64>,
         into: SegmentSummary,
     },
 }
 
-/// Actions on environments. Proposed by people unless it says otherwise.
+/// Actions on environments. Users propose them, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum EnvironmentAction {
-    /// Creates an environment with the targets that its selector matches. Rejected where the name
-    /// is taken.
+    /// Creates an environment with the targets that its selector matches. Rejected if the name is
+    /// taken.
     Create {
         name: EnvironmentName,
         /// The labels that select its targets.
         selector: BTreeMap<String, String>,
         policy: PolicyLimits,
     },
-    /// Changes the selector or the policy: `environment.edited` for each setting. A selector is
-    /// rejected while a rollout is at work.
+    /// Changes the selector or the policy: `environment.edited` for each setting. A change of the
+    /// selector is rejected while a rollout is running.
     Edit { name: EnvironmentName, edit: EnvironmentEdit },
     /// Renames an environment that runs nothing: `environment.renamed`.
     Rename { name: EnvironmentName, to: EnvironmentName },
     /// Removes an environment that runs nothing: `environment.removed`.
     Remove { name: EnvironmentName },
-    /// Stops a pipeline here: `environment.pipeline-undeployed`. Quarantines stay. Rejected during
-    /// a rollout of it, and during a freeze.
+    /// Stops a pipeline in this environment: `environment.pipeline-undeployed`. Quarantines are
+    /// kept. Rejected during a rollout of the pipeline, and during a freeze.
     Undeploy { name: EnvironmentName, pipeline: PipelineName, why: Option<String> },
     /// Blocks rollouts that have not begun, except rollbacks, until the environment is unfrozen.
     Freeze { name: EnvironmentName, why: String },
     /// Ends a freeze: the rollouts that it blocked can begin.
     Unfreeze { name: EnvironmentName },
-    /// Allows a release that was rolled back here to be deployed again. Rejected where it is not
-    /// quarantined.
+    /// Allows a release that was rolled back in this environment to be deployed again. Rejected if
+    /// the release is not quarantined.
     ClearQuarantine { name: EnvironmentName, release: ReleaseId },
-    /// Asks for new instances of a pipeline on one target, or on all that are not cordoned:
-    /// `environment.restart-requested`. Proposed by people. Rejected while a rollout or another
-    /// restart is under way there.
+    /// Requests new instances of a pipeline on one target, or on all targets that are not cordoned:
+    /// `environment.restart-requested`. Proposed by users. Rejected while a rollout or another
+    /// restart of the deployment is running.
     Restart {
         name: EnvironmentName,
         pipeline: PipelineName,
@@ -405,10 +412,10 @@ pub enum EnvironmentAction {
         why: Option<String>,
     },
     /// Begins a restart of some of `targets`, whose instances keep failing their probes:
-    /// `environment.restart-requested`. Proposed by the leader. Changes nothing where
-    /// [`crate::rollout::healing`] says to wait.
+    /// `environment.restart-requested`. Proposed by the leader. Changes nothing if
+    /// [`crate::rollout::healing`] decides to wait.
     Heal { name: EnvironmentName, pipeline: PipelineName, targets: RoaringBitmap },
-    /// Chooses the targets of services with a number of `instances` again:
+    /// Chooses the targets again for services that set a number of `instances`:
     /// `environment.instances-moved`. Proposed by the leader.
     MoveInstances { name: EnvironmentName, pipeline: PipelineName },
     /// Takes the next step of a restart, if one is due: `environment.restart-advanced`,
@@ -416,12 +423,12 @@ pub enum EnvironmentAction {
     AdvanceRestart {
         name: EnvironmentName,
         pipeline: PipelineName,
-        /// Targets of the present batch that missed the deadline.
+        /// Targets of the current batch that missed the deadline.
         overdue: RoaringBitmap,
     },
-    /// Assigns the stable release to targets that missed a rollout in place:
+    /// Assigns the stable release to targets that missed an in-place rollout:
     /// `environment.targets-caught-up`. Proposed by the pipeline's actor. Rejected while a rollout
-    /// is at work there, and where more targets would be unavailable than allowed.
+    /// of the deployment is running, or if more targets would be unavailable than allowed.
     CatchUp {
         name: EnvironmentName,
         pipeline: PipelineName,
@@ -432,8 +439,9 @@ pub enum EnvironmentAction {
     /// Stops the old release that `rollout` left warm: `environment.warm-time-ended`. Proposed by
     /// the pipeline's actor.
     StopWarmRelease { name: EnvironmentName, pipeline: PipelineName, rollout: RolloutId },
-    /// Records that a pipeline has begun to fail its users, or with `None` that it has recovered:
-    /// `environment.requests-failing`, `environment.requests-recovered`. Proposed by the leader.
+    /// Records that too many of a deployment's requests have begun to fail, or with `None` that it
+    /// has recovered: `environment.requests-failing`, `environment.requests-recovered`. Proposed by
+    /// the leader.
     RecordFailingRequests {
         name: EnvironmentName,
         pipeline: PipelineName,
@@ -441,37 +449,38 @@ pub enum EnvironmentAction {
     },
 }
 
-/// Actions on targets and runners.
+/// Actions on targets, runners and gateways.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FleetAction {
-    /// Adds a target to the fleet and to every environment that selects it, or updates what is
-    /// known of it: `target.joined`. Proposed for an agent that connects. Rejected when another
-    /// target has its address and ports.
+    /// Adds a target to the fleet and to every environment that selects it, or updates the
+    /// properties of a known target: `target.joined`. Proposed for an agent that connects. Rejected
+    /// if another target has the same address and overlapping ports.
     Join { info: TargetInfo },
-    /// Excludes a target from rollouts, and from routes while others serve. Proposed by people.
+    /// Excludes a target from rollouts, and from routes as long as other targets serve. Proposed by
+    /// users.
     Cordon { name: TargetName, why: String },
-    /// Includes a cordoned target in rollouts again, and a drained one in its environments.
-    /// Proposed by people.
+    /// Includes a cordoned target in rollouts again. A drained target also returns to its
+    /// environments. Proposed by users.
     Uncordon { name: TargetName },
     /// Cordons a target and takes it out of its environments, so that its instances stop:
-    /// `target.drained`. Proposed by people, and by its agent.
+    /// `target.drained`. Proposed by users, and by the target's agent.
     Drain { name: TargetName, why: Option<String> },
-    /// Renames a target, which keeps what it runs: `target.renamed`. Proposed by people. Rejected
-    /// while its agent is connected.
+    /// Renames a target without changing what it runs: `target.renamed`. Proposed by users.
+    /// Rejected while the target's agent is connected.
     Rename { name: TargetName, to: TargetName },
-    /// Removes a target with its reports, its reserved ports and its membership. Proposed by
-    /// people. Rejected while its agent is connected, and unless it is lost or cordoned.
+    /// Removes a target with its reports, its reserved ports and its membership. Proposed by users.
+    /// Rejected unless the target's agent is disconnected and the target is lost or cordoned.
     Remove { name: TargetName },
     /// Declares targets lost until they connect again: `fleet.lost-targets-changed`. Proposed by
-    /// the leader, once their agents have been away for [`crate::fleet::TARGET_GRACE`]. Skips
-    /// targets that are connected.
+    /// the leader once their agents have been disconnected for [`crate::fleet::TARGET_GRACE`].
+    /// Skips targets that are connected.
     DeclareLost { targets: RoaringBitmap },
-    /// Records which agents connected to a server and which disconnected since its last command:
-    /// `fleet.presence-changed`. Proposed by each server at most once a second, and by the leader
-    /// for a server that is silent.
+    /// Records which agents connected to a server and which disconnected since that server's last
+    /// such command: `fleet.presence-changed`. Proposed by each server at most once a second, and
+    /// by the leader for a server that does not respond.
     RecordPresence {
         server: u64,
-        /// Targets whose agents connected. May have others that are connected already.
+        /// Targets whose agents connected. May include targets that were already connected.
         connected: RoaringBitmap,
         /// Targets whose agents disconnected.
         disconnected: RoaringBitmap,
@@ -480,63 +489,65 @@ pub enum FleetAction {
     /// `instance.restarted`, `instance.recovered`, `fleet.instances-changed`, `rollout.progressed`,
     /// or no event at all. Proposed by each server at most every 100 ms.
     RecordReports {
-        /// A target appears once for each message that its reports came with.
+        /// The reports by target. A target appears once for each message that its agent sent.
         targets: Vec<TargetReports>,
     },
     /// Adds a runner, or changes the resources that it offers: `runner.registered`. Proposed by the
     /// runner's server.
     RegisterRunner { name: RunnerName, info: RunnerInfo },
-    /// Replaces the labels of a runner, drains it, or ends its drain: `runner.edited` for each.
-    /// Proposed by admins.
+    /// Replaces the labels of a runner, drains it, or ends its drain: `runner.edited` for each
+    /// change. Proposed by admins.
     EditRunner {
         name: RunnerName,
         labels: Option<BTreeMap<String, String>>,
         is_drained: Option<bool>,
     },
-    /// Forgets a runner: `runner.removed`. Proposed by admins, and by the scheduler for one that
-    /// left its pool. Rejected while it has attempts.
+    /// Removes a runner: `runner.removed`. Proposed by admins, and by the scheduler for a runner
+    /// that left its pool. Rejected while the runner has attempts.
     RemoveRunner { name: RunnerName },
-    /// Has every server wait for a gateway before instances drain. No event. Proposed by its server
-    /// before that sends it routes.
+    /// Registers a gateway, so that every server waits for it to apply routes before instances
+    /// drain. Appends no event. The gateway's server proposes this action before it sends routes to
+    /// the gateway.
     RegisterGateway { id: GatewayId, name: String, serves: ServedServices },
-    /// Ends that for gateways that have had no session for their grace. No event. Proposed by the
-    /// leader.
+    /// Stops waiting for gateways that have had no session for their grace period. Appends no
+    /// event. Proposed by the leader.
     ForgetGateways { gateways: Vec<GatewayId> },
 }
 
-/// Actions on rollouts. Proposed by the rollout's actor unless it says otherwise, and rejected
-/// after the rollout's end.
+/// Actions on rollouts. The rollout's actor proposes them, unless a variant says otherwise. They
+/// are rejected once the rollout has ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum RolloutAction {
-    /// Creates a rollout of a release to an environment: `rollout.created`. It waits for its plan,
-    /// and before that for what blocks it. Proposed by people.
+    /// Creates a rollout of a release to an environment: `rollout.created`. The rollout waits until
+    /// nothing blocks it, and then for its plan. Proposed by users.
     Create {
         environment: EnvironmentName,
         release: ReleaseId,
         purpose: Purpose,
         why: Option<String>,
-        /// Digest of the plan that the person approved. With another plan the rollout ends as
-        /// canceled.
+        /// Digest of the plan that the user approved. If the actual plan differs, the rollout ends
+        /// as canceled.
         if_plan: Option<Digest>,
         /// Deploys the release although it is quarantined in another environment. Needs `why`.
         force: bool,
     },
-    /// Makes a release of the artifact of `release` with the run-time settings of `file`, and
-    /// creates its rollout: `release.created`, `rollout.created`. Proposed by people. Rejected
-    /// unless `release` is stable there, no rollout is open, and the phases are the same.
+    /// Creates a release from the artifact of `release` and the run-time settings of `file`, and
+    /// creates a rollout for it: `release.created`, `rollout.created`. Proposed by users. Rejected
+    /// unless `release` is the environment's stable release, no rollout is open, and the build
+    /// phases are unchanged.
     Reconfigure {
         environment: EnvironmentName,
         release: ReleaseId,
         file: Box<PipelineFile>,
         why: Option<String>,
     },
-    /// Starts to carry out a rollout that nothing blocks any more, by this plan: `rollout.started`.
+    /// Starts a rollout that is no longer blocked, with the given plan: `rollout.started`.
     Start {
         rollout: RolloutId,
         plan: Box<Plan>,
-        /// Revisions of state that the plan was made from. Rejected where the plan no longer fits
-        /// what changed since, or another environment runs the pipeline on a member by now; that
-        /// targets joined is no reason.
+        /// Revisions of the state from which the plan was made. The action is rejected if later
+        /// changes have invalidated the plan, or if another environment now runs the pipeline on
+        /// one of the targets. Targets that joined since do not invalidate the plan.
         basis: PlanBasis,
         /// Random bytes for the split of traffic.
         secret: Digest,
@@ -544,8 +555,8 @@ pub enum RolloutAction {
     /// Cancels a rollout for which no plan can be made, with the rejection as the reason:
     /// `rollout.canceled`.
     Reject { rollout: RolloutId, rejection: Box<Rejection> },
-    /// Assigns the release to targets of the present wave: `rollout.targets-assigned`. Rejected
-    /// when more targets would be unavailable than allowed, and for targets that are cordoned or of
+    /// Assigns the release to targets of the current wave: `rollout.targets-assigned`. Rejected if
+    /// more targets would be unavailable than allowed, or if a target is cordoned or belongs to
     /// another wave.
     AssignTargets {
         rollout: RolloutId,
@@ -553,25 +564,26 @@ pub enum RolloutAction {
         /// Targets of the wave that are left out because their agents are not connected.
         left_out: RoaringBitmap,
     },
-    /// Records the time for which the present step has been watched, from which a new leader
-    /// continues.
+    /// Records how long the current step has been watched, so that a new leader can continue from
+    /// that time.
     RecordElapsed {
         rollout: RolloutId,
         /// The wave that was watched.
         wave: u32,
         /// The step of that wave.
         step: u32,
-        /// Number of assignments so far ([`crate::rollout::RolloutHead::targets_assigned`]), since
-        /// the time starts anew with each batch.
+        /// Number of assignments so far ([`crate::rollout::RolloutHead::targets_assigned`]). It
+        /// identifies the batch, since the time restarts with each batch.
         targets_assigned: u64,
         /// Total time at this step.
         elapsed: Millis,
     },
-    /// Records the verdict of a gate of the present step: `rollout.gate-judged`. Once all have
-    /// passed, the rollout goes on to the next step or wave, or ends; traffic follows in the same
-    /// command: `rollout.traffic-shifted`. After a failure it rolls back; a rollback ends as
-    /// failed, and an irreversible rollout pauses. A pass is rejected if the targets do not meet
-    /// its condition any more.
+    /// Records the verdict of one gate of the current step: `rollout.gate-judged`.
+    ///
+    /// Once all gates have passed, the rollout moves to the next step or wave, or ends. Traffic
+    /// shifts in the same command: `rollout.traffic-shifted`. A failing verdict rolls the rollout
+    /// back, except that a rollback ends as failed and an irreversible rollout pauses. A passing
+    /// verdict is rejected if the targets no longer meet its condition.
     RecordVerdict {
         rollout: RolloutId,
         wave: u32,
@@ -580,31 +592,32 @@ pub enum RolloutAction {
         verdict: Verdict,
         evidence: Evidence,
     },
-    /// Begins the round of analysis that follows the round `after`, at the traffic of the present
-    /// step. Rejected after another round.
+    /// Begins the round of analysis that follows the round `after`, at the traffic share of the
+    /// current step. Rejected if `after` is not the latest round.
     BeginRound { rollout: RolloutId, after: u32 },
-    /// Assigns touched targets the stable release again: `rollout.targets-reverted`. Rejected
-    /// unless the rollout rolls back, and when more targets would be unavailable than allowed.
+    /// Assigns the stable release again to targets that the rollout touched:
+    /// `rollout.targets-reverted`. Rejected if the rollout is not rolling back, or if more targets
+    /// would be unavailable than allowed.
     RevertTargets { rollout: RolloutId, targets: RoaringBitmap },
-    /// Ends a rollout that rolls back: as rolled back, or as failed if targets are connected and
-    /// not restored. Rejected before every touched target was reverted, and where it would fail
-    /// before its deadline.
+    /// Ends a rollout that is rolling back. It ends as rolled back, or as failed if some connected
+    /// targets are not restored. Rejected until every touched target has been reverted. An end as
+    /// failed is also rejected before the rollback's deadline.
     FinishRollback {
         rollout: RolloutId,
         /// Targets whose agents are not connected; they converge when they return.
         unreachable: RoaringBitmap,
     },
-    /// Pauses a rollout before its next change: `rollout.paused`. Proposed by people. Rejected
-    /// while it rolls back.
+    /// Pauses a rollout before its next change: `rollout.paused`. Proposed by users. Rejected while
+    /// the rollout is rolling back.
     Pause { rollout: RolloutId, why: Option<String> },
-    /// Resumes a paused rollout: `rollout.resumed`. Proposed by people.
+    /// Resumes a paused rollout: `rollout.resumed`. Proposed by users.
     Resume { rollout: RolloutId },
     /// Stops a rollout and reverts its changed targets: `rollout.abort-requested`. Proposed by
-    /// people.
+    /// users.
     Abort { rollout: RolloutId, why: Option<String> },
-    /// Passes the present gate without waiting. Proposed by people. Rejected while targets are not
-    /// healthy, unless it is forced with a reason. An irreversible release that failed in the
-    /// middle of a wave goes on with that wave: `rollout.resumed`.
+    /// Passes the current gate without waiting. Proposed by users. Rejected while targets are not
+    /// healthy, unless the user forces it and gives a reason. If an irreversible release failed in
+    /// the middle of a wave, the rollout continues with that wave: `rollout.resumed`.
     Promote { rollout: RolloutId, force: bool, why: Option<String> },
 }
 

@@ -1,5 +1,5 @@
-//! Rules for the copies of content on several servers: their number, their places, and when the
-//! store counts as full or is swept. Knows nothing of bytes.
+//! Rules for replicating content across servers: how many copies exist, which servers hold them,
+//! when the store counts as full, and when it is swept.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::{digest::Digest, units::Millis};
 
-/// Copies of each object, where there are as many servers.
+/// Number of copies of each object, if the cluster has that many servers.
 pub const COPIES: usize = 3;
 
-/// Time after being put or leased during which a server does not delete an object.
+/// Time for which a server protects an object from deletion after the object was stored or leased.
 pub const LEASE: Millis = Millis::from_secs(3600);
 
-/// Between two sweeps. All of the store is listed and all of state read for each.
+/// Normal interval between sweeps. Each sweep lists the whole store and reads all of state.
 const SWEEP_EVERY: Millis = Millis::from_secs(24 * 3600);
 
-/// The least time between two sweeps while there is space.
+/// Minimum interval between sweeps while the store has space.
 const SWEEP_EARLY_AFTER: Millis = Millis::from_secs(3600);
 
-/// The least time between two sweeps at a water mark.
+/// Minimum interval between sweeps once the store has reached a water mark.
 const SWEEP_AT_WATER_MARK_EVERY: Millis = Millis::from_secs(600);
 
-/// A sweep is due before its time once forgotten caches have so many bytes, and as many as those
-/// that are kept.
+/// A sweep runs early once the forgotten caches add up to this many bytes, and are also at least as
+/// large as the remaining caches.
 const FORGOTTEN_BYTES_MIN: u64 = 1 << 30;
 
 /// Usage of a disk, or of all servers' disks, against the water marks.
@@ -32,10 +32,10 @@ pub enum Level {
     /// Below both water marks.
     #[default]
     Normal,
-    /// At the low mark: artifacts that nothing needs are deleted before their time, and caches are
+    /// At the low mark: unneeded artifacts are deleted before they expire, and build caches are
     /// forgotten.
     Low,
-    /// At the high mark: builds wait; rollouts and rollbacks go on.
+    /// At the high mark: builds wait, while rollouts and rollbacks continue.
     High,
 }
 
@@ -50,8 +50,8 @@ impl Level {
     }
 }
 
-/// Time from one sweep of unnamed content to the next, given the bytes of the caches that were
-/// forgotten since and of those that are kept.
+/// Returns the interval between sweeps of unreferenced content. `forgotten_bytes` is the size of
+/// the caches forgotten since the last sweep, and `kept_bytes` is the size of the remaining caches.
 pub fn sweep_interval(level: Level, forgotten_bytes: u64, kept_bytes: u64) -> Millis {
     match level {
         Level::Normal if forgotten_bytes < FORGOTTEN_BYTES_MIN.max(kept_bytes) => SWEEP_EVERY,
@@ -65,9 +65,9 @@ pub fn sweep_interval(level: Level, forgotten_bytes: u64, kept_bytes: u64) -> Mi
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     Answering,
-    /// It may be restarting, so nobody takes its place.
+    /// The server does not answer. It may only be restarting, so its copies are not replaced yet.
     Silent,
-    /// Silent for so long that its copies are made again elsewhere.
+    /// The server has not answered for so long that its copies are recreated on other servers.
     Lost,
 }
 
@@ -80,14 +80,14 @@ pub struct Candidate {
     pub reach: Reach,
 }
 
-/// The servers that keep copies, as one of them sees it. Readers ask all servers, so no two need to
-/// see the same.
+/// The servers that keep copies, as one server sees them. Servers need not agree on this view,
+/// because readers ask all servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement(Vec<Candidate>);
 
 impl Placement {
-    /// Takes the members that are not leaving. Learners keep copies only while there are too few
-    /// voters.
+    /// Creates a placement from the members that are not leaving. Learners keep copies only while
+    /// there are too few voters.
     pub fn new(mut members: Vec<Candidate>) -> Self {
         if members.iter().filter(|member| member.is_voter).count() >= COPIES {
             members.retain(|member| member.is_voter);
@@ -99,8 +99,8 @@ impl Placement {
         self.0.iter().filter(|candidate| candidate.is_voter)
     }
 
-    /// Copies on voters that acknowledge an upload. Never more than consensus needs, so content is
-    /// stored whenever state can change.
+    /// Number of copies on voters that an upload needs to be acknowledged. It never exceeds the
+    /// Raft quorum, so content can be stored whenever state can change.
     pub fn quorum(&self) -> usize {
         self.voters().count().min(COPIES) / 2 + 1
     }
@@ -110,8 +110,8 @@ impl Placement {
         self.voters().filter(|voter| servers.contains(&voter.server)).count()
     }
 
-    /// The servers in the order in which they get a copy: those with space first, and among equals
-    /// by rendezvous hashing.
+    /// The servers in the order in which they get a copy. Servers with more space come first, and
+    /// rendezvous hashing breaks ties.
     pub fn ranked(&self, digest: Digest) -> Vec<Candidate> {
         let mut ranked = self.0.clone();
         ranked.sort_by_cached_key(|one| {
@@ -120,7 +120,7 @@ impl Placement {
         ranked
     }
 
-    /// Counts the copies that an object on `holders` lacks.
+    /// Counts the missing copies of an object that is stored on `holders`.
     pub fn missing(&self, holders: &BTreeSet<u64>) -> usize {
         self.0
             .len()
@@ -140,8 +140,8 @@ impl Placement {
             .collect()
     }
 
-    /// Whether `server` may drop its copy. The hash alone decides, on which all agree: the three
-    /// best holders never drop theirs.
+    /// Whether `server` may drop its copy. Only the rendezvous hash decides, because all servers
+    /// agree on it. The three holders with the highest scores never drop their copies.
     pub fn is_surplus(&self, digest: Digest, holders: &BTreeSet<u64>, server: u64) -> bool {
         let is_better = |voter: &&Candidate| {
             holders.contains(&voter.server) && score(digest, voter.server) > score(digest, server)
@@ -149,8 +149,8 @@ impl Placement {
         self.voters().filter(is_better).count() >= COPIES
     }
 
-    /// The level of the emptiest quorum, so that one full disk stops no build. `None` while too few
-    /// voters answer.
+    /// The level of the quorum of voters with the most space, so that one full disk does not stop
+    /// builds. `None` while too few voters answer.
     pub fn level(&self) -> Option<Level> {
         let mut levels: Vec<Level> = self
             .voters()
@@ -162,7 +162,7 @@ impl Placement {
     }
 }
 
-/// The weight of rendezvous hashing. Servers of different versions must compute the same.
+/// The score for rendezvous hashing. Servers of all versions must compute the same score.
 fn score(digest: Digest, server: u64) -> Digest {
     Digest::of(&[&digest.0[..], &server.to_be_bytes()[..]].concat())
 }

@@ -1,12 +1,12 @@
-//! SHA-256 digests, the names of all content. Knows nothing of where content is stored.
+//! SHA-256 digests, by which all content is addressed.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use sha2::{Digest as _, Sha256};
 
-/// SHA-256 (FIPS 180-4) of some content. Written `sha256:` and 64 lower-case hexadecimal digits.
-/// The default, all zeros, stands for no content.
+/// SHA-256 (FIPS 180-4) of some content. Written as `sha256:` and 64 lower-case hexadecimal digits.
+/// The default value, all zeros, means no content.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
 
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn digest_of_the_wrong_size_is_refused_with_the_right_one() {
-        // MessagePack of two bytes.
+        // A MessagePack binary value that is two bytes long.
         let error = rmp_serde::from_slice::<Digest>(&[0xc4, 2, 0, 0]).unwrap_err().to_string();
         assert!(error.contains("expected 32 bytes"), "{error}");
     }

@@ -1,4 +1,5 @@
-//! Events: one ordered, hash-chained log beside state, for audit, replay and live updates.
+//! Events, which form one ordered, hash-chained log that is stored next to state. The log serves
+//! the audit, replay and live updates.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,11 @@ pub use crate::{
     subject::Subject,
 };
 
-/// The longest text in an event, in bytes. Longer ones are cut, with an ellipsis.
+/// Maximum length of a text in an event, in bytes. Longer texts are truncated and end with an
+/// ellipsis.
 pub const TEXT_BYTES_MAX: usize = 2000;
 
-/// Most events are encoded in fewer bytes.
+/// Initial size of the buffer for encoding an event. Most events are smaller.
 const ENCODED_BYTES_USUAL: usize = 640;
 
 /// An entry of the event log. Never changes.
@@ -27,19 +29,20 @@ pub struct Event {
     pub principal: Principal,
     pub subject: Subject,
     pub kind: EventKind,
-    /// State of the subject before, if it changed.
+    /// State of the subject before the event, if the state changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// State of the subject after, if it changed.
+    /// State of the subject after the event, if the state changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Why it happened, as a person or an agent wrote it, or as an error says it.
+    /// Reason for the event: a text from a person or an agent, or an error message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Why the rules refused what it is about, such as an automatic rollout.
+    /// The rejection, if the event reports something that the rules refused, such as an automatic
+    /// rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Box<Rejection>>,
-    /// Values for programs.
+    /// Machine-readable details of the event.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub data: BTreeMap<DataKey, String>,
     /// The chain's hash over everything before this event.
@@ -60,8 +63,8 @@ impl Event {
         }
     }
 
-    /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, denials,
-    /// and lost events. Stores keep an index of these.
+    /// Whether the event appears in the audit: actions of people, changes of tokens, uses of
+    /// secrets, denials, and lost events. Stores keep an index of audited events.
     pub fn is_audited(&self) -> bool {
         self.principal.role.is_person()
             || matches!(self.subject, Subject::Token(_) | Subject::Secret(_))
@@ -71,30 +74,31 @@ impl Event {
             )
     }
 
-    /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack,
-    /// which holds the hash before.
+    /// The chain's hash over everything up to and including this event. It is the SHA-256 of the
+    /// event's MessagePack encoding, which contains the previous hash.
     pub fn chain_hash(&self) -> Digest {
         let mut bytes = Vec::with_capacity(ENCODED_BYTES_USUAL);
-        // A struct of plain fields always serializes; the digest of a part would show as a broken
-        // chain.
+        // A struct of plain fields always serializes. If it did not, the digest of the partial
+        // encoding would show up as a broken chain.
         rmp_serde::encode::write_named(&mut bytes, self).ok();
         Digest::of(&bytes)
     }
 }
 
-/// Follows the chain from the hash `previous` through `events`, and returns the hash after the
-/// last.
+/// Verifies the chain from the hash `previous` through `events`, and returns the hash after the
+/// last event.
 ///
 /// # Errors
-/// The first event that does not follow: the one before it was changed or removed.
+/// The sequence number of the first event that breaks the chain. The event before it was changed or
+/// removed.
 pub fn follow_chain(previous: Digest, events: &[Event]) -> Result<Digest, EventSeq> {
     events.iter().try_fold(previous, |head, event| {
         if event.previous == head { Ok(event.chain_hash()) } else { Err(event.seq) }
     })
 }
 
-/// Cuts `text` to at most `bytes_max` bytes at a character's edge, with an ellipsis where something
-/// is missing.
+/// Truncates `text` to at most `bytes_max` bytes at a character boundary. A truncated text ends
+/// with an ellipsis.
 pub fn cut(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();

@@ -1,4 +1,4 @@
-//! The sequence number of events. Knows nothing of what they say.
+//! The sequence number that orders events.
 
 use std::{fmt, str::FromStr};
 

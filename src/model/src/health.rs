@@ -1,6 +1,7 @@
-//! How a deployment is now, by the last reports of its targets and the presence of their agents.
-//! Reads a record for each 1,024 targets. Knows nothing of verdicts: a rollout that passed every
-//! gate says nothing about the present.
+//! The current health of a deployment, derived from its targets' last reports and from which agents
+//! are connected. Computing it reads one record for each 1,024 targets.
+//!
+//! Verdicts play no part: a rollout that passed every gate says nothing about the present.
 
 use std::collections::BTreeMap;
 
@@ -26,13 +27,13 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TargetHealth {
-    /// Every service answers, and nothing fails.
+    /// Every service responds, and none is failing.
     Healthy,
-    /// Not every service answers yet, and nothing fails.
+    /// Some services do not respond yet, but none is failing.
     Starting,
     /// A service crashes or fails its probes, or the release does not start.
     Unhealthy,
-    /// Its agent is not connected, so that its last report may no longer hold.
+    /// The target's agent is not connected, so its last report may be out of date.
     Unreachable,
 }
 
@@ -47,7 +48,7 @@ impl TargetHealth {
         }
     }
 
-    /// The health of `target`, which `observed` covers.
+    /// The health of `target`, which must be in the chunk that `observed` covers.
     pub fn of(observed: &ObservedTargets, target: u32, is_connected: bool) -> Self {
         let (mut only, mut connected) = (TargetChunk::default(), TargetChunk::default());
         only.insert(target);
@@ -58,7 +59,7 @@ impl TargetHealth {
         found.map_or(Self::Unreachable, |(health, _)| health)
     }
 
-    /// Gives each of `targets` exactly one health.
+    /// Partitions `targets` by health.
     pub(crate) fn split(
         observed: &ObservedTargets,
         targets: TargetChunk,
@@ -75,11 +76,11 @@ impl TargetHealth {
     }
 }
 
-/// Health of a deployment, in a word.
+/// Overall health of a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthState {
-    /// No target should run it.
+    /// No target is supposed to run the pipeline.
     Stopped,
     Healthy,
     /// Some targets are starting, and the others are healthy.
@@ -105,20 +106,20 @@ impl HealthState {
         }
     }
 
-    /// Whether a person should look after it.
+    /// Whether the deployment needs a person's attention.
     pub const fn is_broken(self) -> bool {
         matches!(self, Self::Degraded | Self::Down | Self::Unknown)
     }
 }
 
-/// The command that records that `deployment` has begun or ceased to fail its users, by the
-/// requests of its last minute. None if state says so already.
+/// Returns the action which records that too many requests to `deployment` have begun or ceased to
+/// fail, judged by the last minute. Returns `None` if state is already up to date.
 pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<EnvironmentAction> {
     let (figures, was_failing) =
         (recent.of_serving_releases(deployment).figures(), deployment.failing.is_some());
     let is_failing = deployment.is_in_use()
-        // No requests are no sign of recovery: gateways may be silent, or have no instance to send
-        // them to.
+        // A lack of requests does not mean recovery: gateways may not be reporting, or may have no
+        // instance to send requests to.
         && if figures.requests == 0 { was_failing } else { swell_analysis::is_failing(figures, was_failing) };
     (is_failing != was_failing).then(|| EnvironmentAction::RecordFailingRequests {
         name: deployment.environment.clone(),
@@ -128,11 +129,11 @@ pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<
     })
 }
 
-/// The targets that one release has reached, by their own reports.
+/// Counts of the targets that report one particular release.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReleaseHealth {
     pub targets: u64,
-    /// Those of them that are reachable and have proven the release.
+    /// Number of these targets that are reachable and healthy on the release.
     pub healthy: u64,
 }
 
@@ -140,10 +141,10 @@ pub struct ReleaseHealth {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DeploymentHealth {
     targets: BTreeMap<TargetHealth, RoaringBitmap>,
-    /// Reachable targets on which every service answers, if only with the release before one that
-    /// fails.
+    /// Number of reachable targets on which every service responds. This includes targets where the
+    /// new release fails and the previous release still serves.
     pub serving: u64,
-    /// Restarts of the present instances after their processes ended.
+    /// Number of times that the current instances were restarted after their processes exited.
     pub restarts: u64,
     pub releases: BTreeMap<ReleaseId, ReleaseHealth>,
     /// Set while too many of the users' requests fail.
@@ -151,7 +152,7 @@ pub struct DeploymentHealth {
 }
 
 impl DeploymentHealth {
-    /// Reads the health of `deployment`. `connected` has all targets whose agents are connected.
+    /// Reads the health of `deployment`. `connected` holds all targets whose agents are connected.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -190,12 +191,12 @@ impl DeploymentHealth {
         }
     }
 
-    /// The targets of one health.
+    /// The targets that have the given health.
     pub fn targets(&self, health: TargetHealth) -> RoaringBitmap {
         self.targets.get(&health).cloned().unwrap_or_default()
     }
 
-    /// Number of the targets of one health.
+    /// Number of targets that have the given health.
     pub fn count(&self, health: TargetHealth) -> u64 {
         self.targets.get(&health).map_or(0, RoaringBitmap::len)
     }
@@ -205,13 +206,13 @@ impl DeploymentHealth {
         self.targets.values().map(RoaringBitmap::len).sum()
     }
 
-    /// Whether the release itself looks broken: a service crashes or fails its users. A target that
-    /// is only unreachable says nothing of it.
+    /// Whether the release itself looks broken: a service crashes, or too many requests fail. A
+    /// target that is merely unreachable does not count against the release.
     pub fn blames_release(&self) -> bool {
         self.count(TargetHealth::Unhealthy) > 0 || self.failing.is_some()
     }
 
-    /// Sums the targets up in a word.
+    /// Summarizes the health of all targets as one state.
     pub fn state(&self) -> HealthState {
         let (unhealthy, unreachable) =
             (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));

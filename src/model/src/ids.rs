@@ -7,8 +7,8 @@ use smol_str::SmolStr;
 
 use crate::digest::Digest;
 
-/// The number of a leadership: the Raft term in which the leader committed `BeginEpoch`. Never runs
-/// backwards.
+/// Identifies one leader's time in office: the Raft term in which the leader committed
+/// `BeginEpoch`. Never decreases.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -37,12 +37,12 @@ fn is_name(text: &str) -> bool {
         && !bytes.windows(2).any(|pair| pair == b"..")
 }
 
-/// Id of an agent: 32 random hexadecimal digits, made once on its machine.
+/// Id of an agent: 32 random hexadecimal digits, generated once on its machine.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct AgentId(pub String);
 
-/// Id of a gateway: 32 random hexadecimal digits, made once and saved with its table.
+/// Id of a gateway: 32 random hexadecimal digits, generated once and saved with its route table.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct GatewayId(pub String);
@@ -77,7 +77,8 @@ macro_rules! names {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                // Not by `parse`, which copies the text once more: a start reads millions of names.
+                // Avoids `parse`, which would copy the text again. A server reads millions of names
+                // at startup.
                 let text = SmolStr::deserialize(deserializer)?;
                 if is_name(&text) { Ok(Self(text)) } else { Err(de::Error::custom(IdError { text: text.into(), expected: $expected })) }
             }
@@ -108,7 +109,7 @@ names! {
     FlagName, "a flag's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a registered forge.
     ForgeName, "a forge's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
-    /// Name of a port of a service, as `swell.toml` has it.
+    /// Name of a service's port, as written in `swell.toml`.
     PortName, "a port's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
 }
 
@@ -181,12 +182,13 @@ impl TokenId {
         Self(hash.0[..6].iter().fold(0, |id, byte| (id << 8) | u64::from(*byte)))
     }
 
-    /// A serial number for a certificate of the key with this id: the byte 1, the id, and `random`.
+    /// Builds a serial number for a certificate of the key with this id. It consists of the byte 1,
+    /// the id, and `random`.
     pub fn serial(self, random: u64) -> Vec<u8> {
         [&[1_u8][..], &self.0.to_be_bytes()[2..], &random.to_be_bytes()[..]].concat()
     }
 
-    /// The id in a serial number as openssl prints it, with or without colons.
+    /// Extracts the id from a serial number as openssl prints it, with or without colons.
     pub fn of_serial(text: &str) -> Option<Self> {
         let digits = text.replace(':', "");
         format!("t{}", digits.strip_prefix("01").filter(|rest| rest.len() == 28)?.get(..12)?)

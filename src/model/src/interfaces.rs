@@ -1,4 +1,5 @@
-//! Traits between crates that may not import one another. `main` connects them.
+//! Traits through which crates call each other when they may not import one another. `main`
+//! connects the implementations to their users.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,17 +29,17 @@ use crate::{
     wire::{AgentToServer, ServerToAgent},
 };
 
-/// A command before a leader gives it a time.
+/// A command that the leader has not yet stamped with its time.
 #[derive(Debug, Clone)]
 pub struct Proposal {
     pub action: Action,
     pub principal: Principal,
     /// A retry with the same key gets the first answer.
     pub idempotency_key: Option<String>,
-    /// Digest of the request that the key stands for: the key with another fingerprint is refused.
-    /// None if the key itself is derived from the request.
+    /// Digest of the request that uses the idempotency key. The same key with a different
+    /// fingerprint is rejected. `None` if the key itself is derived from the request.
     pub fingerprint: Option<Digest>,
-    /// Leadership of the actor that proposes it. None where no actor does.
+    /// Epoch of the leader whose actor makes the proposal. `None` if the proposer is not an actor.
     pub epoch: Option<Epoch>,
     /// Revision that the subject must have (`If-Match`).
     pub if_revision: Option<u64>,
@@ -64,15 +65,15 @@ pub enum ProposeError {
     /// The rules reject the command. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No server leads at the moment. The command may have been applied: propose it again with the
-    /// same idempotency key.
+    /// The cluster has no leader at the moment. The command may have been applied, so propose it
+    /// again with the same idempotency key.
     #[error("no server leads at the moment")]
     NoLeader,
     /// Too many commands are waiting. Nothing changed.
     #[error("too many commands are waiting; try again in a moment")]
     Busy,
-    /// The command was not applied in time and may still be. Propose it again with the same
-    /// idempotency key.
+    /// The command was not applied in time, but may still be applied later. Propose it again with
+    /// the same idempotency key.
     #[error("the command was not applied in time; it may yet be")]
     TimedOut,
     /// This server has stopped, for example since its disk is full.
@@ -93,27 +94,29 @@ impl ProposeError {
 
 /// A destination of notifications.
 pub trait NotificationReceiver: Send + Sync {
-    /// The name under which state keeps its cursor.
+    /// The name under which state keeps the receiver's cursor.
     fn name(&self) -> &ReceiverName;
 
-    /// The topics that it asks for.
+    /// The topics to which the receiver subscribes.
     fn topics(&self) -> &BTreeSet<Topic>;
 
-    /// Tries once, for a bounded time. The error is for the log, and holds no secret.
+    /// Makes one attempt to deliver, with a timeout. The error text is meant for the log, and
+    /// contains no secret.
     fn deliver(&self, notification: &Notification) -> BoxFuture<'static, Result<(), String>>;
 }
 
-/// Proposes commands: the server's own Raft node, or a client of one.
+/// Proposes commands. Implemented by the server's own Raft node, or by a client of a Raft node.
 pub trait Proposer: Send + Sync {
-    /// Proposes a command, waits until a majority has it and it is applied, and returns its
-    /// outcome. Bounds the wait itself, with [`ProposeError::TimedOut`].
+    /// Proposes a command, waits until it is committed and applied, and returns its outcome. The
+    /// implementation has its own timeout, after which it returns [`ProposeError::TimedOut`].
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>>;
 }
 
-/// Opens secrets for the servers' own use.
+/// Decrypts secrets for the servers' own use.
 pub trait SecretSource: Send + Sync {
-    /// Returns the current value if the secret's scope allows `purpose`. Bounds its wait. Cheap
-    /// enough for each use: keep no copy.
+    /// Returns the current value if the secret's scope allows `purpose`. The call has its own
+    /// timeout. It is cheap enough to make for each use, so callers must not keep a copy of the
+    /// value.
     fn open<'s>(
         &'s self,
         name: &'s SecretName,
@@ -121,33 +124,33 @@ pub trait SecretSource: Send + Sync {
     ) -> BoxFuture<'s, Result<SecretValue, SecretError>>;
 }
 
-/// The frames of a session. Whoever holds them reads and writes the connection itself, so that a
-/// frame wakes one task and is queued nowhere.
+/// The incoming and outgoing frames of a session. The owner of a link reads and writes the
+/// connection directly, so a frame wakes only one task and passes through no queue.
 pub struct Link<In, Out> {
     /// Frames from the agent or gateway, until the connection ends.
     pub incoming: BoxStream<'static, In>,
     pub outgoing: Outgoing<Out>,
 }
 
-/// Frames to an agent or gateway. What is fed leaves with the next flush.
+/// Frames to an agent or gateway. Frames that are fed to the sink are sent with the next flush.
 pub type Outgoing<Out> = Pin<Box<dyn Sink<Out, Error = LinkClosed> + Send>>;
 
-/// The connection of a session takes no more frames.
+/// Error for a session whose connection accepts no more frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the connection takes no more frames")]
 pub struct LinkClosed;
 
 /// Serves the sessions that `http` accepts. The connection is closed when the session has ended.
 pub trait SessionSink: Send + Sync {
-    /// False once this server has not reached the majority for longer than elections take. Sessions
-    /// and streams must end then, so that their clients look for another server.
+    /// False once this server has been out of contact with the majority for longer than an election
+    /// takes. Sessions and streams must then end, so that their clients find another server.
     fn may_serve(&self) -> bool;
 
     /// Serves an agent's session until it ends.
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()>;
 
-    /// Sends `request` to the agent of `target`. Returns false where it has no session here, or has
-    /// not taken earlier requests.
+    /// Sends `request` to the agent of `target`. Returns false if the agent has no session with
+    /// this server, or has not yet taken earlier requests.
     fn request_logs(&self, target: u32, request: LogRequest) -> bool;
 
     /// Serves the session of the runner whose token has `name`, until it ends.
@@ -160,23 +163,23 @@ pub trait SessionSink: Send + Sync {
     /// The runners that are connected to any server and accept work.
     fn available_runners(&self) -> BTreeSet<RunnerName>;
 
-    /// The requests of the last minute at the gateways of all servers that answer: of `pipeline`,
-    /// or of all pipelines. Bounds its wait.
+    /// The last minute's requests for `pipeline`, or for all pipelines, at the gateways of all
+    /// responding servers. The call has its own timeout.
     fn recent_traffic(&self, pipeline: Option<PipelineName>) -> BoxFuture<'_, RecentTotals>;
 
-    /// What the gateways of all servers that answer have measured in one round of analysis. Bounds
-    /// its wait.
+    /// The measurements of one round of analysis, from the gateways of all responding servers. The
+    /// call has its own timeout.
     fn trial_traffic(&self, key: TrialKey) -> BoxFuture<'_, TrialTraffic>;
 
-    /// The assessments that the leader has made in a running bake, oldest first. Empty if it does
-    /// not answer. Bounds its wait.
+    /// The leader's assessments during a running bake, oldest first. Empty if the leader does not
+    /// respond. The call has its own timeout.
     fn bake_series(&self, key: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>>;
 
-    /// How far the artifact of `rollout` has spread, by all servers that answer; without one, those
-    /// of the newest rollouts. Bounds its wait.
+    /// How far the artifact of `rollout` has spread, according to all responding servers. With
+    /// `None`, covers the artifacts of the newest rollouts. The call has its own timeout.
     fn spreads(&self, rollout: Option<RolloutId>) -> BoxFuture<'_, BTreeMap<RolloutId, Spread>>;
 
-    /// The figures of the fetches of this server's agents.
+    /// Statistics on the artifact fetches of this server's agents.
     fn fetch_totals(&self) -> FetchTotals;
 
     /// The gateways that are connected to any server.
@@ -192,7 +195,8 @@ pub trait SessionSink: Send + Sync {
 
 /// Reads the logs of live attempts.
 pub trait LogSource: Send + Sync {
-    /// Streams the log from byte `start` on until the attempt ends. None if it cannot be read now.
+    /// Streams the log from byte `start` until the attempt ends. Returns `None` if the log cannot
+    /// be read now.
     fn follow(
         &self,
         build: BuildId,
@@ -201,11 +205,11 @@ pub trait LogSource: Send + Sync {
     ) -> Option<BoxStream<'static, LogChunk>>;
 }
 
-/// Makes the requests of HTTP and Prometheus gates. Each call bounds its own time and the size of
-/// the answer.
+/// Makes the requests of HTTP and Prometheus gates. Each call has its own timeout, and limits the
+/// size of the response.
 pub trait GateClient: Send + Sync {
-    /// Sends `GET path` for `host` to an instance. Succeeds with a status from 200 to 399; the
-    /// error says in a few words what came instead.
+    /// Sends `GET path` for `host` to an instance. Succeeds for a status from 200 to 399. The error
+    /// briefly describes what happened instead.
     fn check(
         &self,
         instance: std::net::SocketAddr,
@@ -213,7 +217,7 @@ pub trait GateClient: Send + Sync {
         path: &str,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Evaluates a PromQL query that must give one number, `ago` before the present.
+    /// Evaluates a PromQL query at the time `ago` before now. The query must yield a single number.
     fn query(
         &self,
         query: &str,
@@ -221,9 +225,9 @@ pub trait GateClient: Send + Sync {
     ) -> BoxFuture<'static, Result<f64, QueryError>>;
 }
 
-/// Speaks ACME with authorities. Each call ends within a few minutes.
+/// An ACME client for certificate authorities. Each call ends within a few minutes.
 pub trait CertificateOrders: Send + Sync {
-    /// Makes an account, and agrees to the authority's terms.
+    /// Creates an account, and agrees to the authority's terms.
     fn register(&self, authority: &Authority) -> BoxFuture<'static, Result<Account, OrderError>>;
 
     /// Orders a certificate for a new key. The gateways answer the challenge.

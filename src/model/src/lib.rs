@@ -1,24 +1,25 @@
-//! Entities, commands, events and the rules of Groundswell. Pure: no I/O, no clock, no randomness;
-//! time and ids arrive inside commands.
+//! Entities, commands, events and the rules of Groundswell. The crate is pure: it has no I/O, no
+//! clock and no randomness. Time and ids arrive inside commands.
 //!
-//! One folder an entity, each with its state, its part of `apply` and the decisions about it:
+//! Each entity has a module with its state, its part of `apply` and the decisions about it:
 //! - `build`, `rollout`, `fleet`, `image`, `pipeline`, `release`, `repository`, `routing`,
 //!   `secret`, `server`, `token`, `identity`
-//! - `task`: commands of a release that run once; `protection`: what an environment demands;
-//!   `flag`: feature flags
-//! - `trigger`: forges, their deliveries, and pipelines that follow a repository elsewhere
-//! - `health`: how a deployment is now, by the last reports of its targets
-//! - `attention`: the deployments and builds that a person should look at
+//! - `task`: commands of a release that run once
+//! - `protection`: the requirements of a protected environment
+//! - `flag`: feature flags
+//! - `trigger`: forges, their webhook deliveries, and pipelines that follow an external repository
+//! - `health`: the current health of a deployment, from the last reports of its targets
+//! - `attention`: the deployments and builds that need a person's attention
 //! - `distribution`: how an artifact reaches thousands of targets
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
-//! What all of them share:
-//! - `ids`, `units`, `digest`, `principal`: values
-//! - `command`, `apply`, `rejection`, `event`, `change`, `tables`: how state changes, and access to
-//!   it
-//! - `check`: safety checks that the simulation removes
-//! - `lifecycle`: the dependents of what is changed, renamed or removed, and the cleanup after it
-//! - `archive`: records that leave state some time after their end
+//! These modules are shared by all entities:
+//! - `ids`, `units`, `digest`, `principal`: basic value types
+//! - `command`, `apply`, `rejection`, `event`, `change`, `tables`: how state is changed and read
+//! - `check`: safety checks that the simulation can disable
+//! - `lifecycle`: the dependents of a resource that is changed, renamed or removed, and the cleanup
+//!   afterward
+//! - `archive`: records that move out of state some time after they end
 //! - `backup`: the content that a backup holds, and the record of backups
 //! - `scrub`: masking secrets in output
 //! - `notification`: the events that people are alerted to

@@ -1,5 +1,5 @@
-//! Notifications: the events that people are alerted to, how many of them become one message, and
-//! how far each receiver has got. Knows nothing of addresses, secrets and how a message travels.
+//! Decides which events people are notified of, combines events into messages, and tracks how far
+//! delivery to each receiver has come. Sending the messages happens outside this crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,31 +15,36 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The most events that a notification shows; it counts the others.
+/// Maximum number of events that a notification shows. Further events are only counted.
 const EVENTS_SHOWN_MAX: usize = 20;
 
-/// A notification is not retried for longer. Well below the time for which the event log keeps what
-/// waits behind it.
+/// Time after which a failing notification is no longer retried. It is well below the event log's
+/// retention, so that the events that wait behind the notification are not lost.
 const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
 
-/// Kind of occurrence that a receiver can ask for.
+/// A kind of event to which a receiver can subscribe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Topic {
-    /// A build failed, ran out of time, or lost all of its attempts.
+    /// A build failed, timed out, or lost all of its attempts.
     FailedBuild,
-    /// A rollback was requested or began, or it failed and a person is needed.
+    /// A rollback was requested, began, or failed. A failed rollback needs a person.
     Rollback,
-    /// An instance ended and was started again.
+    /// An instance exited and was restarted.
     Restart,
     /// A service on a target crashed, fails its probes or does not start.
     FailedInstance,
-    /// A deployment fails too many of its users' requests, although its probes may pass.
+    /// Too many of the users' requests to a deployment fail, although its probes may pass.
     FailingRequests,
     LostTarget,
-    /// A server stepped aside for a full disk, or has other events than the rest; events are lost;
-    /// the content store passed a water mark; an order for a certificate failed; or an actor of the
-    /// leader keeps failing.
+    /// The cluster itself has a problem:
+    ///
+    /// - A server stepped aside because its disk is full, or its events differ from those of the
+    ///   other servers.
+    /// - Events were lost.
+    /// - The content store passed a water mark.
+    /// - An order for a certificate failed.
+    /// - An actor of the leader keeps failing.
     FailedServer,
     /// A rollout or a task waits for a person: for an approval, or for a decision.
     Approval,
@@ -90,7 +95,8 @@ impl Topic {
             | EventKind::ClusterEventsLost
             | EventKind::CertificateOrderFailed
             | EventKind::ClusterContentLevelChanged => &[Self::FailedServer],
-            // Any developer can make the schedule of a pipeline fail.
+            // A pipeline's actor is excluded: any developer can make a pipeline's schedule fail,
+            // which is no fault of a server.
             EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => {
                 &[Self::FailedServer]
             }
@@ -99,7 +105,8 @@ impl Topic {
             EventKind::TaskUnknown if event.data.contains_key(&DataKey::Rollout) => {
                 &[Self::Approval]
             }
-            // Whoever runs a command by hand sees its end.
+            // A command that was run by hand is excluded, because the person who ran it sees the
+            // result.
             EventKind::TaskFailed | EventKind::TaskUnknown if !says(DataKey::Task, "run") => {
                 &[Self::FailedTask]
             }
@@ -114,10 +121,11 @@ impl Topic {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationCursor {
     pub receiver: ReceiverName,
-    /// Everything up to here was delivered, given up, or is of no interest.
+    /// Every event up to this one was delivered, was given up on, or is of no interest to the
+    /// receiver.
     pub delivered: EventSeq,
-    /// The end of the batch that is being delivered. Recorded before it is sent, so that another
-    /// leader sends the same messages.
+    /// The last event of the batch that is being delivered. It is recorded before the batch is
+    /// sent, so that a new leader sends the same messages.
     pub batch_end: EventSeq,
 }
 
@@ -133,31 +141,33 @@ impl Record for NotificationCursor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
     pub topic: Topic,
-    /// Digest of its topic and of the chain's hash at its last event: the same for each retry, and
-    /// another one in a cluster that was restored.
+    /// Digest of the topic and of the chain's hash at the last event. The id is the same for each
+    /// retry, but differs in a cluster that was restored.
     pub id: Digest,
     /// Time of its last event.
     pub at: Timestamp,
-    /// Number of its events, shown or not.
+    /// Total number of events, including those that are not shown.
     pub count: u64,
-    /// The first of its events.
+    /// The earliest events, up to the number that a notification shows.
     pub events: Vec<Event>,
 }
 
 impl Notification {
-    /// Whether it is given up when a delivery fails at `now`.
+    /// Whether the notification is dropped instead of retried if a delivery fails at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now.since(self.at) > RETRIED_FOR
     }
 }
 
-/// The notifications about a range of the event log: at most one for each topic, whatever happened.
+/// The notifications about a range of the event log. There is at most one for each topic, however
+/// many events the range has.
 pub type NotificationBatch = BTreeMap<Topic, Notification>;
 
-/// Adds the next `event` of the log to `batch`, for each of `topics` that it is of.
+/// Adds the next `event` of the log to `batch`, under each of `topics` to which the event belongs.
 pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: &Event) {
     for &topic in Topic::of(event).iter().filter(|topic| topics.contains(topic)) {
-        // Receivers drop an id that they have seen, and one event may be the last of two messages.
+        // The id includes the topic, because receivers drop an id that they have seen, and one
+        // event may be the last of two messages.
         let (id, at) =
             (Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes()), event.at);
         let notification = batch.entry(topic).or_insert(Notification {

@@ -13,7 +13,7 @@ use crate::ids::TokenId;
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// May do everything that people do.
+    /// May do everything that a person can do, including administration.
     Admin,
     /// May push, build, deploy and roll back.
     Developer,
@@ -25,9 +25,9 @@ pub enum Role {
     Gateway,
     /// The role of runners.
     Runner,
-    /// The role in the certificates and join tokens of servers. Allows nothing on the API.
+    /// The role in the certificates and join tokens of servers. It grants no access to the API.
     Server,
-    /// The role of servers and their actors, which has no token.
+    /// The role under which servers and their actors act. No token has this role.
     System,
 }
 
@@ -36,7 +36,7 @@ impl Role {
     pub const WITH_TOKEN: [Role; 6] =
         [Role::Admin, Role::Developer, Role::Viewer, Role::Agent, Role::Gateway, Role::Runner];
 
-    /// The roles of machines, which join.
+    /// The roles of machines that join the cluster.
     pub const JOINING: [Role; 4] = [Role::Server, Role::Agent, Role::Gateway, Role::Runner];
 
     /// The stable name.
@@ -53,13 +53,13 @@ impl Role {
         }
     }
 
-    /// Whether people have this role, or programs that act for one of them.
+    /// Whether this role is for people, or for programs that act on a person's behalf.
     pub const fn is_person(self) -> bool {
         matches!(self, Role::Admin | Role::Developer | Role::Viewer)
     }
 
-    /// Whether this role may do what `needed` may. The roles of people include lower ones; those of
-    /// machines do not.
+    /// Whether this role has the permissions of `needed`. A person's role includes all lower roles;
+    /// a machine's role includes no other.
     pub fn allows(self, needed: Role) -> bool {
         match self {
             Role::System => true,
@@ -92,7 +92,7 @@ impl FromStr for Role {
 /// The longest name of a person, in bytes.
 const USER_BYTES_MAX: usize = 64;
 
-/// Whether `name` can be a person's: up to 64 of `A-Z a-z 0-9 . _ @ + -`.
+/// Whether `name` is a valid name for a person: up to 64 of `A-Z a-z 0-9 . _ @ + -`.
 pub(crate) fn is_user(name: &str) -> bool {
     let allowed =
         |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'@' | b'+' | b'-');
@@ -105,8 +105,8 @@ pub struct Principal {
     pub role: Role,
     /// Name of the person, target or actor.
     pub name: String,
-    /// Set by the server that received its request. Commands and events have it; records of state
-    /// do not.
+    /// Origin of the request, set by the server that received it. Commands and events keep the
+    /// origin; records in state do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<Origin>>,
 }
@@ -116,7 +116,7 @@ pub struct Principal {
 pub struct Origin {
     /// None if the cluster does not know the token.
     pub token: Option<TokenId>,
-    /// The other end of the connection, never the value of a header.
+    /// The peer address of the connection. It is never taken from a header.
     pub address: IpAddr,
 }
 
@@ -126,7 +126,7 @@ impl Principal {
         Self { role, name: name.into(), origin: None }
     }
 
-    /// This principal as the sender of a request.
+    /// Returns this principal with the origin of its request attached.
     pub fn with_origin(self, origin: Origin) -> Self {
         Self { origin: Some(Box::new(origin)), ..self }
     }

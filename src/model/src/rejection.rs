@@ -1,5 +1,5 @@
-//! Reasons for which a command is rejected: typed, each with a stable code, a message and the way
-//! out.
+//! The reasons for which a command is rejected. Each reason has a type, a stable code, a message
+//! and a hint on how to resolve it.
 
 mod refused_step;
 
@@ -74,8 +74,8 @@ impl From<ProtectionRejection> for RuleError {
 }
 
 impl From<TablesError> for RuleError {
-    /// A failure that every server has alike becomes a rejection. Otherwise each of them would stop
-    /// at the same log entry, at every start.
+    /// Turns an error that is the same on every server into a rejection. Otherwise every server
+    /// would stop at the same log entry, at every start.
     fn from(error: TablesError) -> Self {
         match error {
             TablesError::TooMany { table } => {
@@ -103,8 +103,8 @@ pub enum AvailabilityViolation {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {
-    /// A release of the artifact that an environment runs or can roll back to, or that is one of
-    /// the newest of its pipeline.
+    /// A release uses the artifact, and either an environment runs that release or can roll back to
+    /// it, or the release is among the newest of its pipeline.
     #[error(
         "a release that an environment runs or can roll back to, or that is among the newest of its pipeline"
     )]
@@ -114,7 +114,7 @@ pub enum Need {
     Retention,
 }
 
-/// Reason for which a command is rejected. Nothing has changed then.
+/// Reason for which a command is rejected. A rejected command changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejection {
@@ -124,24 +124,25 @@ pub enum Rejection {
     /// The name is taken.
     #[error("{0} exists already")]
     Exists(Subject),
-    /// A value that a person or program wrote cannot be as it is. `why` is text, since it says
-    /// where in the value the mistake is, as a parser does. What depends on state has a variant of
-    /// its own.
+    /// A value from a person or program is invalid. `why` is free text, since it says where in the
+    /// value the mistake is, as a parser's message does. Rejections that depend on state have their
+    /// own variants.
     #[error("{what}: {why}")]
     Invalid { what: String, why: String },
-    /// The subject is in a state in which this is not possible.
+    /// The subject's current state does not allow this step.
     #[error("{subject} is {state}: it cannot {step}")]
     Illegal { subject: Subject, state: String, step: RefusedStep },
-    /// A runner is removed once it is stopped and its attempts have ended.
+    /// A runner can be removed only after it is stopped and its attempts have ended.
     #[error("{0} is connected, or has builds that have not ended")]
     RunnerInUse(Subject),
-    /// A revoked token never becomes valid again, and changes no other token.
+    /// The token was revoked. It never becomes valid again, and cannot be used to change other
+    /// tokens.
     #[error("{0} was revoked")]
     TokenRevoked(Subject),
     /// A join, a renewal or a new CA is refused.
     #[error(transparent)]
     Identity(#[from] IdentityRejection),
-    /// A secret is not given, or not changed.
+    /// A request to read or change a secret is refused.
     #[error(transparent)]
     Secret(#[from] SecretRejection),
     /// A command on a task is refused.
@@ -150,13 +151,13 @@ pub enum Rejection {
     /// A protected environment refuses a release or a person.
     #[error(transparent)]
     Protection(#[from] ProtectionRejection),
-    /// The command is of a leader that was deposed.
+    /// The command comes from a leader that has been replaced.
     #[error("sent in epoch {sent:?}, but epoch {now:?} has begun")]
     StaleEpoch { sent: Epoch, now: Epoch },
     /// A change of the servers is not possible, or not safe.
     #[error(transparent)]
     Server(#[from] ServerRejection),
-    /// The command is of an attempt that is not, or no longer, the live one.
+    /// The command names an attempt that is not, or no longer, the live one.
     #[error("{0}'s attempt {1} is not the live one")]
     StaleAttempt(Subject, u32),
     /// The subject has changed since the client read it (`If-Match`).
@@ -168,40 +169,40 @@ pub enum Rejection {
     /// A ref has moved since the pusher fetched it.
     #[error("{git_ref} of {subject} has moved: it is at {now}")]
     RefMoved { subject: Subject, git_ref: String, now: String },
-    /// A push would take commits from a branch that `pattern` protects.
+    /// A push would remove commits from a branch that `pattern` protects.
     #[error("branch {branch} of {repository} is protected: it cannot be force-pushed or deleted")]
     ProtectedBranch { repository: RepositoryName, branch: String, pattern: String },
-    /// Another rollout is at work in the environment.
+    /// Another rollout is running in the environment.
     #[error("{subject} is held by {holder}")]
     Held { subject: Subject, holder: Subject },
     /// Another restart has not ended.
     #[error("{pipeline} is restarting in {environment} already")]
     Restarting { environment: Subject, pipeline: Subject },
-    /// The environment runs or moves to a newer release, which an automatic rollout does not
+    /// The environment runs or is deploying a newer release, which an automatic rollout does not
     /// replace.
     #[error("{environment} runs or moves to {release}, which is newer")]
     NewerRelease { environment: Subject, release: ReleaseId },
-    /// The release was rolled back in the environment, and no person has cleared it since.
-    #[error("{release} is quarantined in {environment}: {rollout} went back from it")]
+    /// The release was rolled back in the environment, and nobody has cleared its quarantine since.
+    #[error("{release} is quarantined in {environment}: {rollout} rolled it back")]
     Quarantined {
         release: ReleaseId,
         environment: Subject,
-        /// The rollout that went back from the release.
+        /// The rollout in which the release was rolled back.
         rollout: RolloutId,
     },
     /// The environment is frozen.
     #[error("{0} is frozen")]
     Frozen(Subject),
-    /// A promotion would pass targets that are not healthy.
+    /// A promotion would pass the gate although some targets are not healthy.
     #[error("{rollout} is not promoted: {healthy} of its {changed} changed targets are healthy")]
     NeedsForce { rollout: RolloutId, healthy: u64, changed: u64 },
-    /// New settings would change how the artifact is made.
+    /// The new settings would change how the artifact is built.
     #[error("[build], [test], [package] or [[cache]] differs from that of {0}")]
     NeedsBuild(ReleaseId),
-    /// The release whose settings are to change was replaced meanwhile.
+    /// The release to be reconfigured is no longer the environment's stable release.
     #[error("{environment} no longer runs {release}")]
     NotStable { environment: Subject, release: ReleaseId },
-    /// There is no earlier release to go back to.
+    /// There is no earlier release to roll back to.
     #[error("{0} has no former release to go back to")]
     NoFormerRelease(Subject),
     /// The environment has no target.
@@ -211,7 +212,7 @@ pub enum Rejection {
     #[error("the plan of {subject} has changed: it is {now}")]
     PlanChanged {
         subject: Subject,
-        /// Digest of the present plan.
+        /// Digest of the current plan.
         now: String,
     },
     /// State that the plan depends on has changed.
@@ -232,13 +233,13 @@ pub enum Rejection {
     /// The command would have to read too many records at once.
     #[error("there are more than {max} {table}: one command cannot look at all of them")]
     TooManyRecords { table: String, max: usize },
-    /// The resource cannot be removed while something needs it.
+    /// The resource cannot be removed while it is still needed.
     #[error("{subject} is needed by {by}")]
     Needed { subject: Subject, by: Need },
-    /// Dependents forbid the change. Of many, the first are named.
+    /// Dependent resources block the change. If there are many, only the first few are listed.
     #[error("{subject} is in use: {}", joined(blockers, Blocker::to_string))]
     InUse { subject: Subject, blockers: Vec<Blocker> },
-    /// Records under the name are still being deleted or moved.
+    /// Records with this name are still being deleted or moved after a removal or rename.
     #[error("the cleanup after a removal or rename of {0} has not ended")]
     CleaningUp(Subject),
     /// There is nothing to undeploy or restart.
@@ -269,8 +270,8 @@ pub enum Rejection {
         /// Last port of the target's range.
         last: u16,
     },
-    /// A release has a fixed port in the range of a target, which might lease it to another
-    /// service.
+    /// A release has a fixed port within a target's port range, so the target might lease that port
+    /// to another service.
     #[error(
         "port `{port}` of service {service} is {number}, of the range {first}-{last} that target {target} keeps for `auto`"
     )]
@@ -291,11 +292,11 @@ pub enum Rejection {
         other: EnvironmentName,
         pipeline: PipelineName,
     },
-    /// The environment runs the release to which it should go back.
+    /// The environment already runs the release to which it should roll back.
     #[error("{environment} runs {release} already")]
     AlreadyDeployed { environment: Subject, release: ReleaseId },
-    /// A release that never ran in the environment is no way back if it is newer, or if the
-    /// environment is protected.
+    /// The release never ran in the environment. A rollback to such a release is refused if it is
+    /// newer than the stable release, or if the environment is protected.
     #[error("{environment} never ran {release}, so that it cannot go back to it")]
     NeverRan { environment: Subject, release: ReleaseId },
     /// The archiver's segment or entries are invalid.
@@ -360,7 +361,7 @@ impl Rejection {
         }
     }
 
-    /// The way out of it.
+    /// Advice on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
             Rejection::NotFound(Subject::Pipeline(_)) => {

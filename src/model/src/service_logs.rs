@@ -1,6 +1,6 @@
-//! Messages by which a server reads the output of services on a target, a page at a time. The
-//! request travels in the agent's session, the page beside it over HTTP. The agent keeps nothing
-//! between two pages.
+//! Messages by which a server reads the output of services on a target, one page at a time. The
+//! request travels in the agent's session, and the agent returns the page separately over HTTP. The
+//! agent keeps no state between pages.
 
 use std::collections::BTreeMap;
 
@@ -12,50 +12,52 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The longest line, in bytes of output. A longer one is cut into several.
+/// Maximum length of a line, in bytes of output. A longer line is split into several.
 pub const LOG_LINE_BYTES_MAX: usize = 8 << 10;
 
-/// A page takes no more lines once they weigh this much: see [`ServiceLine::weight`].
+/// A page is full once the weights of its lines add up to this many bytes: see
+/// [`ServiceLine::weight`].
 pub const LOG_PAGE_BYTES: usize = 32 << 10;
 
-/// The most earlier lines of one target that can be asked for.
+/// Maximum number of past lines that can be requested from one target.
 pub const LOG_TAIL_MAX: u32 = 10_000;
 
-/// The most processes of a pipeline on a target whose output is read: the newest.
+/// Maximum number of a pipeline's processes on a target whose output is read. The newest processes
+/// are chosen.
 pub const LOG_RUNS_MAX: usize = 256;
 
-/// A place in the output of one process.
+/// A position in the output of one process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// Offset of a frame in its spool.
+    /// Offset of a frame in the process's spool.
     pub frame: u64,
-    /// Bytes of that frame that were read.
+    /// Number of bytes of that frame that were already read.
     pub within: u32,
 }
 
-/// Positions by [`ServiceLine::run`]. A process that has none is read from its beginning.
+/// Positions by [`ServiceLine::run`]. A process without a position is read from its beginning.
 pub type LogCursor = BTreeMap<u64, LogPosition>;
 
-/// The beginning of a page.
+/// The position at which a page starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogStart {
     /// The last `lines` lines, but none that are older than `age_max`.
     Tail { lines: u32, age_max: Option<Millis> },
-    /// [`LogPage::next`] of the page before.
+    /// Continues at the [`LogPage::next`] of the previous page.
     After(LogCursor),
-    /// In place of the output of services: that of a task, or its input. The answer is
-    /// [`LogPage::task`].
+    /// Reads the output of a task or sends input to it, instead of reading the output of services.
+    /// The answer is [`LogPage::task`].
     Task(TaskExchange),
 }
 
 /// A server's request for a page of output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRequest {
-    /// A random number that only this agent learns. It admits one page to
+    /// A random number that only this agent learns. It authorizes the upload of one page to
     /// `/v1/agents/logs/{ticket}`.
     pub ticket: u128,
     pub pipeline: PipelineName,
-    /// None for all services of the pipeline.
+    /// The service to read, or `None` for all services of the pipeline.
     pub service: Option<ServiceName>,
     pub start: LogStart,
 }
@@ -66,16 +68,16 @@ pub struct ServiceLine {
     /// Time of its first byte, by the target's clock.
     pub at: Timestamp,
     pub service: ServiceName,
-    /// Number of the process among those of its pipeline on the target: a higher one after each
-    /// start.
+    /// Number of the process among the pipeline's processes on the target. Each start gets a higher
+    /// number.
     pub run: u64,
     pub stderr: bool,
-    /// Without the line break, and with replacement characters for bytes that are not UTF-8.
+    /// The line without its line break. Bytes that are not UTF-8 become replacement characters.
     pub text: String,
 }
 
 impl ServiceLine {
-    /// Its share of a page, in bytes: about the memory that it takes.
+    /// The bytes that this line counts toward the size of a page: roughly the memory that it takes.
     pub fn weight(&self) -> usize {
         self.text.len() + 96
     }
@@ -87,15 +89,15 @@ pub struct LogPage {
     /// Lines in the order of their times.
     pub lines: Vec<ServiceLine>,
     pub next: LogCursor,
-    /// Whether the next page has lines already.
+    /// Whether lines for the next page are already available.
     pub has_more: bool,
     /// The answer to [`LogStart::Task`]. None if the agent does not run that attempt.
     pub task: Option<OutputPart>,
 }
 
 impl LogPage {
-    /// Whether it keeps the bounds that agents of this program keep. Its last line may be long, and
-    /// take three bytes for each of output.
+    /// Whether the page is within the limits that a correct agent observes. The check leaves room
+    /// for a long last line, in which each byte of output may take three bytes.
     pub fn is_bounded(&self) -> bool {
         let weight: usize = self.lines.iter().map(ServiceLine::weight).sum();
         weight <= LOG_PAGE_BYTES + 4 * LOG_LINE_BYTES_MAX

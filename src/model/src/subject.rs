@@ -1,4 +1,4 @@
-//! The subject of an event, an answer or a rejection. Knows nothing of what is said about it.
+//! The subject of an event, an answer or a rejection: the resource that it is about.
 
 use std::{fmt, str::FromStr};
 
@@ -18,7 +18,7 @@ use crate::{
 pub enum Subject {
     /// The cluster as a whole.
     Cluster,
-    /// What ended, kept outside state.
+    /// The archive, which keeps finished records outside state.
     Archive,
     Token(TokenId),
     Secret(SecretName),
@@ -38,7 +38,7 @@ pub enum Subject {
     Rollout(RolloutId),
     /// One run of a task.
     Task(TaskId),
-    /// What gives queued builds to runners.
+    /// The scheduler, which assigns queued builds to runners.
     Scheduler,
 }
 
@@ -70,8 +70,8 @@ impl fmt::Display for Subject {
 impl FromStr for Subject {
     type Err = IdError;
 
-    /// Accepts only what [`Display`](fmt::Display) writes, since indexes have subjects by that
-    /// text.
+    /// Accepts only the exact text that [`Display`](fmt::Display) writes, since indexes use that
+    /// text as their key.
     fn from_str(text: &str) -> Result<Self, IdError> {
         let subject = parse(text).filter(|subject| subject.to_string() == text);
         subject.ok_or_else(|| IdError {
@@ -82,7 +82,7 @@ impl FromStr for Subject {
 }
 
 fn parse(text: &str) -> Option<Subject> {
-    // It names all subjects of a kind.
+    // A text that ends in a slash is a prefix for many subjects, not one subject.
     if text.ends_with('/') {
         return None;
     }

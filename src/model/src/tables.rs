@@ -1,8 +1,7 @@
-//! Access to state: typed records under ordered keys. Knows nothing of how they are encoded or
-//! stored.
+//! Access to state: typed records under ordered keys, independent of encoding and storage.
 //!
-//! `storage` implements these traits on RocksDB, and `MemoryTables` on an ordered map for tests and
-//! simulations.
+//! `storage` implements these traits on RocksDB. `MemoryTables` implements them on ordered maps,
+//! for tests and simulations.
 
 #[cfg(any(test, feature = "testing"))]
 mod memory;
@@ -16,8 +15,8 @@ use crate::{change::Change, release::Uses};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryTables;
 
-/// Table of state, one for each type of record. Stored as a column family; the order here is not
-/// part of any format.
+/// A table of state. Each type of record has its own table, which is stored as a column family. The
+/// order of the variants is not part of any format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
     /// The record of the cluster as a whole.
@@ -44,9 +43,9 @@ pub enum Table {
     /// Bundles of hosted repositories.
     Bundles,
     Pipelines,
-    /// Removed and renamed resources of which something is left.
+    /// Removed and renamed resources whose cleanup has not finished.
     Cleanups,
-    /// Release numbers that former pipelines have used, by name.
+    /// Release numbers that removed or renamed pipelines have used, by pipeline name.
     ReleaseNumbers,
     /// Refs with the commits at which pipelines last considered them.
     ConsideredRefs,
@@ -62,13 +61,13 @@ pub enum Table {
     Builds,
     /// Newest build of each commit, by pipeline.
     BuildsByCommit,
-    /// Newest build of each digest of inputs.
+    /// Newest build for each digest of build inputs.
     BuildsByInputs,
     /// Caches of builds, by pipeline, scope and key.
     Caches,
     /// Caches, the least recently used first.
     CachesByUse,
-    /// The record of sums over all caches.
+    /// The record of totals over all caches.
     CacheTotals,
     /// Builds that have not ended, oldest first.
     OpenBuilds,
@@ -103,7 +102,7 @@ pub enum Table {
     RolloutPlans,
     /// Waves and zones of rollouts, by chunk of targets.
     RolloutPlanTargets,
-    /// Sets of rollouts, by chunk of targets.
+    /// The target sets of rollouts, such as changed and reverted targets, by chunk of targets.
     RolloutTargets,
     /// Verdicts and failures of rollouts.
     RolloutEvidence,
@@ -115,7 +114,7 @@ pub enum Table {
     PortLeases,
     /// Attributes of targets that rollouts depend on, by chunk of targets.
     TargetAttributes,
-    /// Sets of targets by their last reports on a pipeline, by chunk of targets.
+    /// Targets grouped by their last report on a pipeline, by chunk of targets.
     ObservedTargets,
     Runners,
     Gateways,
@@ -125,7 +124,7 @@ pub enum Table {
     NotificationCursors,
     /// Answers to commands that carried an idempotency key.
     IdempotencyKeys,
-    /// Keys of these answers, oldest first.
+    /// The idempotency keys of stored answers, oldest first.
     IdempotencyKeysByTime,
     /// Builds that wait for a runner, the longest waiting first.
     QueuedBuilds,
@@ -143,7 +142,7 @@ pub enum Table {
     ArtifactUses,
     /// Artifacts that nothing needs, by the time at which they expire.
     ArtifactExpiries,
-    /// Records that leave state for the archive, by the time at which they are due.
+    /// Records that are to be archived, by the time at which they are due.
     ArchiveEntries,
     /// Segments of the archive.
     ArchiveSegments,
@@ -153,7 +152,7 @@ pub enum Table {
     BuildsByPipeline,
     /// Artifacts, by pipeline.
     ArtifactsByPipeline,
-    /// Number of builds in each state that is no end.
+    /// Number of builds in each non-final state.
     BuildCounts,
     /// Rollouts, by pipeline.
     RolloutsByPipeline,
@@ -368,7 +367,7 @@ impl Key {
         Self::default()
     }
 
-    /// This key with one part more.
+    /// Returns this key with `part` appended.
     pub fn then(mut self, part: impl Into<KeyPart>) -> Self {
         self.0.push(part.into());
         self
@@ -384,19 +383,21 @@ pub fn key(part: impl Into<KeyPart>) -> Key {
 pub trait Record: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
     /// The table of these records.
     const TABLE: Table;
-    /// Whether changes are published: [`Record::change`] returns one.
+    /// Whether changes to these records are published, which means that [`Record::change`] returns
+    /// `Some`.
     const IS_FOLLOWED: bool = false;
-    /// Whether [`Record::uses`] may be other than empty.
+    /// Whether [`Record::uses`] can be non-empty.
     const HAS_USES: bool = false;
 
     /// The key of this record.
     fn key(&self) -> Key;
 
-    /// The change to publish when the record is written. None if nobody follows such records.
+    /// The change to publish when the record is written. `None` if records of this type have no
+    /// subscribers.
     fn change(_record: Arc<Self>) -> Option<Change> {
         None
     }
-    /// The releases that the record uses, and its own end.
+    /// The releases that the record uses, and the time at which the record ended, if it has.
     fn uses(&self) -> Uses {
         Uses::default()
     }
@@ -408,24 +409,24 @@ pub enum TablesError {
     /// The store failed.
     #[error("failed to {tried} {table}: {cause}", table = table.name())]
     Failed {
-        /// `read` or `write`.
+        /// The operation that failed: `read` or `write`.
         tried: &'static str,
         table: Table,
         /// Message of the store.
         cause: String,
     },
-    /// There are more records than one scan returns: a caller that wants them all uses
+    /// The range has more records than one scan returns. A caller that needs all of them uses
     /// [`ReadTables::for_each`].
     #[error("{table} has more than {most} records to scan at once; this is a defect, please report it", table = table.name(), most = SCAN_RECORDS_MAX)]
     TooMany { table: Table },
-    /// Nobody waits for the answer any more. Only reads for requests end so, never those of
-    /// commands.
+    /// The client no longer waits for the answer. Only reads for API requests fail in this way,
+    /// never reads for commands.
     #[error("the request that this read was for is gone")]
     Abandoned,
 }
 
-/// The most records that one scan returns. Where there are more, a scan that asks for so many fails
-/// instead of leaving some out.
+/// Maximum number of records that one scan returns. A scan with this limit fails if there are more
+/// records, instead of leaving some out.
 pub const SCAN_RECORDS_MAX: usize = 100_000;
 
 /// Number of records that [`ReadTables::for_each`] reads at a time.
@@ -436,7 +437,7 @@ const PAGE_RECORDS: usize = 1000;
 pub struct Scan {
     /// Parts with which the keys begin.
     pub prefix: Key,
-    /// Key after which the range begins, or before which if it is read `backwards`.
+    /// The range begins after this key, or before it if the range is read `backwards`.
     pub after: Option<Key>,
     /// Whether the last record comes first.
     pub backwards: bool,
@@ -453,7 +454,7 @@ impl Scan {
         Self { prefix, ..Self::default() }
     }
 
-    /// Begins after `key`, such as the last one of the page before.
+    /// Starts the range after `key`, such as the last key of the previous page.
     pub fn after(mut self, key: Key) -> Self {
         self.after = Some(key);
         self
@@ -491,7 +492,8 @@ pub trait ReadTables {
         }
     }
 
-    /// Calls `each` with every record, of which at most a thousand are in memory at a time.
+    /// Calls `each` with every record in the range. At most a thousand records are in memory at a
+    /// time.
     fn for_each<R: Record>(
         &self,
         mut scan: Scan,
@@ -508,7 +510,7 @@ pub trait ReadTables {
     }
 }
 
-/// Write access to state. Reads return what was written before.
+/// Write access to state. Reads see all earlier writes.
 pub trait Tables: ReadTables {
     /// Writes `record`, replacing the one with the same key.
     fn put<R: Record>(&mut self, record: &R) -> Result<(), TablesError>;

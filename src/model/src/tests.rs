@@ -31,7 +31,7 @@ use crate::{
     wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX},
 };
 
-/// Asserts that each of the `names` is read as the value that is shown by it.
+/// Asserts that each of `names` deserializes to a value whose name is the same text.
 fn assert_read_back<T: DeserializeOwned>(name_of: fn(T) -> &'static str, names: &str) {
     for name in names.split(' ') {
         assert_eq!(name_of(serde_json::from_value(name.into()).unwrap()), name);
@@ -87,8 +87,8 @@ fn no_two_tables_share_a_column_family() {
     assert_eq!(BTreeSet::from(Table::ALL.map(Table::name)).len(), Table::ALL.len());
 }
 
-/// During an upgrade a sender keeps to the limit of its own version, and a receiver enforces that
-/// of another.
+/// During an upgrade, the sender and the receiver of a message run different versions, and each
+/// applies its own limit. The limits must therefore not change.
 #[test]
 fn limits_of_messages_are_those_that_other_versions_expect() {
     let bytes = [FRAME_BYTES_MAX, ROUTES_BYTES_MAX, LOG_BATCH_BYTES, REPORT_BYTES_MAX];

@@ -1,5 +1,4 @@
-//! Quantities that people write as `30m`, `4GiB` or `10%` and that state keeps as whole numbers.
-//! Knows nothing of the entities that use them.
+//! Quantities that people write as `30m`, `4GiB` or `10%`, and that state stores as whole numbers.
 
 use std::{fmt, str::FromStr};
 
@@ -90,12 +89,12 @@ impl fmt::Display for Millis {
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The time that passed since `earlier`, or zero if that is later.
+    /// The time that has passed since `earlier`, or zero if `earlier` is later than this time.
     pub fn since(self, earlier: Timestamp) -> Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// The time `duration` later, or the last one that can be represented.
+    /// The time `duration` later, saturating at the largest timestamp.
     pub fn plus(self, duration: Millis) -> Self {
         Self(self.0.saturating_add(duration.0))
     }

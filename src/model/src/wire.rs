@@ -27,8 +27,8 @@ pub const FRAME_BYTES_MAX: usize = 4 << 20;
 /// The largest frame with routes for a gateway, in bytes: enough for 200,000 instances.
 pub const ROUTES_BYTES_MAX: usize = 64 << 20;
 
-/// Interval between heartbeats of a server to each agent, which answers them, and of a gateway to
-/// its server.
+/// Interval at which a server sends heartbeats to each agent, and a gateway to its server. Agents
+/// answer each heartbeat.
 pub const HEARTBEAT_EVERY: Millis = Millis::from_secs(10);
 
 /// Time without a frame after which either side closes the session.
@@ -46,7 +46,7 @@ pub const fn is_accepted(machine: u16, server: u16) -> bool {
     machine == server || machine == server.saturating_sub(1)
 }
 
-/// Messages of an agent.
+/// Messages from an agent to its server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant)] // one hello a session: a box would only cost an allocation
 pub enum AgentToServer {
@@ -61,11 +61,12 @@ pub enum AgentToServer {
         /// The newest report on each pipeline that changed.
         reports: Vec<Report>,
     },
-    /// News about the artifacts that the agent fetches. It is not acknowledged, and not repeated
-    /// when it is lost.
+    /// Progress of the artifacts that the agent fetches. This message is not acknowledged, and is
+    /// not sent again if it is lost.
     Fetched(Vec<FetchReport>),
-    /// The agent is alive: its answer to each [`ServerToAgent::Heartbeat`]. So the heartbeats of a
-    /// fleet arrive together, and a server wakes up for all of them at once instead of for each.
+    /// The agent's answer to each [`ServerToAgent::Heartbeat`]. Because agents answer instead of
+    /// using their own timers, a fleet's heartbeats arrive together, and the server wakes up once
+    /// for all of them.
     Heartbeat,
 }
 
@@ -77,55 +78,60 @@ pub struct AgentHello {
     pub version: u16,
     /// Properties of its target.
     pub info: TargetInfo,
-    /// Id from its data folder. Of two agents for one target the second is refused.
+    /// The id from the agent's data directory. If two agents claim the same target, the second is
+    /// refused.
     pub agent: AgentId,
-    /// Grows with each start of this agent, kept on its disk. Orders its reports across restarts.
+    /// A counter on the agent's disk that grows with each start. It orders the agent's reports
+    /// across restarts.
     pub incarnation: u64,
-    /// State version of the desired state that it follows.
+    /// Version of the desired state that the agent follows.
     pub following: StateVersion,
-    /// [`DesiredTarget::hash`] of that state; `None` when it follows none. A server that would send
-    /// the same sends nothing.
+    /// [`DesiredTarget::hash`] of the desired state that the agent follows, or `None` if it follows
+    /// none. If the server's desired state has the same hash, the server does not send it.
     pub desired_hash: Option<Digest>,
-    /// [`DesiredTarget::assigned_by`] of that state. A server sends it again where a rollout
-    /// assigned the same releases anew, so that the agent's reports answer the new step.
+    /// [`DesiredTarget::assigned_by`] of the desired state that the agent follows. If a rollout has
+    /// assigned the same releases again, the server resends the state, so that the agent's reports
+    /// answer the new step.
     pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
-    /// [`ReportsHash`] of the newest report on every pipeline. A server that recorded the same
-    /// needs none of them again.
+    /// [`ReportsHash`] of the newest report on every pipeline. If the server has recorded reports
+    /// with the same hash, the agent need not send them again.
     pub reports_hash: ReportsHash,
-    /// Sequence number of the message with which a server that did not record the same has all of
-    /// them. Its target counts as connected from then on at the earliest, so that no rollout judges
-    /// it by older reports: see [`ReturningAgent`](crate::fleet::ReturningAgent).
+    /// Sequence number of the message that completes the agent's reports, for a server whose
+    /// recorded reports differ from `reports_hash`. The target does not count as connected before
+    /// that message, so that no rollout judges it by older reports: see
+    /// [`ReturningAgent`](crate::fleet::ReturningAgent).
     #[serde(default)]
     pub reports_sequence: u64,
 }
 
-/// Messages of a server to an agent.
+/// Messages from a server to an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerToAgent {
     /// The first frame: the session is open.
     Welcome {
-        /// Whether state has the reports of the agent's `reports_hash`. If not, the agent reports
-        /// on every pipeline anew.
+        /// Whether the reports in state match the agent's `reports_hash`. If not, the agent reports
+        /// on every pipeline again.
         reports_known: bool,
     },
     /// The desired state of the target. Sent when it differs from the one that the agent follows.
     Desired(DesiredTarget),
-    /// The same, when some of it is as in the session's message before; in the first, as in the
-    /// state of the hello's `desired_hash`.
+    /// The desired state, sent as a difference from the previous desired state of this session. The
+    /// first one in a session is relative to the state that the hello's `desired_hash` names.
     DesiredChange(Box<DesiredChange>),
-    /// The artifacts to fetch, and from whom. An agent with a peer key gets this at the start of
-    /// each session and whenever it changes, ahead of the desired state that needs it.
+    /// The artifacts to fetch, and the sources to fetch them from. An agent with a peer key gets
+    /// this plan at the start of each session and whenever it changes, before the desired state
+    /// that needs it.
     Distribution(DistributionPlan),
     /// All reports up to this sequence number are applied.
     Acknowledged {
-        /// Sequence number of the agent's own incarnation.
+        /// A sequence number within the agent's current incarnation.
         sequence: u64,
     },
-    /// Every gateway obeys routes that take the reports up to this sequence number into account,
-    /// also after a restart. Instances that those reports no longer show as serving may drain. Sent
-    /// only after [`ServerToAgent::Acknowledged`] for them.
+    /// Every gateway has applied routes that reflect the reports up to this sequence number, and
+    /// will still do so after a restart. Instances that those reports no longer show as serving may
+    /// now drain. Sent only after [`ServerToAgent::Acknowledged`] for the same reports.
     Routed {
-        /// Sequence number of the agent's own incarnation.
+        /// A sequence number within the agent's current incarnation.
         sequence: u64,
     },
     /// The open runs of tasks that are assigned to the target. Sent when they change.
@@ -133,15 +139,15 @@ pub enum ServerToAgent {
     /// The flags of one deployment of the target, as of `state_version`. Sent at the start of each
     /// session and whenever they change.
     Flags { state_version: StateVersion, values: Arc<FlagValues> },
-    /// Somebody wants to read the output of services.
+    /// Requests a page of the services' output.
     ReadLogs(Box<LogRequest>),
     /// The server is alive and the desired state has not changed.
     Heartbeat,
-    /// The server refuses this agent. Trying again without a change is of no use.
+    /// The server refuses this agent. Retrying does not help until the cause is fixed.
     Refused(Refusal),
     /// The server is overloaded or about to stop.
     Busy {
-        /// Least time to wait before the next try, at any server.
+        /// Minimum time to wait before connecting again, to any server.
         retry_after: Millis,
     },
 }
@@ -149,7 +155,7 @@ pub enum ServerToAgent {
 /// Why a server refuses an agent or a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Another agent for this target is connected, or was less than
+    /// Another agent for this target is connected, or was connected less than
     /// [`TARGET_GRACE`](crate::fleet::TARGET_GRACE) ago.
     NameInUse {
         /// Address of the other agent.
@@ -166,11 +172,11 @@ pub enum Refusal {
         /// [`PROTOCOL_VERSION`] of the server.
         server: u16,
     },
-    /// It follows a later state than the cluster ever had: a backup was restored, or the cluster
-    /// was founded anew, and an admin has to begin a new generation of it
+    /// The machine follows a later state than the cluster has ever had. Either a backup was
+    /// restored or the cluster was founded again. An admin has to begin a new generation
     /// ([`BeginGeneration`](crate::command::ClusterAction::BeginGeneration)).
     AheadOfCluster { following: StateVersion, cluster: StateVersion },
-    /// The rules reject its [`TargetInfo`].
+    /// The rules reject the agent's [`TargetInfo`].
     Rejected {
         /// Code of the [`Rejection`](crate::rejection::Rejection).
         code: String,

@@ -1,5 +1,5 @@
-//! Connections from other servers. Anybody may connect, so what happens before a certificate is
-//! accepted has bounds of its own.
+//! Accepts connections from other servers. Anybody can connect, so connections have their own
+//! limits until their certificate is accepted.
 
 use std::{
     cmp::Reverse,
@@ -30,8 +30,8 @@ use crate::{
     wire::{self, Body, PeerStream},
 };
 
-/// Most connections that have not shown the certificate of a server. See [`eviction_index`] for one
-/// more.
+/// Maximum number of connections that have not yet shown a server's certificate. Beyond that,
+/// [`eviction_index`] chooses one to close.
 const STRANGERS_MAX: usize = 128;
 /// Delay after a failed accept, such as for too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ pub(crate) type Handler =
     Arc<dyn Fn(u64, Incoming) -> BoxFuture<'static, io::Result<Body>> + Send + Sync>;
 type MeshHandler = Arc<dyn Fn(u64, PeerStream) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The receivers of requests and connections.
+/// The registered handlers for requests and connections.
 #[derive(Default)]
 pub(crate) struct Handlers {
     pub methods: BTreeMap<&'static str, Handler>,
@@ -51,13 +51,13 @@ pub(crate) struct Handlers {
 pub(crate) struct Acceptor {
     pub authenticator: Arc<dyn Authenticator>,
     pub handlers: RwLock<Handlers>,
-    /// Carry all connections but those of consensus, whoever opens them: later requests share a
-    /// connection with the first.
+    /// The threads that run all connections except those of consensus. A connection does not run on
+    /// the threads of the caller that opens it, because later requests share it.
     pub general_threads: Handle,
 }
 
 impl Acceptor {
-    /// Accepts until it is dropped, which ends all connections.
+    /// Accepts connections until this future is dropped, which also ends all connections.
     pub async fn run(self: Arc<Self>, listener: TcpListener) -> Infallible {
         let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
         let mut strangers = VecDeque::<(IpAddr, AbortHandle)>::new();
@@ -91,7 +91,7 @@ impl Acceptor {
         }
     }
 
-    /// The threads that carry connections of `protocol`.
+    /// The threads that run connections of `protocol`.
     pub fn threads(&self, protocol: &[u8]) -> Handle {
         let consensus = self.handlers(|handlers| handlers.consensus_threads.clone());
         consensus
@@ -103,8 +103,8 @@ impl Acceptor {
         read(&self.handlers.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Finds out which server connects. Whoever passes the handshake and is none gets the reason
-    /// for each request.
+    /// Completes the handshake and identifies the connecting server. A client that passes the
+    /// handshake but is not a server of the cluster gets the reason in answer to each request.
     async fn admit(self: Arc<Self>, socket: TcpStream) -> io::Result<(u64, PeerStream)> {
         sockets::prepare(&socket, wire::SILENCE_MAX)?;
         let mut config = self.authenticator.server_config();
@@ -172,9 +172,11 @@ impl Acceptor {
     }
 }
 
-/// The position of the connection that gives way, among those from `addresses`, the oldest first:
-/// the oldest of the sender who has the most. So neither silent connections nor a flood of new ones
-/// keep a server out. An IPv6 sender has a whole /64.
+/// Chooses the connection to evict, and returns its position in `addresses`, which lists the oldest
+/// connection first.
+///
+/// The choice is the oldest connection of the sender that has the most. Neither silent connections
+/// nor a flood of new ones can therefore keep a server out. A whole IPv6 /64 counts as one sender.
 fn eviction_index(addresses: impl Iterator<Item = IpAddr>) -> usize {
     let mut senders = BTreeMap::new();
     for (position, address) in addresses.enumerate() {

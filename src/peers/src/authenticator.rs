@@ -1,4 +1,4 @@
-//! The certificates of this server, and its judgment of those of others.
+//! The interface for this server's certificates, and for checking those of other servers.
 
 use std::net::IpAddr;
 
@@ -7,21 +7,22 @@ use rustls::{
     pki_types::{CertificateDer, ServerName},
 };
 
-/// Proves this server to others and checks theirs. Asked for each connection, so certificates may
-/// change at any time.
+/// Authenticates this server to others, and checks their certificates. It is consulted for each
+/// connection, so certificates may change at any time.
 pub trait Authenticator: Send + Sync + 'static {
-    /// TLS for accepted connections. Demands a certificate and proof of its key, whoever signed it:
-    /// only [`identify`](Self::identify) decides who is let in.
+    /// TLS configuration for accepted connections. It requires a certificate and proof of its key,
+    /// but accepts any signer: only [`identify`](Self::identify) decides who is admitted.
     fn server_config(&self) -> ServerConfig;
 
-    /// TLS for connections to other servers, and a name, which rustls requires and nobody compares.
+    /// TLS configuration for connections to other servers, and a server name. rustls requires the
+    /// name, but it is never checked.
     fn client_config(&self) -> (ClientConfig, ServerName<'static>);
 
-    /// The id of the server whose certificate passed the handshake. Asked again each second while
-    /// the connection lasts.
+    /// Returns the id of the server whose certificate passed the handshake. Called again each
+    /// second while the connection lasts.
     ///
     /// # Errors
-    /// A sentence for the other side, when the certificate is not, or no longer, that of a server
-    /// of this cluster.
+    /// When the certificate is not, or no longer, that of a server of this cluster. The error is a
+    /// sentence for the other side.
     fn identify(&self, chain: &[CertificateDer<'static>], address: IpAddr) -> Result<u64, String>;
 }

@@ -18,7 +18,7 @@ use crate::{
     wire::{self, Body, PeerStream},
 };
 
-/// A server to connect to, and the purpose.
+/// A server to connect to, and the purpose of the connection.
 pub(crate) struct Destination {
     pub server: u64,
     pub address: String,
@@ -55,7 +55,7 @@ impl Destination {
         }
     }
 
-    /// Opens HTTP/2. The future carries the requests until the connection ends.
+    /// Opens an HTTP/2 connection. The returned future drives the connection until it ends.
     async fn open(&self) -> Result<(SendRequest<Body>, impl Future<Output = ()>), PeerError> {
         let stream = self.connect().await?;
         let identify = wire::identifier(&*self.authenticator, &stream)
@@ -80,8 +80,8 @@ impl Destination {
     }
 }
 
-/// A connection that is open or being opened. A request that gives up does not end the attempt: the
-/// next one may find it open.
+/// A connection that is open or being opened. Canceling a request does not cancel the attempt to
+/// connect, so the next request may find the connection open.
 #[derive(Clone)]
 pub(crate) struct Connection {
     address: Arc<str>,
@@ -109,7 +109,7 @@ impl Connection {
         }
     }
 
-    /// Whether it leads to `address` and has not failed.
+    /// Whether the connection leads to `address` and has not failed.
     pub fn is_usable(&self, address: &str) -> bool {
         let opened = self.opened.clone().now_or_never();
         *self.address == *address

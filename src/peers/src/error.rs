@@ -3,13 +3,13 @@
 /// Why a request to another server has no answer.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum PeerError {
-    /// Nothing was sent.
+    /// No connection could be opened, so nothing was sent.
     #[error("failed to connect to server {server}: {cause}")]
     Unreachable { server: u64, cause: String },
-    /// It does not accept this server's certificate.
+    /// The other server does not accept this server's certificate.
     #[error("server {server} refuses this server: {reason}")]
     Refused { server: u64, reason: String },
-    /// It is starting, stopping, or of a version that lacks the method.
+    /// The other server is starting or stopping, or runs a version that lacks the method.
     #[error("server {server} does not answer `{method}`")]
     Unsupported { server: u64, method: &'static str },
     #[error("server {server} did not answer `{method}` in time")]

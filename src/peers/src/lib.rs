@@ -1,11 +1,11 @@
-//! The peer port: calls, streams and the mesh's connections between servers, over TLS with
-//! certificates on both sides. Must not know what they say, nor when to try again.
+//! The peer port: calls, streams and the mesh's connections between servers, over mutual TLS. This
+//! crate only transports messages. Their meaning and any retries are up to its callers.
 //!
 //! - `method`: the name, types and limits of a request, which both sides share
 //! - `peers`: the handle that sends requests and registers their handlers
 //! - `dial`, `accept`: connections to and from other servers
-//! - `authenticator`: the certificates, which the role supplies
-//! - `wire`: requests and answers as bodies of HTTP/2
+//! - `authenticator`: the interface for certificates, which the server role implements
+//! - `wire`: requests and answers as HTTP/2 bodies
 
 mod accept;
 mod authenticator;

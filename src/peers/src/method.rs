@@ -14,7 +14,8 @@ pub enum Channel {
     Bulk,
 }
 
-/// A kind of request `Q` with the answer `A`: a constant of the crate that sends and answers it.
+/// A kind of request, with the request type `Q` and the answer type `A`. The crate that sends and
+/// answers the request defines it as a constant.
 pub struct Method<Q, A> {
     pub(crate) name: &'static str,
     pub(crate) channel: Channel,
@@ -24,8 +25,8 @@ pub struct Method<Q, A> {
 }
 
 impl<Q, A> Method<Q, A> {
-    /// A method with a `name` such as `raft/vote`, 5 s for its answer, and 1 MiB for each of
-    /// request and answer.
+    /// Creates a method with a `name` such as `raft/vote`. By default the timeout is 5 s, and the
+    /// request and the answer may each have 1 MiB.
     pub const fn new(name: &'static str, channel: Channel) -> Self {
         Self {
             name,
@@ -36,13 +37,14 @@ impl<Q, A> Method<Q, A> {
         }
     }
 
-    /// Sets the time from the call to the answer. Bytes that follow the answer may take longer.
+    /// Sets the timeout from the call to the answer. Streamed bytes that follow the answer may take
+    /// longer.
     pub const fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Sets the most bytes of an encoded request or answer. Bytes that follow them are not counted:
-    /// their reader bounds them.
+    /// Sets the maximum size in bytes of an encoded request or answer. Streamed bytes that follow
+    /// are not counted, so their reader must limit them.
     pub const fn bytes_max(self, bytes_max: usize) -> Self {
         Self { bytes_max, ..self }
     }

@@ -1,4 +1,4 @@
-//! The handle with which a server asks the others and answers them.
+//! The handle with which a server calls other servers and answers their calls.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use crate::{
     wire::{self, Body, ByteStream, PeerStream},
 };
 
-/// Most bytes of the reason of a failure.
+/// Maximum length of a failure's reason, in bytes.
 const REASON_BYTES_MAX: usize = 4096;
 
 /// The other servers of the cluster. Cheap to clone.
@@ -35,11 +35,11 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// The peers of server `id`: none, until [`set_addresses`](Self::set_addresses). The caller's
-    /// runtime carries their connections.
+    /// Creates the handle for server `id`. It knows no other server until
+    /// [`set_addresses`](Self::set_addresses) is called. Connections run on the caller's runtime.
     ///
     /// # Panics
-    /// Outside a runtime of tokio.
+    /// When called outside a tokio runtime.
     pub fn new(id: u64, authenticator: Arc<dyn Authenticator>) -> Self {
         let acceptor = Arc::new(Acceptor {
             authenticator,
@@ -70,7 +70,7 @@ impl Peers {
         self.addresses.borrow().keys().copied().filter(|server| *server != self.id).collect()
     }
 
-    /// Replaces the members. Consensus is the one caller.
+    /// Replaces the members and their addresses. Only consensus calls this.
     pub fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
         self.connections
             .lock()
@@ -79,8 +79,8 @@ impl Peers {
         self.addresses.send_if_modified(|known| std::mem::replace(known, addresses) != *known);
     }
 
-    /// Dials `server` at the `address` that it gave itself. Agreeing on a new address may take the
-    /// vote of the one that moved.
+    /// Dials `server` at the new `address` that it has announced, before the membership has that
+    /// address. Committing the new address may need the vote of the server that moved.
     pub fn redirect(&self, server: u64, address: String) {
         let members = self.addresses.borrow().clone();
         let mut redirects = self.redirects.lock().unwrap_or_else(PoisonError::into_inner);
@@ -89,13 +89,13 @@ impl Peers {
             .retain(|server, address| members.get(server).is_some_and(|agreed| agreed != address));
     }
 
-    /// Has `threads` carry the connections of [`Channel::Consensus`] and run their handlers.
+    /// Runs the connections of [`Channel::Consensus`] and their handlers on `threads`.
     pub fn set_consensus_threads(&self, threads: Handle) {
         self.handlers().consensus_threads = Some(threads);
     }
 
-    /// Answers other servers until `stop` completes. Then ends their connections and drops all
-    /// handlers, with what they hold.
+    /// Answers other servers until `stop` completes. Then closes their connections, and drops all
+    /// handlers together with the state that they hold.
     pub async fn serve(&self, listener: TcpListener, stop: impl Future<Output = ()>) {
         tokio::select! {
             never = Arc::clone(&self.acceptor).run(listener) => match never {},
@@ -105,8 +105,8 @@ impl Peers {
         drop(handlers);
     }
 
-    /// Has `handler` answer `method`, given the id of the server that asks. Its future is dropped
-    /// when that server gives up.
+    /// Registers `handler` to answer `method`. The handler receives the id of the calling server,
+    /// and its future is dropped if that server cancels the request.
     pub fn answer<Q, A, F>(
         &self,
         method: &Method<Q, A>,
@@ -121,7 +121,8 @@ impl Peers {
         });
     }
 
-    /// Like [`answer`](Self::answer), with bytes after the request and after the answer.
+    /// Like [`answer`](Self::answer), but a stream of bytes follows both the request and the
+    /// answer.
     pub fn answer_stream<Q, A, F>(
         &self,
         method: &Method<Q, A>,
@@ -149,7 +150,7 @@ impl Peers {
     /// Sends a request once and waits for the answer.
     ///
     /// # Errors
-    /// When there is none within the method's time-out.
+    /// When no answer arrives within the method's timeout.
     pub async fn call<Q, A>(
         &self,
         server: u64,
@@ -163,11 +164,11 @@ impl Peers {
         Ok(self.send(server, method, wire::encode(request, None, method.bytes_max)).await?.0)
     }
 
-    /// Like [`call`](Self::call), with bytes after the request and after the answer. Both may flow
-    /// at the same time.
+    /// Like [`call`](Self::call), but a stream of bytes follows both the request and the answer.
+    /// Both streams may flow at the same time.
     ///
     /// # Errors
-    /// When the answer does not begin within the method's time-out.
+    /// When the answer does not begin within the method's timeout.
     pub async fn stream<Q, A>(
         &self,
         server: u64,
@@ -182,10 +183,10 @@ impl Peers {
         self.send(server, method, wire::encode(request, Some(bytes), method.bytes_max)).await
     }
 
-    /// Opens a connection whose bytes are the caller's.
+    /// Opens a raw connection, over which the caller speaks its own protocol.
     ///
     /// # Errors
-    /// When `server` cannot be reached, or does not prove itself.
+    /// When `server` cannot be reached, or fails to authenticate.
     pub async fn connect_mesh(&self, server: u64) -> Result<PeerStream, PeerError> {
         self.destination(server, wire::MESH)?.connect().await
     }

@@ -1,4 +1,4 @@
-//! Servers on loopback with certificates of their own, for tests of what speaks over the peer port.
+//! Servers on loopback with their own certificates, for tests of code that uses the peer port.
 #![allow(clippy::unwrap_used)]
 
 use std::{
@@ -28,12 +28,12 @@ pub struct Network {
 
 struct Keys {
     by_server: BTreeMap<u64, CertifiedKey<KeyPair>>,
-    /// Pairs of a server and one that it refuses.
+    /// Pairs of a server and another server that it refuses.
     refused: Mutex<BTreeSet<(u64, u64)>>,
 }
 
 impl Network {
-    /// Makes ports and certificates for `count` servers, none of which runs.
+    /// Creates ports and certificates for `count` servers, without starting any of them.
     pub fn new(count: u64) -> Self {
         let by_server = (1..=count)
             .map(|id| (id, rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap()))
@@ -69,18 +69,18 @@ impl Network {
         peers
     }
 
-    /// Makes server `id` silent, as a machine that is off.
+    /// Makes server `id` stop responding, like a machine that is switched off.
     pub fn stop(&self, id: u64) {
         self.running.lock().unwrap().remove(&id);
     }
 
-    /// Closes the port of server `id` for good, as that of a process that was killed.
+    /// Closes the port of server `id` permanently, as if its process had been killed.
     pub fn close(&mut self, id: u64) {
         self.stop(id);
         self.listeners.remove(&id);
     }
 
-    /// Has `server` refuse `other`, which cuts them apart within a second.
+    /// Makes `server` refuse `other`, which disconnects them within a second.
     pub fn refuse(&self, server: u64, other: u64) {
         self.keys.refused.lock().unwrap().insert((server, other));
     }

@@ -1,5 +1,6 @@
-//! Requests and answers as bodies of HTTP/2: four bytes of length, a message in MessagePack, then
-//! any bytes. The protocol name of the TLS handshake says what a connection is for.
+//! Encodes requests and answers as HTTP/2 bodies: a four-byte length, a message in MessagePack, and
+//! then any streamed bytes. The protocol name in the TLS handshake (ALPN) says what a connection is
+//! for.
 
 use std::{io, os::fd::AsFd as _, time::Duration};
 
@@ -16,21 +17,22 @@ pub(crate) const HTTP2: &[u8] = b"h2";
 pub(crate) const CONSENSUS: &[u8] = b"swell-consensus";
 pub(crate) const MESH: &[u8] = b"swell-mesh";
 
-/// Time for connecting and for the handshake.
+/// Timeout for connecting and for the handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of pings, and of checks of the other side's certificate.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Time after which a connection whose other side does not answer is given up.
+/// Time after which a connection is closed if the other side does not answer.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// Most requests under way on a connection; further ones wait.
+/// Maximum number of requests in flight on one connection. Further requests wait.
 pub(crate) const STREAMS_MAX: u32 = 512;
 /// Bytes of a stream that are buffered for a reader.
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
-/// Enough for all streams, so that readers that stall keep no other waiting.
+/// The flow-control window of a connection. It is large enough for all streams, so that a stalled
+/// reader does not block other streams.
 pub(crate) const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
 
-/// Bytes that follow a request or an answer. An error on the sender's side is one on the reader's
-/// too.
+/// A stream of bytes that follows a request or an answer. An error on the sender's side also
+/// appears as an error on the reader's side.
 pub type ByteStream = stream::BoxStream<'static, io::Result<Bytes>>;
 
 /// A connection with another server.
@@ -89,8 +91,8 @@ fn within(bytes: usize, bytes_max: usize) -> io::Result<usize> {
     Ok(bytes)
 }
 
-/// Returns a check that says who is on the other side of `stream` at the time at which it is
-/// called.
+/// Returns a function that identifies the server on the other side of `stream`. Each call checks
+/// the certificate again.
 pub(crate) fn identifier<'a>(
     authenticator: &'a dyn Authenticator,
     stream: &PeerStream,
@@ -111,7 +113,7 @@ pub(crate) async fn until_refused(identify: impl Fn() -> Result<u64, String>) {
     }
 }
 
-/// Lets the threads of the caller watch the socket, instead of those that accepted it.
+/// Registers the socket with the caller's runtime, instead of with the runtime that accepted it.
 pub(crate) fn watch_here(stream: &mut PeerStream) -> io::Result<()> {
     let socket = stream.get_mut().0;
     *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;

@@ -1,5 +1,5 @@
-//! The appends of one stream to a follower: when it hears of commits, and which of its answers
-//! count. Knows nothing of the network.
+//! Tracks the appends in one replication stream to a follower. Decides when the follower is sent a
+//! new commit index, and which of its answers are passed to openraft.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -8,19 +8,19 @@ use tokio::time::Instant;
 
 use crate::types::{Entry, LogId, Types};
 
-/// A follower hears of commits no more often than this, unless a server waits for one. It then
-/// applies many entries in one batch, and needs no second message for each. Heartbeats, and so
-/// linearizable reads, always carry the commit.
+/// Minimum interval between commit updates to a follower, unless a server waits for a commit. The
+/// follower then applies many entries in one batch, and needs no second message for each entry.
+/// Heartbeats, and therefore linearizable reads, always carry the commit.
 const COMMIT_EVERY: Duration = Duration::from_millis(10);
 
-/// What was sent to a follower.
+/// The record of the appends that were sent to one follower.
 #[derive(Default)]
 pub struct Appends {
     /// The entry at which each unanswered append ends, oldest first.
     unanswered: VecDeque<Option<LogId>>,
     /// The entry at which the newest append ends.
     last: Option<LogId>,
-    /// The newest entry for whose commit another server may wait.
+    /// The newest entry whose commit another server may be waiting for.
     awaited: Option<LogId>,
     /// The newest commit that was sent, and when.
     committed: Option<(LogId, Instant)>,
@@ -37,13 +37,13 @@ impl Appends {
         self.last.next_index()
     }
 
-    /// Until when commits are withheld; `None` where the next may go at once.
+    /// The time until which commits are withheld, or `None` if the next commit may be sent at once.
     pub fn withheld_until(&self, now: Instant) -> Option<Instant> {
         let (committed, at) = self.committed?;
         Some(at + COMMIT_EVERY).filter(|until| now < *until && self.awaited <= Some(committed))
     }
 
-    /// Notes that `request` is sent, and returns the commit that goes with it.
+    /// Records that `request` is being sent, and returns the commit to send with it.
     pub fn send(&mut self, request: &AppendEntriesRequest<Types>, now: Instant) -> Option<LogId> {
         self.awaited = request
             .entries
@@ -53,8 +53,8 @@ impl Appends {
             .or(self.awaited);
         self.last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         self.unanswered.push_back(self.last);
-        // openraft offers each commit once. It is withheld only while a sent entry is uncommitted,
-        // whose commit will follow.
+        // openraft offers each commit only once. A commit is therefore withheld only while a sent
+        // entry is uncommitted, since a later commit is then certain to follow.
         let is_withheld = self.withheld_until(now).is_some() && request.leader_commit < self.last;
         let is_new = |commit: &LogId| self.committed.is_none_or(|(sent, _)| sent < *commit);
         if let Some(commit) = request.leader_commit.filter(|commit| !is_withheld && is_new(commit))
@@ -64,18 +64,20 @@ impl Appends {
         self.committed.map(|(commit, _)| commit)
     }
 
-    /// Notes that the oldest append was answered, and returns whether a success may be passed on.
+    /// Records that the oldest append was answered, and returns whether a success may be passed on
+    /// to openraft.
     ///
-    /// openraft takes a success for the answer to every append that ends at the same entry, also to
-    /// a later one without entries. An answer that was long on its way would so confirm, for a
-    /// linearizable read, a leadership that has ended since.
+    /// openraft treats a success as the answer to every append that ends at the same entry,
+    /// including a later append without entries. A long-delayed answer could thus confirm, for a
+    /// linearizable read, a leadership that has since ended.
     pub fn answer(&mut self) -> bool {
         self.unanswered.pop_front() != self.unanswered.front().copied()
     }
 }
 
-/// Whoever proposed an entry takes the answers from its own state machine, and nobody but the
-/// leader waits for the leader's own commands.
+/// Whether another server may wait for the commit of `entry`. A server that proposes an entry takes
+/// the answers from its own state machine, so it needs the commit. Only the leader waits for the
+/// leader's own commands.
 fn is_awaited(entry: &Entry) -> bool {
     !matches!(&entry.payload, EntryPayload::Normal(group) if !group.is_forwarded())
 }
@@ -99,7 +101,7 @@ mod tests {
         Some(LogId::new_term_index(1, index))
     }
 
-    /// An append after the entry `previous`, with an entry if it has a `proposer`.
+    /// An append that follows the entry `previous`. It carries one entry if `proposer` is set.
     fn request(
         previous: u64,
         proposer: Option<u64>,

@@ -1,6 +1,6 @@
-//! Fills the folder of a server that never ran as if it had applied many log entries: for
-//! benchmarks that begin with a history. Nothing is synced before the end, and a folder that was
-//! not finished is of no use.
+//! Fills the data directory of a new server as if the server had applied many log entries.
+//! Benchmarks use this to begin with a long history. Nothing is synced before the end, so an
+//! unfinished directory is unusable.
 
 use std::path::Path;
 
@@ -23,7 +23,7 @@ use swell_storage::{
     state::Applied,
 };
 
-/// The folder of one server, and how far its history has come.
+/// The data directory of one server, and how far its history has been filled.
 pub struct BulkFolder {
     log: RaftLog,
     state: StateStore,
@@ -33,10 +33,11 @@ pub struct BulkFolder {
 }
 
 impl BulkFolder {
-    /// Begins in `data_dir`, which holds no server's data yet. `node`: the number of the server.
+    /// Begins a history in `data_dir`, which must not hold a server's data yet. `node` is the id of
+    /// the server.
     ///
     /// # Errors
-    /// When the folder may not be written.
+    /// When the directory cannot be written.
     pub fn create(data_dir: &Path, node: u64) -> Result<Self, Error> {
         let log = RaftLog::open(&data_dir.join(LOG))?;
         let (state, events) =
@@ -49,15 +50,16 @@ impl BulkFolder {
         self.state.view()
     }
 
-    /// The event log. What [`Batch`] does not write there is for the caller to keep.
+    /// The event log. [`Batch`] only returns events, so the caller appends those that it wants to
+    /// keep.
     pub fn events(&self) -> EventStore {
         self.events.clone()
     }
 
-    /// Writes what `work` does in one transaction. Some hundreds of commands are a good size.
+    /// Runs `work` in one transaction. A few hundred commands are a good size for a batch.
     ///
     /// # Errors
-    /// When a command is refused, or the folder cannot be written.
+    /// When a command is rejected, or the directory cannot be written.
     pub fn batch<T>(
         &mut self,
         work: impl FnOnce(&mut Batch<'_>) -> Result<T, RuleError>,
@@ -73,10 +75,10 @@ impl BulkFolder {
         Ok(done)
     }
 
-    /// Syncs the folder, which a server may be started on then.
+    /// Syncs the directory, so that a server can be started on it.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the directory cannot be written.
     pub async fn finish(self) -> Result<(), Error> {
         let vote = first_vote(self.node).map_err(|error| Error::Stopped(error.to_string()))?;
         self.log.save_vote(vote).await?;
@@ -89,10 +91,10 @@ impl BulkFolder {
     }
 }
 
-/// Takes a snapshot of the folder of a server that does not run, as it would.
+/// Takes a snapshot in the data directory of a stopped server, as the server itself would.
 ///
 /// # Errors
-/// When the folder is in use, or cannot be read or written.
+/// When the directory is in use, or cannot be read or written.
 pub fn take_snapshot(data_dir: &Path) -> Result<(), Error> {
     let (state, snapshots) =
         (StateStore::open(&data_dir.join(STATE))?, SnapshotStore::open(&data_dir.join(SNAPSHOTS))?);
@@ -108,23 +110,23 @@ pub struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    /// State with what was written so far.
+    /// State, including this transaction's writes so far.
     pub fn tables(&self) -> &impl ReadTables {
         &self.tx
     }
 
-    /// Carries out `command` as the next log entry and returns its events, which it does not keep.
+    /// Applies `command` as the next log entry. Returns the command's events without storing them.
     ///
     /// # Errors
-    /// When it is refused.
+    /// When the command is rejected.
     pub fn apply(&mut self, command: &Command) -> Result<(Outcome, Vec<Event>), RuleError> {
         self.index += 1;
         let applied = apply(&mut self.tx, EventSeq { index: self.index, ordinal: 0 }, command)?;
         Ok((applied.outcome, applied.events))
     }
 
-    /// Lets `count` events happen in the next log entry that no rule has a part in, as `event`
-    /// makes them of the last one's chain hash.
+    /// Adds `count` synthetic events as the next log entry, without applying any rule. `event`
+    /// builds each one from its sequence number and the chain hash of the previous event.
     ///
     /// # Errors
     /// When state cannot be written.

@@ -1,5 +1,5 @@
-//! The times that a leader gives to commands. Every server keeps reading the wall clocks of the
-//! other voters, so that it knows them when it is elected.
+//! The times with which a leader stamps commands. Every server keeps reading the wall clocks of the
+//! other voters, so that it already knows them when it is elected.
 
 use std::{
     collections::BTreeMap,
@@ -17,18 +17,18 @@ use swell_system::clock::unix_ms;
 
 use crate::consensus::Consensus;
 
-/// Interval of readings, and the longest that one may take.
+/// Interval between readings, and the timeout of each reading.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// Asks for a server's wall clock.
 pub const CLOCK: Method<(), Timestamp> =
     Method::new("raft/clock", Channel::Consensus).timeout(READ_EVERY);
 
-/// The last reading of each other voter's clock, and when it came. That of a server that is gone
-/// still counts.
+/// The last reading of each other voter's clock, and when that reading arrived. The reading of a
+/// server that no longer answers still counts.
 type Readings = BTreeMap<u64, Option<(Timestamp, Instant)>>;
 
-/// This server's clocks, and what it knows of the others.
+/// This server's clocks, and its readings of the other servers' clocks.
 pub struct Clocks {
     /// A random number for this start of the node.
     pub run: u64,
@@ -37,7 +37,7 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// Begins to read and to tell the time.
+    /// Begins to read the other servers' clocks, and to answer their requests for the time.
     pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
         let run = std::hash::BuildHasher::hash_one(
             &std::hash::RandomState::new(),
@@ -49,7 +49,7 @@ impl Clocks {
         clocks
     }
 
-    /// The wall clock of the majority, and this run's monotonic one.
+    /// The wall-clock time of the majority, and the monotonic time of this run.
     pub fn now(&self) -> (Timestamp, MonotonicTime) {
         let monotonic = MonotonicTime {
             run: self.run,
@@ -95,7 +95,7 @@ impl Clocks {
 
     async fn read(&self, consensus: &Consensus, voter: u64) {
         let asked = Instant::now();
-        // A process that was stopped finds an old answer before it notices the time-out.
+        // A process that was suspended may see an old answer before it notices the timeout.
         let wall =
             consensus.call(voter, &CLOCK, &()).await.filter(|_| asked.elapsed() <= READ_EVERY);
         let mut readings = self.readings();

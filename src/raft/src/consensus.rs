@@ -1,5 +1,6 @@
-//! The running instance of openraft, with what its callers share: who leads, and when that leader
-//! was last heard of. Holds no database, so tasks and handlers may keep it beyond a shutdown.
+//! The running instance of openraft, with the facts that its callers share: which server leads, and
+//! when that leader was last heard from. It holds no database, so tasks and handlers may keep it
+//! beyond a shutdown.
 
 use std::{
     collections::BTreeMap,
@@ -30,12 +31,13 @@ pub struct Consensus {
     pub progress: Arc<Progress>,
     pub leadership: watch::Receiver<Leadership>,
     pub in_touch: watch::Sender<bool>,
-    /// The last sign of a leader with a majority, which may be this server; at first, the start.
+    /// Time of the last contact with a leader that has a majority, which may be this server.
+    /// Initially the time at which the node started.
     last_contact: Mutex<Instant>,
 }
 
 impl Consensus {
-    /// Begins to follow the metrics of `raft`, until it ends.
+    /// Starts a task that follows the metrics of `raft` until `raft` stops.
     pub fn start(
         options: Options,
         raft: Raft,
@@ -76,7 +78,8 @@ impl Consensus {
         });
     }
 
-    /// Has `handler` answer `method` with a clone of `state`, if there is a network.
+    /// Registers `handler` to answer `method` with a clone of `state`. Does nothing on a node
+    /// without a network.
     pub fn answer<S, Q, A, F>(&self, method: &Method<Q, A>, state: &S, handler: fn(S, u64, Q) -> F)
     where
         S: Clone + Send + Sync + 'static,
@@ -90,8 +93,8 @@ impl Consensus {
         }
     }
 
-    /// Asks another server once. Replication logs who is unreachable, so the reason of a failure is
-    /// not returned.
+    /// Calls another server once. The reason for a failure is not returned, since replication
+    /// already logs unreachable servers.
     pub async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         server: u64,
@@ -113,12 +116,13 @@ impl Consensus {
             .map(|now| *now);
         match known {
             Some(Leadership { term, leader: Some(leader), .. }) => (term, leader),
-            // The node has stopped, which ends whoever waits.
+            // The node has stopped, which cancels the waiting caller.
             _ => std::future::pending().await,
         }
     }
 
-    /// Waits until there is another member, so that a single server at rest wakes up for nobody.
+    /// Waits until the cluster has another member. Periodic tasks call this so that an idle single
+    /// server does not wake up needlessly.
     pub async fn until_others(&self) {
         let Some(peers) = &self.peers else { return std::future::pending().await };
         peers
@@ -128,7 +132,7 @@ impl Consensus {
             .ok();
     }
 
-    /// Bounds `work` by the time-out of proposals, and by the life of the node.
+    /// Runs `work` until it ends, the timeout for proposals expires, or the node stops.
     pub async fn bounded<T>(&self, work: impl Future<Output = T>) -> Result<T, ProposeError> {
         if let Some(why) = self.stop_signal.stopped() {
             return Err(ProposeError::Stopped(why));
@@ -142,7 +146,7 @@ impl Consensus {
         }
     }
 
-    /// Notes a sign, `ago`, of a leader that has a majority.
+    /// Records contact, `ago` in the past, with a leader that has a majority.
     pub fn record_leader_contact(&self, ago: Duration) {
         let mut last_contact = self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
         *last_contact =
@@ -152,7 +156,7 @@ impl Consensus {
         }
     }
 
-    /// Time since the last sign of a leader that has a majority.
+    /// Time since the last contact with a leader that has a majority.
     pub fn silence(&self) -> Duration {
         self.last_contact.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
@@ -167,12 +171,13 @@ impl Consensus {
         }
     }
 
-    /// Returns whether it changed.
+    /// Sets `in_touch`, and returns whether its value changed.
     fn set_in_touch(&self, now: bool) -> bool {
         self.in_touch.send_if_modified(|before| std::mem::replace(before, now) != now)
     }
 
-    /// Tells the peers who is a member. One whose removal is not committed still is.
+    /// Publishes the members' addresses to the peers. A server remains a member until its removal
+    /// is committed.
     fn publish_addresses(&self) {
         let Some(peers) = &self.peers else { return };
         let addresses: BTreeMap<u64, String> = self.metrics(|metrics| {
@@ -209,8 +214,8 @@ impl Consensus {
                 self.publish_addresses();
             }
             if *leadership.borrow() != now {
-                // Heartbeats are ours, so openraft's timer would wake a leader for nothing. Any
-                // other server needs it for elections.
+                // This crate sends the heartbeats itself, so openraft's timer would only wake a
+                // leader needlessly. Any other server needs the timer for elections.
                 self.raft.runtime_config().tick(!now.is_leader);
                 if now.is_leader {
                     self.record_leader_contact(Duration::ZERO);
@@ -230,8 +235,8 @@ impl Consensus {
     }
 }
 
-/// Time since a majority last answered this server as its leader. `None` where it does not lead, or
-/// none has yet.
+/// Time since a majority last answered this server as its leader. `None` if this server does not
+/// lead, or if no majority has answered yet.
 pub fn since_majority(metrics: &Metrics) -> Option<Duration> {
     if metrics.state.is_leader() && metrics.membership_config.voter_ids().eq([metrics.id]) {
         return Some(Duration::ZERO);
@@ -239,8 +244,8 @@ pub fn since_majority(metrics: &Metrics) -> Option<Duration> {
     metrics.last_quorum_acked.map(|at| at.into_inner().elapsed())
 }
 
-/// Repeats `attempt` until it gives something; the caller bounds that. A new leader is ready within
-/// milliseconds, so the first pauses are short.
+/// Repeats `attempt` until it returns `Some`. The caller must set a timeout. The first pauses are
+/// short, because a new leader is ready within milliseconds.
 pub async fn retry<T, F: Future<Output = Option<T>>>(mut attempt: impl FnMut() -> F) -> T {
     let mut pause = Duration::from_millis(1);
     loop {

@@ -1,6 +1,8 @@
-//! Sends heartbeats, decides when a leader counts as gone, and answers candidates. openraft alone
-//! would wait for a lease and then for its time-out. Ending a lease early is safe, since no read
-//! trusts one (docs/adr/0021-raft-between-servers.md).
+//! Sends heartbeats, decides when a leader counts as gone, and answers candidates.
+//!
+//! On its own, openraft would wait for the leader's lease to expire and then for its election
+//! timeout. This module ends the lease early. That is safe, because no read relies on a lease
+//! (docs/adr/0021-raft-between-servers.md).
 
 use std::{
     io,
@@ -25,9 +27,10 @@ use crate::{
 pub struct Elections {
     consensus: Arc<Consensus>,
     may_campaign: AtomicBool,
-    /// Until then an earlier campaign, its own or one that it supports, has its chance.
+    /// The earliest time at which this server may campaign. Until then it leaves time for an
+    /// earlier campaign: its own, or one that it voted for.
     next_campaign: Mutex<Instant>,
-    /// The beginning of its own last campaign.
+    /// Time at which this server's last campaign began.
     campaigned: Mutex<Option<Instant>>,
 }
 
@@ -67,7 +70,7 @@ impl Elections {
     async fn watch(self: Arc<Self>) {
         let Consensus { options, raft, in_touch, .. } = &*self.consensus;
         loop {
-            // At random, so that two followers seldom campaign at once.
+            // The delay is random, so that two followers seldom campaign at once.
             tokio::time::sleep(options.heartbeat.mul_f64(0.1 + 0.4 * fastrand::f64())).await;
             self.consensus.until_others().await;
             self.consensus.check_contact();
@@ -102,14 +105,14 @@ impl Elections {
         *self.next_campaign.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + time;
     }
 
-    /// Whether no leader is known, or the one that is known is gone.
+    /// Whether no leader is known, or the known leader is gone.
     async fn is_leader_gone(&self) -> bool {
         let Some(leader) = self.consensus.leadership.borrow().leader else { return true };
         self.is_gone(leader).await
     }
 
-    /// Whether no leader was heard of for an election time-out, or a heartbeat is late and nothing
-    /// listens at the address of `leader`.
+    /// Whether `leader` is gone. That is so if no leader was heard from for an election timeout, or
+    /// if a heartbeat is late and the address of `leader` refuses connections.
     async fn is_gone(&self, leader: u64) -> bool {
         let Consensus { options, peers, .. } = &*self.consensus;
         let silence = self.consensus.silence();
@@ -129,16 +132,16 @@ impl Elections {
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// Ends the lease of the leader that this server follows, if that one is gone. Returns false
-    /// where it follows none: openraft repeats an election that failed.
+    /// Ends the lease of the leader that this server follows, if that leader is gone. Returns false
+    /// if this server follows no leader, since openraft itself repeats a failed election.
     async fn end_lease(&self) -> bool {
         let Consensus { raft, options, .. } = &*self.consensus;
-        // This waits while a vote is saved, so it may name a leader that the caller did not know
-        // yet.
+        // This call waits while a vote is being saved, so it may return a leader that the caller
+        // did not know yet.
         let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else { return false };
         let leader = vote.leader_id.voted_for;
-        // openraft ends a lease only when it hears of a transfer. One from the leader to itself has
-        // no other effect.
+        // openraft ends a lease only when it is told of a leadership transfer. A transfer from the
+        // leader to itself has no other effect.
         vote.committed
             && leader != options.node_id
             && self.is_gone(leader).await
@@ -150,8 +153,8 @@ impl Elections {
 
     async fn vote(self: Arc<Self>, candidate: u64, candidacy: Candidacy) -> Option<Ballot> {
         let Consensus { raft, stop_signal, options, .. } = &*self.consensus;
-        // Every voter had entries once. One without has lost them, and would elect a server that
-        // lacks them too.
+        // Every voter once had log entries. A voter with an empty log has lost them, and must
+        // abstain: it could otherwise elect a server that lacks them too.
         if stop_signal.stopped().is_some()
             || self.consensus.metrics(|metrics| metrics.last_log_index.is_none())
         {
@@ -164,8 +167,8 @@ impl Elections {
         } else if self.is_leader_gone().await {
             self.end_lease().await;
             let response = raft.pre_vote(request).await.ok()?;
-            // Of two equal servers that campaign at once only the lower id goes on, or each would
-            // vote for itself.
+            // If two servers with equal logs campaign at once, only the one with the lower id
+            // continues. Otherwise each would vote for itself.
             if response.last_log_id == last_log_id
                 && options.node_id < candidate
                 && self.is_campaigning()

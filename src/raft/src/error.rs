@@ -7,17 +7,17 @@ use swell_storage::StorageError;
 /// Why a node cannot start or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Its folder cannot be read or written.
+    /// The node's data directory cannot be read or written.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Its folder was emptied, or replaced by an older copy.
+    /// The node's data directory was emptied, or replaced by an older copy.
     #[error(
         "the log in {log} lacks entries that server {server} has acknowledged, so it may no longer take part: it was emptied or replaced by \
-         an older copy; run `swell cluster remove {server}` on another server, move this data folder aside, and join again with --join",
+         an older copy; run `swell cluster remove {server}` on another server, move this data directory aside, and join again with --join",
         log = log.display()
     )]
     Outdated { server: u64, log: PathBuf },
-    /// Its options contradict each other.
+    /// The node's options contradict each other.
     #[error("failed to start a node with these options: {0}")]
     Options(String),
     /// Consensus does not start, or has stopped.

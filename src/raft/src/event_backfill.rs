@@ -1,5 +1,5 @@
-//! Fetches the events that this server never had, since its state came as a snapshot, from servers
-//! that have them.
+//! Fetches missing events from other servers. A server lacks events when it has received its state
+//! as a snapshot, because snapshots contain no events.
 
 use std::{
     collections::VecDeque,
@@ -19,21 +19,22 @@ use crate::{
     history::{CHAIN_HEAD, History},
 };
 
-/// Events in one answer.
+/// Maximum number of events in one answer.
 const PAGE_EVENTS: usize = 1000;
-/// Pause while nothing is missing, or nobody has it.
+/// Pause between checks while no events are missing, or no server has the missing ones.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// The events that follow one; empty where the server lacks the next, `None` where it cannot say.
+/// Asks for the events after a sequence number. The answer is empty if the server lacks the next
+/// event, and `None` if the server cannot tell.
 pub const EVENTS: Method<EventSeq, Option<Vec<Event>>> =
     Method::new("raft/events", Channel::Bulk).timeout(Duration::from_secs(10)).bytes_max(64 << 20);
 
-/// Where the server's events go on, if it has a gap after this one.
+/// Asks where the server's events resume, if it has a gap after the given sequence number.
 const GAP_END: Method<EventSeq, Option<EventSeq>> =
     Method::new("raft/events-gap-end", Channel::Bulk).timeout(Duration::from_secs(10));
 
-/// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps
-/// `history` open.
+/// Fills this server's gaps, and answers the other servers' requests for events. Once this future
+/// is dropped, no handler keeps `history` open.
 pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
     let Some(peers) = &consensus.peers else { return };
     consensus.answer(&EVENTS, &Arc::downgrade(&history), page);
@@ -44,8 +45,8 @@ pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
         ready(history.upgrade().and_then(|history| history.chain_head(at)))
     });
     history.events.set_fetching(true);
-    // The gaps that no server could fill when all answered. One that falls silent afterwards keeps
-    // no reader waiting.
+    // The gaps that no server could fill in a round in which all servers answered. Readers do not
+    // wait for these gaps again, even if a server later stops answering.
     let mut lost = Vec::new();
     loop {
         let missing = history.events.missing();
@@ -64,15 +65,15 @@ pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
 
 async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Option<Vec<Event>> {
     let read = move || {
-        // A server that lags may still come to have them.
+        // A lagging server cannot tell, because it may still receive these events.
         let history = history.upgrade().filter(|history| after < history.events.last())?;
         answer_of(history.events.range(after, PAGE_EVENTS))
     };
     spawn_blocking(read).await.ok()?
 }
 
-/// A failed read is no empty page: what every server says that it lacks is given up, and then
-/// deleted everywhere.
+/// Converts a read into the answer for another server. A failed read must not look like an empty
+/// page: events that every server claims to lack are given up, and then deleted everywhere.
 pub(crate) fn answer_of(read: Result<Vec<Event>, EventsError>) -> Option<Vec<Event>> {
     match read {
         Ok(events) => Some(events),
@@ -84,9 +85,12 @@ pub(crate) fn answer_of(read: Result<Vec<Event>, EventsError>) -> Option<Vec<Eve
     }
 }
 
-/// The first events of `gap` that `server` has, and the one that they follow; `None` if it cannot
-/// say. The server may have a smaller gap of its own there: the archive passes over what is not
-/// fetched, and all servers then delete it.
+/// Fetches the first events of `gap` that `server` has, with the sequence number that they follow.
+/// Returns `None` if the server cannot tell.
+///
+/// The server may have a smaller gap of its own at the start of `gap`. The events after that gap
+/// must still be fetched: the archive skips events that were not fetched, and all servers then
+/// delete them.
 async fn next_page(consensus: &Consensus, server: u64, gap: Gap) -> Option<(EventSeq, Vec<Event>)> {
     let page = consensus.call(server, &EVENTS, &gap.after).await??;
     if page.is_empty()
@@ -99,8 +103,8 @@ async fn next_page(consensus: &Consensus, server: u64, gap: Gap) -> Option<(Even
     Some((gap.after, page))
 }
 
-/// Returns whether all servers that were asked gave their events intact, or said that they lack
-/// them.
+/// Fills the `missing` gaps from other servers. Returns whether every server that was asked either
+/// sent intact events or said that it lacks them.
 async fn fill(
     consensus: &Consensus,
     peers: &Peers,
@@ -109,8 +113,9 @@ async fn fill(
 ) -> io::Result<bool> {
     let mut all_answered = true;
     for mut gap in missing.iter().copied() {
-        // The events of a server that has diverged form a chain too, but one that ends elsewhere.
-        // Those that cannot say come last.
+        // The events of a diverged server also form a valid chain, but that chain ends in a
+        // different hash, so such a server is skipped. Servers that do not know their hash are
+        // asked last.
         let (ours, mut sources) = (history.chain_head(gap.up_to), VecDeque::new());
         let ask =
             |server| async move { (server, consensus.call(server, &CHAIN_HEAD, &gap.up_to).await) };

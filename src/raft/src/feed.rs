@@ -1,8 +1,9 @@
-//! The feed of applied changes: every batch once, in order, shared by all subscribers. Bounded in
-//! bytes ([`Options::feed_bytes_max`]): a subscriber that falls behind by more starts over from a
-//! view. While it does, the batches that it needs next are kept, and where they are too many,
-//! applying waits for it: so each start comes to its end, whatever the load. Knows nothing of its
-//! subscribers.
+//! The feed of applied changes, shared by all subscribers. It delivers every batch once, in order.
+//!
+//! The feed is bounded in bytes ([`Options::feed_bytes_max`]). A subscriber that falls further
+//! behind starts over from a view of state. While the subscriber reads that view, the feed keeps
+//! the batches that it needs next. If those exceed the bound, the state machine waits for the
+//! subscriber. Each start therefore completes, whatever the load.
 //!
 //! [`Options::feed_bytes_max`]: super::Options::feed_bytes_max
 
@@ -21,18 +22,18 @@ use tokio::{
 use super::{Node, View, wake_limit::WakeLimit};
 use swell_model::change::AppliedBatch;
 
-/// How long batches are kept for a subscriber that starts, beyond the bound. Several times what it
-/// takes to read a fleet of 50,000 targets with 20 pipelines each.
+/// How long batches beyond the bound are kept for a starting subscriber. This is several times as
+/// long as reading a fleet of 50,000 targets with 20 pipelines each.
 const START_MAX: Duration = Duration::from_secs(120);
 
-/// Bytes for which an event counts: most have fewer.
+/// Bytes that each event counts toward the bound. Most events are smaller.
 const EVENT_BYTES: usize = 512;
 
-/// An item of the feed before a subscriber's place in it is known.
+/// A published item, in the form that all subscribers share.
 #[derive(Debug, Clone)]
 enum Published {
     Applied(Arc<AppliedBatch>),
-    /// A snapshot took the place of state.
+    /// A snapshot has replaced state.
     Installed,
 }
 
@@ -46,7 +47,7 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Number of the next item to be published.
     end: watch::Sender<u64>,
-    /// A subscriber took an item, or left.
+    /// Notified when a subscriber takes an item or unsubscribes.
     taken: Notify,
 }
 
@@ -54,11 +55,11 @@ struct Shared {
 /// published.
 #[derive(Debug, Default)]
 struct Queue {
-    /// With the bytes for which each counts.
+    /// Each item with the bytes that it counts toward the bound.
     items: VecDeque<(Published, usize)>,
     /// Number of the first item.
     first: u64,
-    /// Of all items.
+    /// Total bytes of all items.
     bytes: usize,
     subscribers: BTreeMap<u64, Subscriber>,
     subscribers_so_far: u64,
@@ -66,13 +67,14 @@ struct Queue {
 
 #[derive(Debug)]
 struct Subscriber {
-    /// Number of the item that it takes next.
+    /// Number of the item that the subscriber takes next.
     next: u64,
-    /// When it began to read a view; `None` once it has taken everything that was published since.
+    /// Time at which the subscriber began to read a view. `None` once it has taken everything that
+    /// was published since.
     starting_since: Option<Instant>,
 }
 
-/// The items that a subscriber wanted next are gone.
+/// Error for a subscriber whose next items were already dropped.
 struct Missed(u64);
 
 impl Queue {
@@ -101,8 +103,9 @@ impl Queue {
         Ok(item)
     }
 
-    /// Drops what all subscribers have taken, and the oldest items beyond `bytes_max`. Where a
-    /// subscriber that starts needs those, they stay, and the time is returned until which they do.
+    /// Drops the items that all subscribers have taken, and the oldest items beyond `bytes_max`. If
+    /// a starting subscriber needs those oldest items, keeps them and returns the time until which
+    /// they are kept.
     fn trim(&mut self, bytes_max: usize, now: Instant) -> Option<Instant> {
         let slowest =
             self.subscribers.values().map(|subscriber| subscriber.next).min().unwrap_or(u64::MAX);
@@ -139,8 +142,9 @@ impl Publisher {
         }))
     }
 
-    /// Call after the batch was committed: a subscriber may read state as soon as it hears of it.
-    /// `written_bytes` is the size of the batch's records in state.
+    /// Publishes a batch. Call this only after the batch was committed, since a subscriber may read
+    /// state as soon as it receives the batch. `written_bytes` is the size of the batch's records
+    /// in state.
     pub fn applied(&self, batch: AppliedBatch, written_bytes: usize) {
         if !(batch.changes.is_empty() && batch.events.is_empty()) {
             let bytes = written_bytes + EVENT_BYTES * batch.events.len();
@@ -152,12 +156,12 @@ impl Publisher {
         self.publish(Published::Installed, 0);
     }
 
-    /// Waits while too many batches are kept for a subscriber that starts, for [`START_MAX`] after
-    /// its start at most. Call before a batch is applied.
+    /// Waits while too many batches are kept for a starting subscriber, but no longer than
+    /// [`START_MAX`] after that subscriber's start. Call this before a batch is applied.
     pub async fn ready(&self) {
         loop {
             let Some(until) = self.queue().trim(self.0.bytes_max, Instant::now()) else { return };
-            // Whoever took an item since then left a permit.
+            // No wake-up is lost: a subscriber that took an item since the trim has left a permit.
             timeout_at(until, self.0.taken.notified()).await.ok();
         }
     }
@@ -190,8 +194,8 @@ impl Publisher {
 
 /// One item of the feed.
 pub enum FeedItem {
-    /// Forget what was derived and derive it anew from this view; batches after it follow. Always
-    /// the first item.
+    /// The subscriber must discard its derived data and rebuild it from this view. The batches
+    /// after the view follow. This is always the first item.
     StartOver(View),
     /// The batch that was applied next.
     Applied(Arc<AppliedBatch>),
@@ -227,18 +231,19 @@ impl ChangeFeed {
 
     /// Waits for the next item, which under load may be some milliseconds old by then. Cancel safe.
     ///
-    /// Never `None`, since a subscription keeps the publisher alive: once the node has stopped it
-    /// waits forever. [`Node::stopped`] tells of that.
+    /// Never returns `None`, since a subscription keeps the publisher alive. Once the node has
+    /// stopped, this call waits forever; use [`Node::stopped`] to detect that.
     pub async fn next(&mut self) -> Option<FeedItem> {
-        // A subscriber with a backlog never waits below, and would keep its thread from all other
-        // tasks.
+        // A subscriber with a backlog never waits below, and would starve all other tasks on its
+        // thread.
         tokio::task::consume_budget().await;
         let Some(seen) = self.seen else { return Some(self.start_over()) };
         loop {
-            // Before the queue is read, so that an item that comes meanwhile is not slept through.
+            // This comes before the queue is read, so that an item that arrives in between still
+            // wakes the subscriber.
             self.published.mark_unchanged();
             match self.publisher.take(self.subscriber) {
-                // A view may show a batch before the batch arrives.
+                // Skips a batch that the subscriber's view already included.
                 Ok(Some(Published::Applied(batch))) if batch.index <= seen => {}
                 Ok(Some(Published::Applied(batch))) => {
                     self.seen = Some(batch.index);
@@ -257,9 +262,11 @@ impl ChangeFeed {
         }
     }
 
-    /// Waits for the next item and takes those that follow it without a wait, `max` in all.
-    /// [`FeedItem::StartOver`] ends a chunk: batches are kept for a subscriber that starts only
-    /// until it has asked for all of them. Cancel safe.
+    /// Waits for the next item, and then takes the items that are ready, up to `max` in all. Cancel
+    /// safe.
+    ///
+    /// [`FeedItem::StartOver`] ends a chunk, because the feed keeps batches for a starting
+    /// subscriber only until that subscriber has taken all of them.
     pub async fn next_chunk(&mut self, max: usize) -> Option<Vec<FeedItem>> {
         let mut items = vec![self.next().await?];
         while items.len() < max
@@ -272,7 +279,7 @@ impl ChangeFeed {
         Some(items)
     }
 
-    /// Waits until an item is published, and it is this subscriber's turn.
+    /// Waits until an item is published and the wake limit lets this subscriber wake up.
     async fn woken(&mut self) -> Option<()> {
         if let Some(at) = self.wake_limit.next_at(Instant::now()) {
             sleep_until(at).await;
@@ -283,7 +290,8 @@ impl ChangeFeed {
     }
 
     fn start_over(&mut self) -> FeedItem {
-        // Before the view is taken, so that nothing is missing between the two.
+        // This comes before the view is taken, so that no batch falls between the view and the
+        // queue position.
         let mut queue = self.publisher.queue();
         let place = Subscriber { next: queue.end(), starting_since: Some(Instant::now()) };
         queue.subscribers.insert(self.subscriber, place);

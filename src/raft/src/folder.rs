@@ -1,4 +1,4 @@
-//! A node's folder: its parts, and whether they belong together. Knows nothing of other servers.
+//! Opens the parts of a node's data directory, and checks that they are consistent with each other.
 
 use std::{
     cell::Cell,
@@ -24,13 +24,13 @@ pub(super) const STATE: &str = "state";
 pub(super) const EVENTS: &str = "events";
 pub(super) const SNAPSHOTS: &str = "snapshots";
 
-/// All that a node keeps in its data folder.
+/// The subdirectories that a node keeps in its data directory.
 pub const FOLDERS: [&str; 4] = [LOG, STATE, EVENTS, SNAPSHOTS];
 
-/// A file beside the log that keeps the server from starting again.
+/// A marker file next to the log. It keeps a server with an outdated log from starting again.
 pub(super) const OUTDATED: &str = "OUTDATED";
 
-/// The parts of a folder.
+/// The opened parts of a data directory.
 pub struct Opened {
     pub log: RaftLog,
     pub state: StateStore,
@@ -38,8 +38,8 @@ pub struct Opened {
     pub events: EventStore,
 }
 
-/// Opens what is in the folder, and makes sure that its parts belong together. The log first: its
-/// lock guards the folder.
+/// Opens the parts of the data directory, and makes sure that they are consistent. The log is
+/// opened first, because its lock guards the whole directory.
 pub fn open(options: &Options) -> Result<Opened, Error> {
     let data_dir = &options.data_dir;
     if data_dir.join(LOG).join(OUTDATED).exists() {
@@ -48,7 +48,7 @@ pub fn open(options: &Options) -> Result<Opened, Error> {
     open_parts(data_dir)
 }
 
-/// The same even if the log is outdated: it may be the best that is left.
+/// Like `open`, but accepts an outdated log, which may be the best copy that is left.
 pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     let log = RaftLog::open(&data_dir.join(LOG))?;
     let state = StateStore::open(&data_dir.join(STATE))?;
@@ -64,8 +64,8 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     let bounds = LogBounds { end: held.last().or(purged), purged };
     reconcile(bounds, &state, &snapshots, log.path())?;
     recover_events(bounds, &state, &snapshots, &events)?;
-    // openraft purges a log that ends before state. A server that is behind could then get neither
-    // the entries nor a snapshot with them.
+    // openraft purges a log that ends before state. Without a new snapshot, a lagging server could
+    // then get neither the entries nor a snapshot that covers them.
     let applied = state.current().applied().map(|applied| applied.index);
     if applied > bounds.end
         && snapshots.newest()?.is_some_and(|newest| Some(newest.manifest().applied) < applied)
@@ -76,8 +76,8 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     Ok(Opened { log, state, snapshots, events })
 }
 
-/// Notes that the log lacks acknowledged entries, which the next leader may not know, and returns
-/// the error that says so.
+/// Records on disk that the log lacks acknowledged entries, since the next leader may not know
+/// that. Returns the matching error.
 pub fn mark_outdated(options: &Options) -> Error {
     let log = options.data_dir.join(LOG);
     if let Err(error) = File::create(log.join(OUTDATED)).and_then(|_| File::open(&log)?.sync_all())
@@ -87,8 +87,8 @@ pub fn mark_outdated(options: &Options) -> Error {
     Error::Outdated { server: options.node_id, log }
 }
 
-/// Reads all of state once, on a thread of its own, so that damage is found soon and a start does
-/// not wait for it. It takes a fifth of one processor: agents that come back need the others.
+/// Reads all of state once on a separate thread, so that damage is found soon without delaying the
+/// start. The thread uses a fifth of one processor, because reconnecting agents need the rest.
 pub fn verify_in_background(
     state: Arc<StateDb>,
     stop_signal: Arc<StopSignal>,
@@ -109,29 +109,29 @@ pub fn verify_in_background(
     thread.map_err(|error| Error::Stopped(format!("failed to start a thread: {error}")))
 }
 
-/// How far the log of a folder goes.
+/// The bounds of the log in a data directory.
 #[derive(Debug, Clone, Copy)]
 struct LogBounds {
-    /// Index of its last entry, or of the last that was purged.
+    /// Index of the log's last entry, or of the last purged entry if the log is empty.
     end: Option<u64>,
     /// Index of the last entry that was purged.
     purged: Option<u64>,
 }
 
-/// Makes sure that the log, state and snapshots of a folder belong together, before anything reads
-/// them.
+/// Makes sure that the log, state and snapshots are consistent, before anything reads them. There
+/// are three cases:
 ///
-/// - State behind what was purged from the log: the entries between are gone; the newest snapshot
-///   that covers them takes the state's place. openraft would go on without noticing.
-/// - The log ends before what it had on disk when state was written: acknowledged entries are
-///   missing. State that is only ahead of the log is healthy: openraft applies what a quorum of
-///   other servers has on disk.
-/// - State and log behind the newest snapshot: it came from another server and was not installed to
-///   the end; it is now.
+/// - State is behind the purged part of the log, so the entries in between are gone. The newest
+///   snapshot that covers them replaces state. openraft would continue without noticing the hole.
+/// - The log ends before the index that it had on disk when state was written, so acknowledged
+///   entries are missing. State that is merely ahead of the log is healthy, because openraft
+///   applies entries that a quorum of other servers has on disk.
+/// - State and the log are both behind the newest snapshot. That snapshot came from another server
+///   and its installation was interrupted, so it is installed now.
 ///
 /// # Errors
-/// [`StorageError::LogLost`] and [`StorageError::StateBehindLog`], which name the folders and the
-/// way out.
+/// [`StorageError::LogLost`] and [`StorageError::StateBehindLog`], which name the directories and
+/// say how to recover.
 fn reconcile(
     log: LogBounds,
     state: &StateStore,
@@ -176,9 +176,10 @@ fn reconcile(
     Ok(())
 }
 
-/// Makes sure that every event that state shows is there, or that a gap says so. A power loss may
-/// take the events' tail and leave state: then an older state takes its place, and applying from
-/// there writes the events again.
+/// Makes sure that every event up to the last one in state is either stored or recorded as a gap.
+///
+/// A power loss may lose the newest events while state survives. State is then replaced by an older
+/// state, and applying the log from there writes the events again.
 ///
 /// # Errors
 /// When a database fails.
@@ -203,7 +204,8 @@ fn recover_events(
         covers >= log.purged && covers < applied
     });
     match newest {
-        // Only a log with every entry since the first leads to the same state again.
+        // Without a snapshot, state can be rebuilt only from a log that still has every entry since
+        // the first.
         None if log.purged.is_none() && log.end >= applied => {
             tracing::warn!(%written, ?applied, "events are missing, applying the whole log again");
             state.start_over()?;

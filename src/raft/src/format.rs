@@ -1,5 +1,6 @@
-//! Encodings of what consensus keeps on disk, in types of our own: openraft's types change between
-//! its versions, and these must not. The golden bytes in the tests notice a change.
+//! The on-disk encodings of consensus data. They use this crate's own types, because openraft's
+//! types change between its versions and the encodings must not. The golden bytes in the tests
+//! detect a change.
 
 use std::{
     borrow::Cow,
@@ -26,11 +27,11 @@ pub struct IdRecord {
 pub struct VoteRecord {
     term: u64,
     node: u64,
-    /// Whether a majority voted for the same.
+    /// Whether a majority voted for the same candidate.
     elected: bool,
 }
 
-/// The membership: one set of voters, or two while it changes; the other nodes are learners.
+/// The membership. It has one set of voters, or two during a change. All other nodes are learners.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct MembersRecord {
     voters: Vec<BTreeSet<u64>>,
@@ -67,7 +68,7 @@ struct PositionRecord {
     members: MembersRecord,
 }
 
-/// How far state has come, as consensus wants to know it.
+/// The position of state as consensus needs it: the last applied entry and the membership.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Position {
     pub last: Option<LogId>,
@@ -148,8 +149,7 @@ pub fn decode_position(bytes: &[u8]) -> io::Result<Position> {
     Ok(Position { last: last.map(id_of), membership })
 }
 
-/// The position of a server that is the only voter and has applied the entries up to `index`, all
-/// of its first term.
+/// The position of a sole voter that has applied the entries up to `index`, all in its first term.
 pub fn sole_voter(node: u64, index: u64) -> io::Result<Vec<u8>> {
     let members = MembersRecord {
         voters: vec![BTreeSet::from([node])],
@@ -162,7 +162,7 @@ pub fn sole_voter(node: u64, index: u64) -> io::Result<Vec<u8>> {
     })
 }
 
-/// The vote with which `node` led the term 1.
+/// The vote with which `node` led term 1.
 pub fn first_vote(node: u64) -> io::Result<Vec<u8>> {
     encode(&VoteRecord { term: 1, node, elected: true })
 }
@@ -208,7 +208,7 @@ mod tests {
         units::Timestamp,
     };
 
-    /// Add lines for new formats; never change one.
+    /// The recorded encodings. Add lines for new formats, and never change an existing line.
     const GOLDEN: &str = include_str!("golden.txt");
 
     fn members() -> openraft::Membership<u64, BasicNode> {

@@ -1,5 +1,4 @@
-//! Where this server's chain of events ends, by which servers compare their histories. Knows
-//! nothing of who asks.
+//! The hash of this server's event chain, by which servers compare their histories.
 
 use std::time::Duration;
 
@@ -18,8 +17,8 @@ pub struct History {
 }
 
 impl History {
-    /// The hash over all events up to `at`, if this server knows it. Does not look for the event
-    /// `at` itself, which a server that has diverged may lack.
+    /// The hash over all events up to `at`, if this server knows it. The event `at` itself need not
+    /// exist, since a diverged server may lack it.
     pub fn chain_head(&self, at: EventSeq) -> Option<Digest> {
         if swell_system::crash::setting("survey::other_chain") != 0 {
             return Some(Digest::default());

@@ -1,30 +1,31 @@
-//! Consensus: openraft over storage, the network between servers, and the node as everyone else
-//! sees it. Nothing outside knows openraft.
+//! Consensus: openraft on top of `storage`, the Raft network between servers, and the node that
+//! other crates use. No other crate depends on openraft.
 //!
-//! - `node`: the node as everyone else sees it: propose, read, follow
-//! - `options`, `status`, `stop_signal`, `error`: how it is tuned, whether it leads, and why it
-//!   stopped
+//! - `node`: the public handle, which proposes commands, reads state and subscribes to changes
+//! - `options`, `status`, `stop_signal`, `error`: how the node is tuned, whether it leads, and why
+//!   it stopped
 //! - `proposer`: groups waiting commands into log entries
-//! - `writes`, `progress`, `clocks`: gets an entry into the log once, whoever leads, with the time
-//!   of the majority
+//! - `writes`, `progress`, `clocks`: get an entry into the log exactly once, whichever server
+//!   leads, stamped with the majority's time
 //! - `reads`: linearizable reads on any server
-//! - `members`: who takes part, and who leads
-//! - `consensus`: the running instance of openraft, which those share
-//! - `folder`: opens the databases
+//! - `members`: changes of the membership, and transfers of the leadership
+//! - `consensus`: the running instance of openraft, which the modules above share
+//! - `folder`: opens the databases in the data directory
 //! - `machine`: applies entries, takes and installs snapshots
-//! - `feed`, `wake_limit`: applied changes, for projections and actors, and how often those are
-//!   woken
-//! - `log_store`, `recent`, `log_size`: openraft's log storage, its newest entries in memory, and
+//! - `feed`, `wake_limit`: applied changes for projections and actors, and how often these
+//!   subscribers are woken
+//! - `log_store`, `recent`, `log_size`: openraft's log storage, a cache of its newest entries, and
 //!   its bound in bytes
-//! - `messages`, `network`, `replica`, `elections`: Raft between servers, its sender, and who
-//!   answers
-//! - `appends`: when a follower hears of commits, and which answers count
-//! - `snapshot_files`, `event_backfill`: state and events for a server that was away for long
-//! - `types`, `format`: openraft with our types, and what is kept of it on disk
-//! - `survey`, `history`: asks the servers how they are, and where their events end
-//! - `threads`: threads that consensus shares with nobody
-//! - `offline`: changes the folder of a node that does not run, for a restore or recovery
-//! - `bulk`: fills a folder with a long history, for benchmarks
+//! - `messages`, `network`, `replica`, `elections`: Raft messages between servers, their sender,
+//!   and their handlers
+//! - `appends`: when a follower is sent commits, and which of its answers count
+//! - `snapshot_files`, `event_backfill`: state and events for a server that was down for a long
+//!   time
+//! - `types`, `format`: openraft's type configuration, and the encodings on disk
+//! - `survey`, `history`: ask the servers for their health, and for the hash of their event chain
+//! - `threads`: dedicated threads for consensus
+//! - `offline`: changes the data directory of a stopped node, for a restore or recovery
+//! - `bulk`: fills a data directory with a long history, for benchmarks
 
 mod appends;
 pub mod bulk;

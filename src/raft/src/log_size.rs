@@ -1,5 +1,5 @@
-//! Bounds the log in bytes. openraft counts entries, and one entry may have a thousand times the
-//! bytes of another.
+//! Bounds the size of the log in bytes. openraft only counts entries, but one entry may be a
+//! thousand times as large as another.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use tokio::sync::watch;
 
 use crate::consensus::Consensus;
 
-/// Divides the log into parts of a given size, as it is appended to.
+/// Divides the log into parts of a given size, as entries are appended.
 #[derive(Clone)]
 pub struct LogParts {
     part_bytes: usize,
     appended_bytes: usize,
-    /// The index at which the newest whole part ends.
+    /// The index at which the newest complete part ends.
     end: watch::Sender<u64>,
 }
 
@@ -30,8 +30,8 @@ impl LogParts {
         }
     }
 
-    /// Takes a snapshot with each whole part, and purges the part before, as far as a snapshot
-    /// covers it.
+    /// Takes a snapshot whenever a part is complete, and purges the previous part as far as a
+    /// snapshot covers it.
     pub async fn purge(self, consensus: Arc<Consensus>) {
         let (mut ends, mut before) = (self.end.subscribe(), 0);
         while let Ok(end) = ends.wait_for(|end| *end != before).await.map(|end| *end) {

@@ -1,4 +1,4 @@
-//! openraft's log storage, over the log in `storage`. Knows nothing of what entries mean.
+//! Implements openraft's log storage on top of the log in `storage`.
 
 use std::{
     fmt::Debug,
@@ -26,10 +26,11 @@ use super::{
 };
 use swell_storage::log::RaftLog;
 
-/// Most bytes of entries that are read at once, to be sent or applied; a larger entry goes alone.
+/// Maximum bytes of entries in one read for sending or applying. A larger entry is read alone.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The log, and the state machine, whose databases must be on disk before entries are purged.
+/// The log, together with the state machine. The state machine's databases must be synced before
+/// entries are purged.
 #[derive(Clone)]
 pub struct LogStore {
     log: RaftLog,
@@ -39,8 +40,8 @@ pub struct LogStore {
     election_timeout: Duration,
     /// The index after the last entry that was appended since the start.
     pub end: watch::Sender<u64>,
-    /// Whether there is one voter, as the newest membership that was appended says. Then consensus
-    /// has nothing to do while an entry is synced: there is nobody to send it to.
+    /// Whether the newest appended membership has only one voter. Consensus then has nothing to do
+    /// while an entry is synced, since there is no server to send the entry to.
     is_sole_voter: bool,
     /// The index after the last entry that this clone read for its follower.
     next_to_send: u64,
@@ -64,8 +65,8 @@ impl LogStore {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Entries that were appended lately, as those to be applied and replicated are, come from
-    /// memory at once. Others are read off the asynchronous threads.
+    /// Reads entries. Recently appended entries, which are usually the ones to apply and replicate,
+    /// come from memory. Older entries are read on a thread that may block.
     async fn read(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.recent().read(range.clone(), bytes) {
             return Ok(entries);
@@ -87,9 +88,9 @@ impl RaftLogReader<Types> for LogStore {
         self.read(half_open(&range), usize::MAX).await
     }
 
-    /// One entry only, unless it continues the last read. A new leader finds the end of a
-    /// follower's log by bisection and commits nothing before, so each of those steps must be
-    /// small.
+    /// Returns only one entry, unless the read continues the previous one. A new leader finds the
+    /// end of a follower's log by bisection, and commits nothing until then, so each bisection step
+    /// must be small.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self
             .read(start..end, if start == self.next_to_send { READ_BYTES_MAX } else { 0 })
@@ -98,7 +99,8 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// In pieces: a server that catches up may have its whole log to apply.
+    /// Reads the entries in pieces, because a server that catches up may have its whole log to
+    /// apply.
     async fn entries_stream<R>(
         &mut self,
         range: R,
@@ -148,7 +150,8 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let began = Instant::now();
         let saved = self.log.save_vote(encode_vote(vote)?).await;
-        // A voter hears nothing from the winner for two such writes.
+        // During an election, a voter hears nothing from the winner for as long as two such writes
+        // take.
         if !self.is_sole_voter && 2 * began.elapsed() > self.election_timeout {
             let hint = "use a faster disk, or raise `election_timeout` on all servers";
             tracing::warn!(
@@ -208,8 +211,9 @@ impl RaftLogStorage<Types> for LogStore {
         truncated.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 
-    /// What is purged can never be applied again, so events and state are on disk first. A leader
-    /// sends no heartbeat meanwhile, but as a rule the snapshot before has synced them.
+    /// Purged entries can never be applied again, so events and state are synced first. A leader
+    /// sends no heartbeat during that sync, but usually the preceding snapshot has already synced
+    /// them.
     async fn purge(&mut self, last: LogId) -> io::Result<()> {
         if !self.machine.is_synced(last.index) {
             self.machine.sync().await?;

@@ -1,7 +1,7 @@
-//! The replicated state machine: applies entries in one transaction a batch, takes snapshots,
-//! installs them.
+//! The replicated state machine. It applies each batch of entries in one transaction, and takes and
+//! installs snapshots.
 //!
-//! The result depends on the entries and on state alone; time and identity arrive inside the
+//! The result depends only on the entries and on state. Time and identity arrive inside the
 //! commands.
 
 use std::{
@@ -44,15 +44,15 @@ use swell_storage::{
     state::{Applied, StateDb},
 };
 
-/// Most entries of one transaction: it is in memory until it is committed.
+/// Maximum number of entries in one transaction, which stays in memory until it is committed.
 const BATCH_ENTRIES_MAX: usize = 64;
 
-/// How far `db` has come.
+/// The last applied entry and the membership, as `db` records them.
 pub(super) fn position(db: &StateDb) -> io::Result<Position> {
     position_of(&db.applied().unwrap_or_default())
 }
 
-/// Where nothing was applied yet, there are no details.
+/// Decodes the position. The details are empty if nothing has been applied yet.
 fn position_of(applied: &Applied) -> io::Result<Position> {
     if applied.details.is_empty() {
         Ok(Position::default())
@@ -66,7 +66,7 @@ fn position_of(applied: &Applied) -> io::Result<Position> {
 pub struct Machine {
     pub state: StateStore,
     pub snapshots: Arc<SnapshotStore>,
-    /// The snapshot that was described last. A newer one may have replaced it.
+    /// A cache of the last snapshot that was described. A newer snapshot may have replaced it.
     described: Arc<Mutex<Option<Snapshot>>>,
     pub events: EventStore,
     /// The index after the last entry whose state and events are known to be on disk.
@@ -76,7 +76,8 @@ pub struct Machine {
     pub last_event: watch::Sender<EventSeq>,
     pub feed: Publisher,
     pub progress: Arc<Progress>,
-    /// The thread that removes forgotten events: a day of them takes longer than applying may wait.
+    /// The thread that removes archived events. Removing a day's events takes too long to do while
+    /// applying entries.
     forgetter: Arc<Mutex<Option<JoinHandle<()>>>>,
     pub stop_signal: Arc<StopSignal>,
 }
@@ -112,7 +113,8 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Shows the events that state shows, and tells whoever waits for more.
+    /// Makes the events visible up to the last one in state, and wakes the tasks that wait for new
+    /// events.
     fn announce(&self) -> io::Result<()> {
         let Cluster { last_event: last, events_archived_to, .. } = cluster(&self.state)?;
         self.events.show_up_to(last);
@@ -122,8 +124,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Removes events that the cluster agreed to forget. Asked again after each start, since a kill
-    /// may have left some.
+    /// Removes the events that the cluster has archived. Called again after each start, since a
+    /// killed process may have left some behind.
     fn forget_events(&self, up_to: EventSeq) -> io::Result<()> {
         if up_to == EventSeq::default() {
             return Ok(());
@@ -143,7 +145,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The thread that still removes events, for whoever waits for its end.
+    /// Takes the thread that is still removing events, so that the caller can wait for it.
     pub fn take_forgetter(&self) -> Option<JoinHandle<()>> {
         self.forgetter.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -158,12 +160,12 @@ impl Machine {
         index < self.synced_end.load(Ordering::Acquire)
     }
 
-    /// Syncs state and events, which applying only writes.
+    /// Syncs state and events. Applying entries writes them without a sync.
     pub async fn sync(&self) -> io::Result<()> {
         self.blocking(|machine| {
             let state = machine.state.current();
-            // First: applying goes on meanwhile, and writes the events of an entry before its
-            // state.
+            // The index is read before the syncs, because applying continues meanwhile. The events
+            // of an entry are written before its state, so the syncs cover both up to this index.
             let end = state.applied().map_or(0, |applied| applied.index + 1);
             machine.events.sync()?;
             state.sync()?;
@@ -173,7 +175,7 @@ impl Machine {
         .await
     }
 
-    /// Runs on a thread that may block; whatever goes wrong there stops the node.
+    /// Runs `work` on a thread that may block. Any error stops the node.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Machine) -> io::Result<T> + Send + 'static,
@@ -199,8 +201,8 @@ impl Machine {
             responders.extend(responder);
         }
         applied.index = position.last.map_or(0, |last| last.index);
-        // Before state: whoever dies in between applies the batch again, and writes the same
-        // events.
+        // Events are written before state. A server that dies in between applies the batch again,
+        // and writes the same events.
         self.events.append(applied.events.iter().map(Arc::as_ref))?;
         swell_system::crash::point("raft::events_appended");
         let written_bytes = tx.written_bytes();
@@ -213,13 +215,15 @@ impl Machine {
         let last = applied.events.last().map(|event| event.seq);
         if let Some(last) = last {
             self.events.show_up_to(last);
-            // Whoever asks is told now; whoever waits is woken after those who proposed.
+            // Updates the value without a notification. Readers see it at once, but waiting tasks
+            // are woken only after the proposers.
             self.last_event.send_if_modified(|seen| {
                 *seen = last;
                 false
             });
         }
-        // From this thread: whoever proposed need not wait until openraft's task runs again.
+        // Answers from this thread, so that proposers need not wait until openraft's task runs
+        // again.
         self.progress.applied(position.last, answers);
         responders.into_iter().for_each(|responder| responder.send(()));
         let forgotten = applied.changes.iter().rev().find_map(|change| match change {
@@ -238,8 +242,8 @@ impl Machine {
         Ok(())
     }
 
-    /// The snapshot counts before it takes the place of state: a server that dies in between
-    /// finishes it when it starts, see `folder::reconcile`.
+    /// Installs a snapshot. The snapshot is adopted before it replaces state, so a server that dies
+    /// in between finishes the installation at its next start: see `folder::reconcile`.
     fn install(&self, snapshot: &SnapshotDir) -> io::Result<()> {
         snapshot.verify()?;
         let kept = self.snapshots.adopt(snapshot)?;
@@ -251,9 +255,9 @@ impl Machine {
         Ok(())
     }
 
-    /// openraft asks several times a second while a server that needs the snapshot is down, and
-    /// applying waits meanwhile. So only the manifest is read each time, and the database is opened
-    /// once.
+    /// Returns the newest snapshot. openraft asks for it several times a second while a server that
+    /// needs it is down, and applying waits during each call. Each call therefore reads only the
+    /// manifest, and the snapshot's database is opened once.
     fn newest(&self) -> io::Result<Option<Snapshot>> {
         let Some(dir) = self.snapshots.newest()? else { return Ok(None) };
         let mut described = self.described.lock().unwrap_or_else(PoisonError::into_inner);
@@ -264,7 +268,7 @@ impl Machine {
     }
 }
 
-/// Applies one entry: each of its commands, or none of what a rejected one had begun to write.
+/// Applies each command of one entry. The writes of a rejected command are undone.
 pub(super) fn apply_entry(
     tx: &mut StateTx<'_>,
     position: &mut Position,
@@ -296,15 +300,15 @@ pub(super) fn apply_entry(
                 tx.rollback_to_savepoint();
                 answers.push(Err(rejection));
             }
-            // Nothing of the whole batch is committed: this server stops, and applies it again when
-            // it is started again.
+            // No part of the batch is committed. This server stops, and applies the batch again at
+            // its next start.
             Err(RuleError::Tables(error)) => return Err(io::Error::other(error)),
         }
     }
     Ok(Some((ticket, answers)))
 }
 
-/// A snapshot with what openraft wants to know of it, read from the snapshot itself.
+/// Pairs a snapshot with the metadata that openraft needs, which is read from the snapshot itself.
 pub fn describe(dir: SnapshotDir) -> io::Result<Snapshot> {
     let position = position_of(&dir.applied()?)?;
     let meta = SnapshotMeta { last_log_id: position.last, last_membership: position.membership };
@@ -334,8 +338,8 @@ impl RaftStateMachine<Types> for Machine {
             let position = position(&self.state.current())
                 .inspect_err(|error| self.stop_signal.stop(error))?;
             if position.membership.membership().nodes().count() == 1 {
-                // No other server waits for a heartbeat, and another thread takes longer to wake up
-                // than most batches take.
+                // A single server applies on this thread. No other server waits for its heartbeats,
+                // and waking another thread takes longer than most batches do.
                 self.apply_batch(position, batch)
                     .inspect_err(|error| self.stop_signal.stop(error))?;
             } else {
@@ -345,8 +349,8 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    /// The checkpoint is taken here, where nothing is applied beside it; the rest may take its
-    /// time.
+    /// Takes the checkpoint here, where no entries are applied concurrently. The builder does the
+    /// slow remainder later.
     async fn get_snapshot_builder(&mut self) -> Builder {
         let begun =
             self.blocking(|machine| Ok(machine.snapshots.begin(&machine.state.current())?)).await;
@@ -380,19 +384,19 @@ impl RaftSnapshotBuilder<Types> for Builder {
             .begun
             .take()
             .unwrap_or_else(|| Err(io::Error::other("a snapshot is built once")))?;
-        // A server that lost events with its power goes back to this snapshot: what it covers must
-        // be there.
+        // A server that loses events in a power loss falls back to this snapshot, so the events
+        // that the snapshot covers must be on disk.
         self.machine.sync().await?;
         self.machine.blocking(move |machine| describe(machine.snapshots.finish(&begun)?)).await
     }
 }
 
-/// The cluster's record, as state shows it.
+/// The cluster's record in the current state.
 fn cluster(state: &StateStore) -> io::Result<Cluster> {
     Ok(state.view().get(&Key::all()).map_err(io::Error::other)?.unwrap_or_default())
 }
 
-/// The newest event that state shows.
+/// The newest event according to the current state.
 pub(super) fn last_event(state: &StateStore) -> io::Result<EventSeq> {
     Ok(cluster(state)?.last_event)
 }

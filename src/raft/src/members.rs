@@ -1,6 +1,5 @@
-//! The membership of consensus: reading it, changing it by one server at a time, and handing the
-//! leadership over. The leader does each, whichever server is asked. Knows nothing of whether a
-//! change is wise.
+//! Reads the Raft membership, changes it by one server at a time, and transfers the leadership. Any
+//! server can be asked, and the leader does the work. The caller decides whether a change is wise.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,44 +18,46 @@ use crate::{
     types::Metrics,
 };
 
-/// Most entries that a server may lack to take over. Nothing is written until it has them.
+/// Maximum number of entries by which a server may lag and still take over the leadership. Nothing
+/// is written until that server has caught up.
 const TRANSFER_LAG_MAX: u64 = 256;
 
-// Each is answered with `None` by a server that does not lead, or cannot do it yet.
+// A server answers each of these methods with `None` if it does not lead, or cannot do the work
+// yet.
 const MEMBERS: Method<(), Option<Members>> = Method::new("raft/members", Channel::Calls);
 const CHANGE: Method<(u64, MembersChange), Option<Result<u64, MembersError>>> =
     Method::new("raft/change-members", Channel::Calls);
 const HAND_OVER: Method<u64, Option<Result<(), MembersError>>> =
     Method::new("raft/hand-over", Channel::Calls);
 
-/// The servers of consensus, as one of them sees them.
+/// The members of the Raft cluster, as one server sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// Index of the entry that made this membership. A change names it as its condition.
+    /// Index of the log entry that created this membership. A change passes it as a precondition.
     pub version: u64,
     pub term: u64,
     pub leader: Option<u64>,
-    /// Index of the last entry in the log of the server that tells.
+    /// Index of the last log entry on the server that gives this view.
     pub last_index: u64,
     pub servers: BTreeMap<u64, Member>,
 }
 
-/// One server of consensus.
+/// One member of the Raft cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// HOST:PORT of its peer port.
     pub address: String,
-    /// False for a learner, which gets the log and does not count.
+    /// False for a learner, which receives the log but does not count toward the majority.
     pub is_voter: bool,
-    /// Index up to which it has the log on disk. Only the leader knows, once the server has
-    /// answered it.
+    /// Index up to which the member has the log on disk. Only the leader knows it, and only once
+    /// the member has answered.
     pub matched: Option<u64>,
-    /// Time since the leader sent the last message that it answered; zero for the leader. Only the
-    /// leader knows.
+    /// Time since the leader sent the last message that the member answered. Zero for the leader
+    /// itself. Only the leader knows this time.
     pub last_contact: Option<Duration>,
 }
 
-/// A change of one server.
+/// A change of the membership that affects one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembersChange {
     AddLearner {
@@ -65,7 +66,7 @@ pub enum MembersChange {
     },
     /// Makes a learner a voter.
     Promote(u64),
-    /// Removes a voter or learner. A leader that is removed hands over.
+    /// Removes a voter or learner. A leader that is removed hands the leadership over.
     Remove(u64),
     SetAddress {
         server: u64,
@@ -73,16 +74,16 @@ pub enum MembersChange {
     },
 }
 
-/// Why the membership or the leadership is not as it was asked for.
+/// Why a change of the membership or the leadership failed.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum MembersError {
-    /// The membership is no longer the one that the caller judged.
+    /// The membership has changed since the caller read it.
     #[error("the servers of the cluster changed meanwhile; try again")]
     Changed,
-    /// It cannot be done with these servers.
+    /// The change is not possible with the current servers.
     #[error("{0}")]
     Invalid(String),
-    /// No leader answered in time. It may have been done.
+    /// No leader answered in time. The change may still have been made.
     #[error(transparent)]
     #[serde(skip)]
     Unavailable(#[from] ProposeError),
@@ -113,7 +114,7 @@ impl Members {
         }
     }
 
-    /// The servers after `change`: the same, where it was made already.
+    /// The servers after `change`. They are unchanged if the change was already made.
     fn after(&self, change: &MembersChange) -> Result<BTreeMap<u64, Member>, MembersError> {
         let mut servers = self.servers.clone();
         let unknown = |server: &u64| invalid(*server, "is not a member");
@@ -161,7 +162,7 @@ pub fn serve(consensus: &Arc<Consensus>) {
     consensus.answer(&HAND_OVER, consensus, |consensus, _, to| hand_over_here(consensus, to));
 }
 
-/// The members as the leader sees them. Waits no longer than elections take.
+/// The members as the leader sees them. Waits no longer than an election takes.
 pub async fn read(consensus: &Arc<Consensus>) -> Result<Members, MembersError> {
     let asked = consensus.bounded(ask_leader(consensus, &MEMBERS, (), read_here));
     Ok(tokio::time::timeout(consensus.options.silence_max(), asked)
@@ -169,7 +170,8 @@ pub async fn read(consensus: &Arc<Consensus>) -> Result<Members, MembersError> {
         .unwrap_or(Err(ProposeError::NoLeader))?)
 }
 
-/// Has the leader make `change`, and waits until this server knows, unless it is the one that goes.
+/// Asks the leader to make `change`. Then waits until this server has applied the change, unless
+/// the change removes this server.
 pub async fn change(
     consensus: &Arc<Consensus>,
     version: u64,
@@ -184,7 +186,7 @@ pub async fn change(
     Ok(())
 }
 
-/// Has `to` lead, and waits until this server knows.
+/// Transfers the leadership to `to`, and waits until this server sees `to` as the leader.
 pub async fn transfer(consensus: &Arc<Consensus>, to: u64) -> Result<(), MembersError> {
     consensus.bounded(ask_leader(consensus, &HAND_OVER, to, hand_over_here)).await??;
     let mut leadership = consensus.leadership.clone();
@@ -193,8 +195,8 @@ pub async fn transfer(consensus: &Arc<Consensus>, to: u64) -> Result<(), Members
         .await?)
 }
 
-/// Asks every server until one answers as the leader. This one may not know which leads: after its
-/// address changed, none reaches it.
+/// Asks every server until one answers as the leader. This server may not know the leader, because
+/// no leader can reach it after its address has changed.
 async fn ask_leader<Q, A, F>(
     consensus: &Arc<Consensus>,
     method: &Method<Q, Option<A>>,
@@ -219,7 +221,7 @@ where
     }
 }
 
-/// The members, where this server leads and a majority answered it lately.
+/// The members, if this server leads and a majority has answered it recently.
 fn as_leader(consensus: &Consensus, metrics: &Metrics) -> Option<Members> {
     (since_majority(metrics)? < consensus.options.election_timeout_min)
         .then(|| Members::of(metrics))
@@ -229,7 +231,8 @@ async fn read_here(consensus: Arc<Consensus>, (): ()) -> Option<Members> {
     consensus.metrics(|metrics| as_leader(&consensus, metrics))
 }
 
-/// Returns the version that has the change.
+/// Makes the change on this server as the leader. Returns the version of the membership that
+/// includes the change.
 async fn change_here(
     consensus: Arc<Consensus>,
     (version, change): (u64, MembersChange),
@@ -240,7 +243,8 @@ async fn change_here(
             .then_some((as_leader(&consensus, metrics)?, id))
     })?;
     let servers = match members.after(&change) {
-        // A leader that was deposed, and does not know yet.
+        // The caller has seen a newer membership, so this leader was deposed and does not know it
+        // yet.
         _ if members.version < version => return None,
         Ok(servers) if servers == members.servers => return Some(Ok(members.version)),
         _ if members.version != version => return Some(Err(MembersError::Changed)),
@@ -255,7 +259,8 @@ async fn change_here(
     let written = if matches!(change, MembersChange::SetAddress { .. }) {
         consensus.raft.change_membership_if(ChangeMembers::SetNodes(nodes), true, unchanged).await
     } else {
-        // One entry, which is safe for one server: no leader can die in the middle of it.
+        // A single entry is safe for a change of one server, and a leader cannot die halfway
+        // through it.
         let membership = openraft::Membership::new(vec![voters], nodes).ok()?;
         consensus.raft.append_membership(membership, EntryPayload::Blank, unchanged).await
     };
@@ -273,7 +278,7 @@ async fn hand_over_here(consensus: Arc<Consensus>, to: u64) -> Option<Result<(),
     if !members.servers.get(&to).is_some_and(|member| member.is_voter) {
         return Some(Err(invalid(to, "is not a voter")));
     }
-    // openraft cannot take a transfer back, so one that fails costs an election.
+    // openraft cannot cancel a transfer, so a failed transfer costs an election.
     let max_wait = consensus.options.election_timeout_min;
     let is_ready = || {
         let member = consensus.metrics(Members::of).servers.remove(&to)?;

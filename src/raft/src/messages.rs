@@ -1,5 +1,6 @@
-//! The messages of Raft between servers, in types of our own: servers with different versions of
-//! openraft must understand each other. None names its sender, whom the certificate proves.
+//! The Raft messages between servers. They use this crate's own types, because servers with
+//! different versions of openraft must understand each other. No message names its sender, since
+//! the certificate identifies it.
 
 use std::{io, time::Duration};
 
@@ -12,23 +13,24 @@ use tokio_util::{codec::LengthDelimitedCodec, io::StreamReader};
 
 use crate::format::{EntryRecord, IdRecord, VoteRecord};
 
-/// Most bytes of a message with commands. Far above the bounds of groups and appends, since one
-/// large command goes alone.
+/// Maximum size in bytes of a message with commands. It is far above the limits for groups and
+/// appends, because a command that exceeds those limits is sent alone.
 pub const COMMANDS_BYTES_MAX: usize = 128 << 20;
 
-/// Followed by frames of [`Append`], and answered by one of [`Appended`] for each.
+/// Opens a replication stream. Frames of [`Append`] follow the request, and each is answered by a
+/// frame of [`Appended`].
 pub const APPEND: Method<Replication, Result<(), String>> =
     Method::new("raft/append", Channel::Consensus);
-/// Answered with `None` by a server that abstains.
+/// Asks for a vote. A server that abstains answers with `None`.
 pub const VOTE: Method<Candidacy, Option<Ballot>> = Method::new("raft/vote", Channel::Consensus);
-/// Tells the voters that the leader hands over.
+/// Tells the voters that the leader is transferring the leadership.
 pub const TRANSFER: Method<Transfer, ()> = Method::new("raft/transfer", Channel::Consensus);
-/// Followed by the bytes of the files, in the order of the manifest. Answered once the snapshot is
-/// installed.
+/// Sends a snapshot. The bytes of the files follow the request, in the order of the manifest. The
+/// answer comes once the snapshot is installed.
 pub const SNAPSHOT: Method<SnapshotOffer, Result<VoteRecord, String>> =
     Method::new("raft/snapshot", Channel::Bulk).timeout(Duration::from_secs(3600));
 
-/// A leader's word before it sends entries or a snapshot.
+/// The header that a leader sends before entries or a snapshot.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Replication {
     pub term: u64,
@@ -42,8 +44,8 @@ pub struct Append<'a> {
     pub previous: Option<IdRecord>,
     pub committed: Option<IdRecord>,
     pub entries: Vec<EntryRecord<'a>>,
-    /// Whether a majority answered the leader lately. A leader without one keeps nobody from
-    /// electing another.
+    /// Whether a majority has answered the leader recently. A leader without a majority does not
+    /// keep followers from electing another leader.
     pub has_majority: bool,
 }
 
@@ -52,7 +54,7 @@ pub struct Append<'a> {
 pub enum Appended {
     /// The log is on disk up to this entry.
     Matched(Option<IdRecord>),
-    /// The log lacks this entry, which the sent ones follow.
+    /// The follower's log lacks this entry, which precedes the sent entries.
     Conflict(IdRecord),
     HigherVote(VoteRecord),
 }
@@ -62,7 +64,7 @@ pub enum Appended {
 pub struct Candidacy {
     pub term: u64,
     pub last: Option<IdRecord>,
-    /// Only asks whether the vote would be granted.
+    /// Whether this is a pre-vote, which only asks if the vote would be granted.
     pub is_pre_vote: bool,
     /// The leader asked the candidate to take over.
     pub is_transfer: bool,
@@ -84,7 +86,7 @@ pub struct Transfer {
     pub last: Option<IdRecord>,
 }
 
-/// The head of a snapshot.
+/// The header that precedes the files of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotOffer {
     pub replication: Replication,

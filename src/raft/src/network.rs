@@ -1,4 +1,5 @@
-//! openraft's network over the peer port: the side that sends. `replica` and `elections` answer.
+//! The sending side of openraft's network, over the peer port. The handlers are in `replica` and
+//! `elections`.
 
 use std::{
     collections::BTreeSet,
@@ -44,20 +45,21 @@ use crate::{
     types::{LogId, Metrics, Snapshot, Types, Vote},
 };
 
-/// Most appends that a follower has not answered. Entries that come meanwhile go together in the
-/// next.
+/// Maximum number of unanswered appends to one follower. Entries that arrive while the limit is
+/// reached are sent together in the next append.
 const APPENDS_IN_FLIGHT_MAX: usize = 4;
-/// Time for a follower to answer an append.
+/// Timeout for a follower's answer to an append.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
-/// Election time-outs without an answer from a majority after which a leader says so.
+/// Number of election timeouts without an answer from a majority, after which a leader tells its
+/// followers that it has no majority.
 const MAJORITY_TIMEOUTS: u32 = 4;
-/// Pause after a server could not store a snapshot, as with a full disk.
+/// Pause after a server could not store a snapshot, for example because its disk is full.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(2);
 
 type Request = AppendEntriesRequest<Types>;
 type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
-/// The ways to all other servers. Cheap to clone.
+/// The factory of links to all other servers. Cheap to clone.
 #[derive(Clone)]
 pub struct Network {
     peers: Option<Peers>,
@@ -88,13 +90,13 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The way to one server. A leader makes new ones when it is elected.
+/// The link to one other server. A leader creates new links when it is elected.
 pub struct Link {
     network: Network,
     to: u64,
     made: Instant,
-    /// Log index of the snapshot that was verified after the server refused it. That reads all
-    /// files, so it is done once.
+    /// Log index of the local snapshot that was verified after the other server refused it.
+    /// Verification reads all files, so it is done only once for each snapshot.
     verified: Option<u64>,
 }
 
@@ -110,7 +112,8 @@ impl Link {
         read(&self.network.metrics.get()?.borrow_watched())
     }
 
-    /// Logs the first failure and the first answer after it, and returns openraft's kind of error.
+    /// Logs the first failure and the first success after it, and converts an error to openraft's
+    /// type.
     fn noted<T>(&self, result: io::Result<T>) -> Result<T, Unreachable<Types>> {
         let mut failing = self.network.failing.lock().unwrap_or_else(PoisonError::into_inner);
         match &result {
@@ -133,7 +136,8 @@ impl Link {
                 .as_ref()
                 .filter(|_| metrics.current_term == term)?
                 .get(&self.to)?;
-            // Nobody becomes a voter before it has an entry.
+            // A voter has acknowledged at least the first entry, since no server becomes a voter
+            // before it has one.
             let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.to);
             matched.map(|id| id.index).or(is_voter.then_some(0))
         });
@@ -210,9 +214,10 @@ impl Link {
     }
 }
 
-/// Appends that leave before earlier ones are answered. It takes openraft's requests itself instead
-/// of handing them to the connection: their stream holds a lock that must be free as soon as
-/// openraft drops the answers.
+/// Sends appends without waiting for the answers to earlier ones.
+///
+/// The pipeline polls openraft's requests itself instead of handing their stream to the connection.
+/// That stream holds a lock, which must be released as soon as openraft drops the answers.
 struct Pipeline<'s, S> {
     link: &'s Link,
     requests: S,
@@ -224,7 +229,8 @@ struct Pipeline<'s, S> {
 }
 
 impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
-    /// Sends what may go until the next answer comes. `None` when all requests are answered.
+    /// Sends as many requests as allowed until the next answer arrives, and returns that answer.
+    /// Returns `None` when all requests are answered.
     async fn next_answer(&mut self) -> io::Result<Option<StreamAppendResult<Types>>> {
         loop {
             let (is_open, in_flight) = (self.outgoing.is_some(), self.appends.in_flight());
@@ -258,14 +264,15 @@ impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
     fn send(&mut self, request: Option<Request>) {
         let encoded = request
             .map(|request| self.link.encode(&request, self.appends.send(&request, Instant::now())));
-        // Where the connection takes no more, the answers that are still to come say why.
+        // If the connection accepts no more requests, the outstanding answers report the reason.
         self.outgoing
             .take_if(|outgoing| encoded.is_none_or(|encoded| outgoing.try_send(encoded).is_err()));
     }
 }
 
-/// openraft makes a request of each commit as soon as it is asked, so while commits are withheld it
-/// is asked only for entries. Cancel safe.
+/// Waits for openraft's next request. openraft turns each commit into a request as soon as it is
+/// polled, so while commits are withheld, it is polled only when there are new entries. Cancel
+/// safe.
 async fn next_request<S>(
     requests: &mut S,
     appends: &Appends,
@@ -274,7 +281,7 @@ async fn next_request<S>(
 where
     S: Stream<Item = Request> + Unpin,
 {
-    // A heartbeat is a stream of one request, and counts only once that has ended.
+    // A heartbeat is a stream of one request, and counts only once that stream has ended.
     let has_ended = requests.size_hint().1 == Some(0);
     if !has_ended && let Some(until) = appends.withheld_until(Instant::now()) {
         tokio::time::timeout_at(until, log_end.wait_for(|end| *end > appends.end())).await.ok();
@@ -329,7 +336,8 @@ impl RaftNetworkV2<Types> for Link {
         self.ask_for_vote(request, false).await
     }
 
-    /// Without this every request would be granted unasked.
+    /// Sends a pre-vote. openraft's default implementation would grant every pre-vote without
+    /// asking the other server.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,

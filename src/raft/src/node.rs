@@ -1,5 +1,5 @@
-//! The node as everyone else sees it: propose, read, follow. A cheap handle; openraft's task owns
-//! the rest.
+//! The public handle of a Raft node, which proposes commands, reads state and subscribes to
+//! changes. The handle is cheap, because openraft's task owns the rest.
 
 use std::{
     collections::BTreeMap,
@@ -52,14 +52,14 @@ struct Shared {
     clocks: Arc<Clocks>,
     reads: Arc<Reads>,
     elections: Arc<Elections>,
-    /// The databases as the backfill and its handlers hold them; the shutdown waits until they let
-    /// go.
+    /// The databases that the backfill and its handlers hold. The shutdown waits until these are
+    /// released.
     history: Weak<History>,
     /// `None` after the shutdown, which closes it.
     log: Mutex<Option<RaftLog>>,
-    /// Reads all of state once; waited for by the shutdown.
+    /// The thread that reads all of state once. The shutdown waits for it.
     verifier: Mutex<Option<JoinHandle<()>>>,
-    /// Dropped last: the tasks of all others run there.
+    /// Dropped last, because the tasks of all other fields run on these threads.
     _threads: ConsensusThreads,
 }
 
@@ -70,29 +70,31 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node without a network; an empty folder becomes a cluster with this node as its one
-    /// voter.
+    /// Starts a node without a network. An empty data directory becomes a cluster with this node as
+    /// its only voter.
     ///
     /// # Errors
-    /// When the folder cannot be used, with the files that are at fault and the way out.
+    /// When the data directory cannot be used. The error names the files at fault and says how to
+    /// recover.
     pub async fn start(options: Options) -> Result<Node, Error> {
         Self::start_with(options, None, Some(BasicNode::default())).await
     }
 
-    /// Starts the node of a server. On an empty folder it waits until a leader adds it, and never
-    /// founds a cluster.
+    /// Starts the node of a server. With an empty data directory, the node waits until a leader
+    /// adds it, and never founds a cluster.
     ///
     /// # Errors
-    /// Those of [`Node::start`].
+    /// The same as for [`Node::start`].
     pub async fn start_with_peers(options: Options, peers: Peers) -> Result<Node, Error> {
         Self::start_with(options, Some(peers), None).await
     }
 
-    /// Makes an empty folder that of a cluster's first server, whose peer port is at `address`.
-    /// Nothing runs afterwards. A folder that was founded before stays as it is.
+    /// Initializes an empty data directory for a cluster's first server, whose peer port is at
+    /// `address`. No node keeps running afterward. A directory that is already initialized stays
+    /// unchanged.
     ///
     /// # Errors
-    /// When the folder cannot be used, or belongs to a cluster with other voters.
+    /// When the directory cannot be used, or belongs to a cluster with other voters.
     pub async fn found(options: &Options, address: impl Into<String>) -> Result<(), Error> {
         let node =
             Self::start_with(options.clone(), None, Some(BasicNode { addr: address.into() }))
@@ -142,15 +144,15 @@ impl Node {
                 .await
                 .map_err(stopped)?;
             network.metrics.get_or_init(|| raft.metrics());
-            // Once this is answered, the metrics show what the folder holds.
+            // Once this call returns, the metrics reflect the contents of the data directory.
             if !raft.is_initialized().await.map_err(stopped)?
                 && let Some(founder) = founder
             {
                 raft.initialize(BTreeMap::from([(node_id, founder)])).await.map_err(stopped)?;
             }
             if is_sole_voter {
-                // There is nobody else to wait for: the election need not wait for its timeout
-                // after a restart.
+                // A sole voter has no other server to wait for, so it elects itself without waiting
+                // for the timeout.
                 raft.trigger().elect(true).await.map_err(stopped)?;
             }
             let consensus =
@@ -187,19 +189,19 @@ impl Node {
         Ok(Node { shared: Arc::new(shared) })
     }
 
-    /// Stops the node: no proposal is applied afterwards, everything is on disk, and the folder may
-    /// be opened again once every [`View`] is dropped.
+    /// Stops the node. Afterward no proposal is applied and everything is on disk. The data
+    /// directory may be opened again once every [`View`] is dropped.
     ///
     /// # Errors
-    /// When something could not be written. What was acknowledged is safe all the same.
+    /// When something could not be written. Acknowledged commands are safe even then.
     pub async fn shutdown(&self) -> Result<(), Error> {
         let shared = &self.shared;
-        // First, since openraft reports its own end as a failure.
+        // This comes first, since openraft reports its own shutdown as a failure.
         let before = shared.consensus.stop_signal.shut_down();
         let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
         let stopped =
             tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
-        // openraft waits for its core, and not for all of its tasks: they may hold the log and the
+        // openraft waits for its core but not for all of its tasks, which may hold the log and
         // state a little longer.
         let released = async {
             while shared.machine.state.holders() > 1
@@ -229,15 +231,15 @@ impl Node {
         }
     }
 
-    /// Waits until the node has stopped, such as for a full disk, and says why. It does not start
-    /// again by itself: the process must end, so that a new one finds out whether the cause is
-    /// gone.
+    /// Waits until the node has stopped, for example because its disk is full, and returns the
+    /// reason. The node never restarts by itself. The process must exit, so that a new process
+    /// finds out whether the cause is gone.
     pub async fn stopped(&self) -> String {
         self.shared.consensus.stop_signal.until_stopped().await
     }
 
-    /// The wall clock of the majority of servers, so that one clock that jumps neither ends nor
-    /// revives a token.
+    /// The wall-clock time of the majority of servers. A single clock that jumps can therefore
+    /// neither expire nor revive a token.
     pub fn now(&self) -> Timestamp {
         self.shared.clocks.now().0
     }
@@ -252,27 +254,28 @@ impl Node {
         self.shared.machine.state.view()
     }
 
-    /// State that includes everything acknowledged before the call, by whichever server. Waits for
-    /// a leader, which asks a majority whether it still leads, and trusts no clock.
+    /// State that includes everything that any server acknowledged before the call. Waits for a
+    /// leader, which confirms its leadership with a majority. No clock is trusted.
     ///
     /// # Errors
-    /// [`ProposeError::NoLeader`] or [`ProposeError::TimedOut`] after the time-out of proposals, or
+    /// [`ProposeError::NoLeader`] or [`ProposeError::TimedOut`] after the timeout for proposals, or
     /// [`ProposeError::Stopped`].
     pub async fn linearizable_view(&self) -> Result<View, ProposeError> {
         self.shared.consensus.bounded(self.shared.reads.catch_up()).await?;
         Ok(self.view())
     }
 
-    /// State that includes the log entry at `index`.
+    /// Waits until this node has applied the log entry at `index`, and returns a view that includes
+    /// it.
     ///
     /// # Errors
-    /// Those of [`Node::linearizable_view`].
+    /// The same as for [`Node::linearizable_view`].
     pub async fn wait_applied(&self, index: u64) -> Result<View, ProposeError> {
         self.shared.consensus.bounded(self.shared.machine.progress.reached(index)).await?;
         Ok(self.view())
     }
 
-    /// [`History::chain_head`] of this server, until it stops.
+    /// [`History::chain_head`] of this server, or `None` once the node has stopped.
     pub(crate) fn chain_head(&self, at: EventSeq) -> Option<Digest> {
         self.shared.history.upgrade()?.chain_head(at)
     }
@@ -282,13 +285,14 @@ impl Node {
         self.shared.consensus.peers.as_ref()
     }
 
-    /// Whether a leader that has a majority, which may be this server, was heard of lately. False
-    /// until the first; stays true during an ordinary election.
+    /// Whether this server has recently heard from a leader that has a majority, which may be this
+    /// server itself. The value is false until the first such contact, and stays true during an
+    /// ordinary election.
     pub fn in_touch(&self) -> watch::Receiver<bool> {
         self.shared.consensus.in_touch.subscribe()
     }
 
-    /// The members as this server's log has them: none before it was added.
+    /// The members according to this server's own log. Empty until this server has been added.
     pub fn local_members(&self) -> Members {
         self.shared.consensus.metrics(Members::of)
     }
@@ -296,16 +300,16 @@ impl Node {
     /// The members as the leader sees them.
     ///
     /// # Errors
-    /// When no leader with a majority answers within a few election time-outs.
+    /// When no leader with a majority answers within a few election timeouts.
     pub async fn members(&self) -> Result<Members, MembersError> {
         members::read(&self.shared.consensus).await
     }
 
-    /// Makes `change` if the membership still has `version`. A change that was made already
+    /// Makes `change` if the membership still has `version`. A change that was already made
     /// succeeds.
     ///
     /// # Errors
-    /// When the membership is another one, the change does not fit it, or no leader answers.
+    /// When the membership has changed, the change is invalid for it, or no leader answers.
     pub async fn change_members(
         &self,
         version: u64,
@@ -314,10 +318,11 @@ impl Node {
         members::change(&self.shared.consensus, version, change).await
     }
 
-    /// Makes the voter `to` the leader. Proposals and reads wait meanwhile, and none fails.
+    /// Makes the voter `to` the leader. Proposals and reads wait during the transfer instead of
+    /// failing.
     ///
     /// # Errors
-    /// When it is no voter, is not up to date, or does not take over.
+    /// When `to` is not a voter, is not up to date, or does not take over.
     pub async fn transfer_leadership(&self, to: u64) -> Result<(), MembersError> {
         members::transfer(&self.shared.consensus, to).await
     }
@@ -327,8 +332,8 @@ impl Node {
         self.shared.elections.stop_campaigning();
     }
 
-    /// Everything that happened, as far as this server has it. Shows no event before a
-    /// [`Node::view`] shows what it led to.
+    /// The events that this server has. An event becomes visible only after a [`Node::view`] shows
+    /// its effects.
     pub fn events(&self) -> EventStore {
         self.shared.machine.events.clone()
     }
@@ -343,12 +348,12 @@ impl Node {
         ChangeFeed::new(self.clone(), &self.shared.machine.feed)
     }
 
-    /// The present leadership, as this node knows it.
+    /// The current leadership, as this node knows it.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.consensus.leadership.clone()
     }
 
-    /// The node's status. Lists files: not for a hot path.
+    /// The node's status. This call lists files, so avoid it on a hot path.
     pub fn status(&self) -> Status {
         let metrics = self.shared.consensus.metrics(Clone::clone);
         let size = |folder| size_of_dir(&self.shared.consensus.options.data_dir.join(folder));
@@ -368,7 +373,7 @@ impl Node {
         }
     }
 
-    /// Holds the writer of the log back.
+    /// Returns the gate with which a test pauses the log's writer.
     #[cfg(test)]
     pub(super) fn writer_gate(&self) -> swell_storage::log::gate::WriterGate {
         let log = self.shared.log.lock().unwrap_or_else(PoisonError::into_inner);
@@ -388,7 +393,7 @@ impl Node {
 
 impl Proposer for Node {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
-        // The level only rises, so state that lags errs on the safe side.
+        // The feature level only rises, so a check against lagging state errs on the safe side.
         if let Err(refusal) = check_action(&proposal.action, || {
             Servers::load(&self.view()).unwrap_or_default().feature_level
         }) {
@@ -406,24 +411,25 @@ fn config(options: &Options) -> Result<Config, Error> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let config = Config {
         cluster_name: "swell".to_owned(),
-        // openraft waits no longer than this for the answer to a heartbeat, so `Elections` sets
-        // their pace.
+        // openraft also uses this value as the timeout for a heartbeat's answer, so it is long.
+        // `Elections` sends the heartbeats at their real interval.
         heartbeat_interval: millis(options.election_timeout_min * 3 / 5),
         enable_heartbeat: false,
         election_timeout_min: millis(options.election_timeout_min),
         election_timeout_max: 2 * millis(options.election_timeout_min),
-        // A server that returns waits no longer than this for its entries.
+        // A server that comes back waits no longer than this backoff for its entries.
         backoff: "20ms ...300ms".to_owned(),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
         max_in_snapshot_log_to_keep: options.keep_entries,
         purge_batch_size: options.keep_entries.max(1),
-        // A server that is further behind than a snapshot would help gets one.
+        // A server that lags by more than this many entries gets a snapshot instead.
         replication_lag_threshold: options.snapshot_every_entries + options.keep_entries,
         // A server that was cut off and returns must not depose a leader that works.
         enable_pre_vote: Some(true),
-        // A leader replicates entries before its own disk has them. Restarted, it must not resume
-        // its term without a vote: its log may lack an entry that a follower holds, and it would
-        // write another one under the same term and index, which no follower could tell apart.
+        // A restarted leader must not resume its term without a vote. A leader replicates entries
+        // before its own disk has them, so its log may lack an entry that a follower holds. It
+        // would then write a different entry with the same term and index, and no follower could
+        // tell the two apart.
         enable_leader_restore: Some(PlantedBug::RestoreLeader.is_on()),
         ..Config::default()
     };

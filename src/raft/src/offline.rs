@@ -1,5 +1,6 @@
-//! The folder of a node that does not run, for a restore or a recovery: applies what its log holds,
-//! and makes one server the only voter without asking any other. Blocking. Knows nothing of why.
+//! Changes the data directory of a stopped node, for a restore or a recovery. It can apply the
+//! entries in the log, and make one server the only voter without asking any other server. All
+//! calls block.
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
@@ -19,7 +20,7 @@ use swell_storage::{EventStore, StateStore, state::Applied};
 /// Bytes of log entries in one transaction.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// The open databases of a folder, on which no node can start meanwhile.
+/// The open databases of a data directory. No node can start on that directory while they are open.
 pub struct OfflineFolder(Opened);
 
 impl OfflineFolder {
@@ -49,7 +50,7 @@ impl OfflineFolder {
     /// Term of the newest entry that the log or state holds.
     ///
     /// # Errors
-    /// When the folder cannot be read.
+    /// When the directory cannot be read.
     pub fn last_term(&self) -> io::Result<u64> {
         let mut last = position(&self.0.state.current())?.last;
         for bytes in self.0.log.read(self.last_index()..u64::MAX, BATCH_BYTES)? {
@@ -58,11 +59,11 @@ impl OfflineFolder {
         Ok(last.map_or(0, |last| last.leader_id.term))
     }
 
-    /// Applies the rest of the log, committed or not: a lost leader may have acknowledged any of
-    /// it. Afterwards the folder must never meet its former cluster again.
+    /// Applies the rest of the log, committed or not, because a lost leader may have acknowledged
+    /// any of these entries. Afterward the directory must never rejoin its former cluster.
     ///
     /// # Errors
-    /// When the folder cannot be read or written.
+    /// When the directory cannot be read or written.
     pub fn apply_log(&self) -> io::Result<()> {
         let Opened { log, state, events, .. } = &self.0;
         let db = state.current();
@@ -72,8 +73,8 @@ impl OfflineFolder {
                 (position.last, db.transaction(), AppliedBatch::default());
             for bytes in log.read(before.map_or(0, |last| last.index + 1)..u64::MAX, BATCH_BYTES)? {
                 let entry = decode_entry(&bytes)?;
-                // Of an earlier term than a snapshot that was installed over it, so no majority had
-                // it.
+                // This entry is from an earlier term than a snapshot that was installed over it, so
+                // no majority had the entry.
                 if Some(entry.log_id) <= position.last {
                     break;
                 }
@@ -87,12 +88,12 @@ impl OfflineFolder {
         }
     }
 
-    /// Makes `node` the only voter, by an entry after the index `after` and in a later term than
-    /// any known. The log begins anew behind a snapshot, which servers that join receive. May be
-    /// repeated after a crash.
+    /// Makes `node` the only voter, with an entry after the index `after` and in a later term than
+    /// any known one. The log restarts after a new snapshot, which joining servers receive. The
+    /// call may be repeated after a crash.
     ///
     /// # Errors
-    /// When the folder cannot be read or written.
+    /// When the directory cannot be read or written.
     pub fn make_sole_voter(self, node: u64, peer_address: &str, after: u64) -> io::Result<()> {
         let Opened { log, state, snapshots, events, .. } = &self.0;
         let (db, cluster) =

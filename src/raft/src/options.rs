@@ -1,54 +1,61 @@
-//! Options of a node: its folder, its id, and how it is tuned.
+//! Options of a node: its data directory, its id, and how it is tuned.
 
 use std::{path::PathBuf, time::Duration};
 
-/// Election time-outs without a leader after which a server is out of touch. An election, and a
-/// second one, end sooner.
+/// Number of election timeouts without a leader after which a server counts as out of touch. Two
+/// elections in a row take less time than that.
 const IN_TOUCH_TIMEOUTS: u32 = 6;
-/// The same however long the time-out is: less than a proposal waits, so that its error says that
-/// there is no leader.
+/// Upper limit on the time until a server counts as out of touch, however long the election timeout
+/// is. It is shorter than a proposal's timeout, so that the proposal's error says that there is no
+/// leader.
 const IN_TOUCH_SILENCE_MAX: Duration = Duration::from_secs(8);
 
-/// Options of a node. [`Options::new`] sets all but the folder and the id to their defaults.
+/// Options of a node. [`Options::new`] sets all but the data directory and the id to their
+/// defaults.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Folder of the node's log, state, events and snapshots. Created when it does not exist; one
-    /// node a folder.
+    /// Directory of the node's log, state, events and snapshots. It is created if it does not
+    /// exist. Each node needs its own directory.
     pub data_dir: PathBuf,
-    /// From 1. Never reused for another node.
+    /// Id of the node, starting at 1. An id is never reused for another node.
     pub node_id: u64,
-    /// How long a proposal may take until it is applied. 10 s: longer than an election.
+    /// Timeout for a proposal to be applied. The default is 10 s, which is longer than an election.
     pub propose_timeout: Duration,
-    /// Most proposals that wait to be grouped into a log entry; further ones are refused as busy.
-    /// 4,096: about a second's work of one disk.
+    /// Maximum number of proposals that wait to be grouped into a log entry. Further proposals are
+    /// refused as busy. The default is 4,096, about a second's work for one disk.
     pub waiting_max: usize,
-    /// Most proposals in one log entry. 256.
+    /// Maximum number of proposals in one log entry. The default is 256.
     pub group_commands_max: usize,
-    /// Most bytes of proposals in one log entry (a larger one goes alone). 1 MiB.
+    /// Maximum bytes of proposals in one log entry. A larger proposal gets an entry of its own. The
+    /// default is 1 MiB.
     pub group_bytes_max: usize,
-    /// Interval of a leader's heartbeats. 100 ms.
+    /// Interval between a leader's heartbeats. The default is 100 ms.
     pub heartbeat: Duration,
-    /// Time without a heartbeat after which others elect a new leader; sooner where its port
-    /// refuses connections. An election that fails is repeated after once to twice this. 500 ms.
+    /// Time without a heartbeat after which the followers elect a new leader. They do so sooner if
+    /// the leader's port refuses connections. A failed election is repeated after one to two times
+    /// this timeout. The default is 500 ms.
     pub election_timeout_min: Duration,
-    /// Log entries between two snapshots. 20,000.
+    /// Number of log entries between two snapshots. The default is 20,000.
     pub snapshot_every_entries: u64,
-    /// Most bytes of entries between two snapshots. The log has about twice as many at most,
-    /// counted since the start. 256 MiB.
+    /// Maximum bytes of entries between two snapshots, counted since the node started. The log
+    /// holds at most about twice as much. The default is 256 MiB.
     pub snapshot_every_bytes: usize,
-    /// Log entries kept although a snapshot covers them, so that a server that was away briefly
-    /// need not fetch it. 5,000; also how many are purged at once, since purging often slows
-    /// RocksDB down.
+    /// Number of log entries that are kept although a snapshot covers them, so that a server that
+    /// was down briefly need not fetch the snapshot. It is also the number of entries that are
+    /// purged at once, since frequent purges slow RocksDB down. The default is 5,000.
     pub keep_entries: u64,
-    /// Most bytes of applied changes, by the size of their records in state, that wait for a
-    /// follower such as a projection; in memory they take about three times as much. One that is
-    /// further behind starts over, and while one starts, applying waits for it beyond this bound.
-    /// 128 MiB: some 20 s of the largest wave.
+    /// Maximum bytes of applied changes that wait for a subscriber of the feed, such as a
+    /// projection. Changes are measured by the size of their records in state, and take about three
+    /// times as much in memory.
+    ///
+    /// A subscriber that falls further behind starts over. While it starts, its changes are kept,
+    /// and applying waits for it once they exceed this bound. The default is 128 MiB, about 20 s of
+    /// the largest wave.
     pub feed_bytes_max: usize,
 }
 
 impl Options {
-    /// The defaults for a folder and an id.
+    /// The default options for a data directory and an id.
     pub fn new(data_dir: impl Into<PathBuf>, node_id: u64) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -66,12 +73,12 @@ impl Options {
         }
     }
 
-    /// Sets the election time-out, with five heartbeats in it.
+    /// Sets the election timeout, and the heartbeat interval to a fifth of it.
     pub fn with_election_timeout(self, timeout: Duration) -> Self {
         Self { election_timeout_min: timeout, heartbeat: timeout / 5, ..self }
     }
 
-    /// The time without a leader that puts a server out of touch.
+    /// Time without a leader after which a server counts as out of touch.
     pub(crate) fn silence_max(&self) -> Duration {
         (self.election_timeout_min * IN_TOUCH_TIMEOUTS).min(IN_TOUCH_SILENCE_MAX)
     }

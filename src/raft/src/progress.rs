@@ -1,6 +1,7 @@
-//! How far this server has applied the log, and what became of the entries that it proposed. Every
-//! server computes the same answers, so the one that proposed takes them from its own state
-//! machine, whoever leads and whichever message was lost.
+//! Tracks how far this server has applied the log, and what became of the entries that it proposed.
+//!
+//! Every server computes the same answers. The proposing server therefore takes the answers from
+//! its own state machine, no matter which server leads or which message was lost.
 
 use std::{
     collections::BTreeMap,
@@ -11,23 +12,26 @@ use tokio::sync::{oneshot, watch};
 
 use crate::types::{Answers, LogId, Ticket};
 
-/// The end of an entry that was proposed for one term.
+/// The outcome of an entry that was proposed for one term.
 pub enum Fate {
     Applied(Answers),
-    /// A later term began without it, so it never will be applied.
+    /// A later term began without the entry, so it will never be applied.
     Dropped,
-    /// A later term began, and a snapshot may have held it.
+    /// A later term began, but the entry may have been part of a snapshot that this server
+    /// installed.
     Unknown,
 }
 
 struct Expected {
     term: u64,
-    /// Whether entries were passed over since it was proposed.
+    /// Whether this server has skipped entries, by installing a snapshot, since this entry was
+    /// proposed.
     has_gap: bool,
     fate: oneshot::Sender<Fate>,
 }
 
-/// Written by the state machine, read by whoever waits for it.
+/// The progress of applying. The state machine writes it, and waiting proposers and readers read
+/// it.
 #[derive(Default)]
 pub struct Progress {
     applied: watch::Sender<Option<LogId>>,
@@ -35,7 +39,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Waits until views show the entry at `index`.
+    /// Waits until views include the entry at `index`.
     pub async fn reached(&self, index: u64) {
         // The sender is our own field, so the wait does not fail.
         self.applied
@@ -45,7 +49,7 @@ impl Progress {
             .ok();
     }
 
-    /// The last entry that views show.
+    /// The last entry that views include.
     pub fn last(&self) -> Option<LogId> {
         *self.applied.borrow()
     }
@@ -60,7 +64,8 @@ impl Progress {
         receiver
     }
 
-    /// Notes that views show the entries up to `last`, of which those with commands got `answers`.
+    /// Records that views include the entries up to `last`. `answers` has the answers for the
+    /// entries that carried commands.
     pub fn applied(&self, last: Option<LogId>, answers: Vec<(Ticket, Answers)>) {
         let mut expected = self.expected();
         self.applied.send_replace(last);
@@ -72,7 +77,8 @@ impl Progress {
         end_earlier_terms(&mut expected, last);
     }
 
-    /// Notes that views show a state up to `last` whose entries were not applied here.
+    /// Records that views include a state up to `last` whose entries were not applied on this
+    /// server.
     pub fn skipped(&self, last: Option<LogId>) {
         self.expected().values_mut().for_each(|entry| entry.has_gap = true);
         self.applied(last, Vec::new());
@@ -83,7 +89,8 @@ impl Progress {
     }
 }
 
-/// Terms never fall along the log: no entry of an earlier term follows `last`.
+/// Resolves the expected entries of terms before that of `last`. Terms never decrease along the
+/// log, so these entries can no longer arrive.
 fn end_earlier_terms(expected: &mut BTreeMap<Ticket, Expected>, last: Option<LogId>) {
     let term = last.map_or(0, |last| last.leader_id.term);
     for (_, entry) in expected.extract_if(.., |_, entry| entry.term < term) {

@@ -1,9 +1,9 @@
-//! Groups waiting proposals into log entries, so that throughput is not one disk sync a command;
-//! answers each one by itself. A proposal that finds nobody waiting goes to consensus from its own
-//! task: no other task stands between it and its answer.
+//! Groups waiting proposals into log entries, so that commands share a disk sync, and answers each
+//! proposal separately. If no other proposal is waiting, a proposal goes to consensus directly from
+//! its own task, which saves the handoff to another task.
 //!
-//! One group is under way at a time: an entry costs about as much as ten commands, and with two
-//! groups each would carry fewer (docs/adr/0037-fewer-entries-and-commits.md).
+//! Only one group is in flight at a time. An entry costs about as much as ten commands, and two
+//! concurrent groups would each carry fewer commands (docs/adr/0037-fewer-entries-and-commits.md).
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -21,8 +21,8 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// The longest that a group waits for a proposal that went alone, whose task may run on threads
-/// that are busy.
+/// The longest time that a group waits for a proposal that went directly to consensus. That
+/// proposal's task may be running on busy threads.
 const LONE_WAIT_MAX: Duration = Duration::from_millis(5);
 
 struct Waiting {
@@ -35,7 +35,7 @@ struct Waiting {
 pub struct Queue {
     queue: mpsc::Sender<Waiting>,
     writer: Arc<Writer>,
-    /// Has its one permit while no entry is under way.
+    /// A semaphore whose single permit is available while no entry is in flight.
     idle: Arc<Semaphore>,
     consensus: Arc<Consensus>,
 }
@@ -75,7 +75,8 @@ impl Queue {
     }
 
     async fn answer(&self, command: Command) -> WriteResult {
-        // Behind an entry under way it would wait anyway, and then take a sync for itself alone.
+        // Only a lone proposal goes directly. Behind an entry in flight it would have to wait
+        // anyway, and would then use a whole sync for itself.
         let is_alone = self.queue.capacity() == self.queue.max_capacity();
         if is_alone && let Ok(_busy) = self.idle.try_acquire() {
             let mut answers = Box::pin(self.writer.write(vec![command])).await;
@@ -110,7 +111,7 @@ fn size_of(command: &Command) -> usize {
         }
     }
     let mut count = Count(0);
-    // What cannot be encoded is refused where the entry is written.
+    // A command that cannot be encoded is refused later, when the entry is written.
     rmp_serde::encode::write_named(&mut count, command).ok();
     count.0
 }
@@ -133,8 +134,8 @@ impl Grouper {
         }
     }
 
-    /// Whoever waits besides `first`, as many as one entry may carry; the one that did not fit
-    /// begins the next.
+    /// Collects `first` and as many waiting proposals as fit into one entry. The first proposal
+    /// that does not fit is held over to begin the next entry.
     fn gather(
         &self,
         first: Waiting,
@@ -156,9 +157,10 @@ impl Grouper {
         group
     }
 
-    /// Proposes one entry and answers everyone in it.
+    /// Proposes the group as one entry, and answers each of its proposals.
     async fn write(&self, group: Vec<Waiting>) {
-        // Whoever has given up waiting is left out: nothing is known there anyway.
+        // Leaves out proposals whose callers have stopped waiting. For these callers the outcome is
+        // unknown anyway.
         let group = group.into_iter().filter(|waiting| !waiting.answer.is_closed());
         let (commands, mut waiting): (Vec<_>, Vec<_>) =
             group.map(|waiting| (waiting.command, waiting.answer)).unzip();
@@ -176,7 +178,7 @@ impl Grouper {
             () = abandoned => return,
         };
         for (waiting, answer) in waiting.into_iter().zip(answers) {
-            // Whoever has given up meanwhile proposes again with the same idempotency key.
+            // A caller that has stopped waiting proposes again with the same idempotency key.
             waiting.send(answer).ok();
         }
     }

@@ -1,6 +1,6 @@
-//! Linearizable reads on any server: the leader names an index once a majority has confirmed that
-//! it leads, and the reader waits until its own server has applied that. All who come while one
-//! question is under way share the next.
+//! Linearizable reads on any server. The leader returns a read index once a majority has confirmed
+//! its leadership, and the reader waits until its own server has applied that index. All readers
+//! that arrive while one request is in flight share the next request.
 
 use std::sync::Arc;
 
@@ -10,20 +10,22 @@ use tokio::sync::watch;
 
 use crate::consensus::{Consensus, retry};
 
-/// Answered with `None` by a server that cannot confirm that it leads.
+/// Asks for the read index. A server that cannot confirm its leadership answers with `None`.
 const READ_INDEX: Method<(), Option<u64>> = Method::new("raft/read-index", Channel::Consensus);
 
 /// The readers of one server.
 pub struct Reads {
     consensus: Arc<Consensus>,
-    /// The number of the last reader.
+    /// The number of the newest reader. Readers are numbered as they arrive.
     asked: watch::Sender<u64>,
-    /// The last reader that came before a question, and the index that answered it.
+    /// The newest reader that arrived before the last answered request, and the read index from
+    /// that answer.
     answered: watch::Sender<(u64, u64)>,
 }
 
 impl Reads {
-    /// Begins to ask for readers, and to answer other servers.
+    /// Begins to request read indexes for local readers, and to answer the requests of other
+    /// servers.
     pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
         let (asked, answered) = Default::default();
         let reads = Arc::new(Self { consensus: Arc::clone(consensus), asked, answered });
@@ -32,8 +34,8 @@ impl Reads {
         reads
     }
 
-    /// Waits until views show everything that was acknowledged before the call. The caller bounds
-    /// the wait.
+    /// Waits until views include everything that was acknowledged before the call. The caller must
+    /// set a timeout.
     pub async fn catch_up(&self) {
         if self.is_alone() {
             return;
@@ -52,8 +54,8 @@ impl Reads {
         self.consensus.progress.reached(index).await;
     }
 
-    /// Whether nobody else can have acknowledged anything, and all that this server acknowledged
-    /// before its start is applied.
+    /// Whether a read needs no read index: no other server can have acknowledged anything, and this
+    /// server has applied everything that it acknowledged before its start.
     fn is_alone(&self) -> bool {
         self.consensus.metrics(|metrics| {
             metrics.state.is_leader()

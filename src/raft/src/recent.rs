@@ -1,19 +1,19 @@
-//! The newest entries of the log, decoded, in memory: an entry is replicated to each server and
-//! applied right after it was appended, and nobody should decode it again for that, or wait for a
-//! thread that may block. Knows nothing of the disk.
+//! An in-memory cache of the newest log entries, in decoded form. An entry is replicated and
+//! applied right after it is appended. The cache saves decoding the entry again, and waiting for a
+//! thread that may block.
 
 use std::{collections::VecDeque, ops::Range};
 
 use super::types::Entry;
 
-/// How many entries are kept. Few, so that their memory is used again while the processor still has
-/// it cached.
+/// Maximum number of cached entries. It is small, so that their memory is reused while it is still
+/// in the processor's cache.
 const ENTRIES_MAX: usize = 128;
 
-/// How many encoded bytes of entries are kept; decoded they take a few times as much.
+/// Maximum encoded size of the cached entries, in bytes. Decoded, they take a few times as much.
 const BYTES_MAX: usize = 4 << 20;
 
-/// The end of the log: without holes, up to its last entry.
+/// A contiguous suffix of the log, up to its last entry.
 #[derive(Default)]
 pub struct RecentEntries {
     entries: VecDeque<(Entry, usize)>,
@@ -25,7 +25,7 @@ impl RecentEntries {
         self.entries.front().map(|(entry, _)| entry.log_id.index)
     }
 
-    /// Adds the entry that was appended to the log, whose encoding has `bytes`.
+    /// Adds an entry that was just appended to the log. `bytes` is its encoded size.
     pub fn push(&mut self, entry: Entry, bytes: usize) {
         let follows =
             self.entries.back().is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);
@@ -61,8 +61,8 @@ impl RecentEntries {
         }
     }
 
-    /// The entries of `range`: as many as fit into `bytes`, but at least one. `None` where the log
-    /// may hold others than these.
+    /// Returns entries of `range` until their size reaches `bytes`, but at least one. Returns
+    /// `None` if the range begins before the cached entries.
     pub fn read(&self, range: Range<u64>, bytes: usize) -> Option<Vec<Entry>> {
         let skipped = range.start.checked_sub(self.first()?)?;
         let mut size = 0;

@@ -1,4 +1,5 @@
-//! Takes a leader's entries and snapshots, unless this server has lost some that it acknowledged.
+//! Receives a leader's entries and snapshots, unless this server has lost entries that it had
+//! acknowledged.
 
 use std::{future::ready, io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -26,7 +27,7 @@ struct Replica {
     receiving: Semaphore,
 }
 
-/// Answers the replication of other servers.
+/// Registers the handlers for entries and snapshots from other servers.
 pub fn serve(consensus: &Arc<Consensus>, flushed: FlushedLog, snapshots: Arc<SnapshotStore>) {
     let Some(peers) = &consensus.peers else { return };
     let replica = Arc::new(Replica {
@@ -40,19 +41,20 @@ pub fn serve(consensus: &Arc<Consensus>, flushed: FlushedLog, snapshots: Arc<Sna
         Arc::clone(&appending).append(leader, replication, bytes)
     });
     peers.answer_stream(&SNAPSHOT, move |leader, offer, bytes| {
-        // A task of its own, which cleans up also when the leader gives up.
+        // A separate task, so that it cleans up even if the leader cancels the request.
         let received = tokio::spawn(Arc::clone(&replica).receive(leader, offer, bytes));
         async move { (received.await.unwrap_or_else(|error| Err(error.to_string())), no_bytes()) }
     });
 }
 
 impl Replica {
-    /// Stops this server for good if its log is shorter than the leader knows it to be: it has
-    /// forgotten its votes too.
+    /// Stops this server permanently if its log lacks entries that the leader knows it has
+    /// acknowledged. Such a server has lost its votes too.
     async fn check(&self, Replication { term, acknowledged }: Replication) -> Result<(), String> {
         let Consensus { raft, stop_signal, progress, options, .. } = &*self.consensus;
         let held = self.flushed.last().max(progress.last().map(|last| last.index));
-        // The leader of a later term may have cut off what an earlier one sent.
+        // The check applies only to a current leader, since the leader of a later term may have
+        // truncated entries that an earlier leader sent.
         if held < acknowledged
             && !PlantedBug::AcknowledgeBeforeSync.is_on()
             && stop_signal.stopped().is_none()
@@ -126,7 +128,8 @@ impl Replica {
             .map_err(|_| "it is receiving another snapshot".to_owned())?;
         let (folder, index) = (self.snapshots.unfinished(), offer.manifest.applied);
         let installed = self.install(folder.clone(), leader, offer, bytes).await;
-        // It is gone where it was installed; the next start removes what this cannot.
+        // The directory is already gone if the snapshot was installed. If this removal fails, the
+        // next start removes the directory.
         tokio::fs::remove_dir_all(folder).await.ok();
         match &installed {
             Ok(_) => tracing::info!(leader, index, "snapshot received"),

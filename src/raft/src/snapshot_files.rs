@@ -1,5 +1,4 @@
-//! The files of a snapshot as one stream of bytes, a chunk at a time. Knows nothing of who sends or
-//! receives it.
+//! Reads and writes the files of a snapshot as one stream of bytes, a chunk at a time.
 
 use std::{io, path::PathBuf};
 
@@ -19,8 +18,8 @@ use tokio_util::io::{ReaderStream, StreamReader};
 /// Bytes that are read or written at once.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The bytes of all files. They are opened first, since newer snapshots may replace this one before
-/// a slow server has it.
+/// Streams the bytes of all files. The files are opened first, since newer snapshots may replace
+/// this one before a slow server has received it.
 pub async fn read(snapshot: &SnapshotDir) -> io::Result<ByteStream> {
     let mut files = Vec::new();
     for record in &snapshot.manifest().files {
@@ -29,7 +28,7 @@ pub async fn read(snapshot: &SnapshotDir) -> io::Result<ByteStream> {
     Ok(stream::iter(files).flat_map(|file| ReaderStream::with_capacity(file, CHUNK_BYTES)).boxed())
 }
 
-/// Stores the files in a new folder, synced, and compares them with their checksums.
+/// Stores the files in a new directory, syncs them, and verifies their checksums.
 pub async fn write(
     folder: PathBuf,
     manifest: Manifest,
@@ -58,8 +57,8 @@ pub async fn write(
     })
 }
 
-/// Compares a snapshot of this server with its checksums, and logs a file that differs. One that a
-/// newer snapshot replaced is no damage.
+/// Verifies the checksums of a local snapshot, and logs a file that differs. A snapshot that a
+/// newer one has replaced does not count as damaged.
 pub async fn log_damage(snapshot: SnapshotDir) {
     if let Ok(Err(StorageError::Damaged { path, cause })) =
         spawn_blocking(move || snapshot.verify()).await

@@ -7,8 +7,8 @@ use serde::Serialize;
 pub struct Leadership {
     /// The Raft term that this node knows; a change of leader raises it.
     pub term: u64,
-    /// Whether this node believes that it leads. It may have been deposed already: safety rests on
-    /// epochs.
+    /// Whether this node believes that it leads. It may already have been deposed, so safety relies
+    /// on epochs instead of on this flag.
     pub is_leader: bool,
     /// The leader, if one is known.
     pub leader: Option<u64>,
@@ -34,8 +34,9 @@ pub struct Status {
     pub state_bytes: u64,
     /// The size of the event store's files, in bytes.
     pub event_bytes: u64,
-    /// The size of the snapshots' files, in bytes; those that state shares are counted in both.
+    /// The size of the snapshots' files, in bytes. Files that are shared with state also count in
+    /// `state_bytes`.
     pub snapshot_bytes: u64,
-    /// Why it stopped, if it did.
+    /// Why the node stopped, if it did.
     pub stopped: Option<String>,
 }

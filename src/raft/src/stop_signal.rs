@@ -1,5 +1,5 @@
-//! Whether the node runs, or why it stopped. The first reason counts: later ones are its
-//! consequences.
+//! Records whether the node is running, or why it stopped. Only the first reason is kept, since
+//! later ones are its consequences.
 
 use std::{fmt, io};
 
@@ -18,7 +18,7 @@ impl StopSignal {
         Self { stopped: watch::Sender::new(None) }
     }
 
-    /// Stops the node. Whatever met the error is not acknowledged.
+    /// Stops the node because of an error. The operation that failed is not acknowledged.
     pub fn stop(&self, why: &impl fmt::Display) {
         self.stopped.send_if_modified(|stopped| {
             let first = stopped.is_none();
@@ -31,7 +31,8 @@ impl StopSignal {
         });
     }
 
-    /// Stops the node on purpose, which is no error. Returns why it had stopped before, if it had.
+    /// Stops the node deliberately, which is not an error. If the node had already stopped, returns
+    /// that earlier reason.
     pub fn shut_down(&self) -> Option<String> {
         let mut before = None;
         self.stopped.send_modify(|stopped| {
@@ -41,7 +42,7 @@ impl StopSignal {
         before
     }
 
-    /// Stops the node, and returns openraft's kind of error.
+    /// Stops the node, and converts `error` to the type that openraft expects.
     pub fn stopped_by(&self, error: StorageError) -> io::Error {
         self.stop(&error);
         error.into()

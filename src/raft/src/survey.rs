@@ -1,5 +1,5 @@
-//! Asks the servers how they are, and answers them. Needs no leader, and judges nothing:
-//! `model::server` does.
+//! Asks the servers for their health, and answers such requests. A survey needs no leader.
+//! `model::server` evaluates the results.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,22 +18,23 @@ use swell_peers::{Channel, Method, PeerError};
 
 use crate::{history::CHAIN_HEAD, node::Node};
 
-/// A person waits this long for the status while a server is silent.
+/// Timeout for a server's answer. A person waits this long for the status if a server does not
+/// respond.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 const REPORT: Method<(), ServerReport> =
     Method::new("servers/report", Channel::Calls).timeout(ANSWER_WITHIN);
 
 impl Node {
-    /// Answers the surveys of others from now on. Until the first call, they take this server for
-    /// one that is starting.
+    /// Answers the surveys of other servers from now on. Until the first call, they assume that
+    /// this server is still starting.
     pub fn answer_surveys(&self, is_stopping: bool) {
         let Some(peers) = self.peers() else { return };
         let node = self.clone();
         peers.answer(&REPORT, move |_, ()| ready(ServerReport { is_stopping, ..node.report() }));
     }
 
-    /// Asks all members that this server knows of how they are.
+    /// Asks all members that this server knows of for their health.
     ///
     /// # Errors
     /// When state cannot be read.

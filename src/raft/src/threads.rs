@@ -1,17 +1,19 @@
-//! Threads of their own for consensus: openraft's tasks and the proposer. Requests, sessions and
-//! reads of state, however many, do not delay a heartbeat or a vote. Knows nothing of what runs on
-//! them.
+//! Dedicated threads for openraft's tasks and the proposer. No number of requests, sessions or
+//! reads of state can then delay a heartbeat or a vote.
 
 use std::io;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// Threads for tasks. An entry passes through several of openraft's tasks, and waking another
-/// thread for each takes longer than their work. What may take long while other servers wait
-/// (applying, reading the log, snapshots) has further threads of this runtime.
+/// Number of worker threads. One is best, because an entry passes through several of openraft's
+/// tasks, and waking another thread for each takes longer than their work.
+///
+/// Slow work during which other servers would have to wait (applying, reading the log, snapshots)
+/// runs on the blocking threads of this runtime.
 const THREADS: usize = 1;
 
-/// A runtime that may be dropped anywhere; what still runs on it then ends by itself.
+/// A runtime that may be dropped anywhere, even in async code. Tasks that still run on it then end
+/// in the background.
 pub(super) struct ConsensusThreads(Option<Runtime>);
 
 impl ConsensusThreads {
@@ -29,7 +31,8 @@ impl ConsensusThreads {
         Ok(Self(Some(runtime)))
     }
 
-    /// Runs `work` on them; what it spawns stays there. `None`: it panicked.
+    /// Runs `work` on these threads. Tasks that `work` spawns run there too. Returns `None` if
+    /// `work` panicked.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -41,7 +44,7 @@ impl ConsensusThreads {
 impl Drop for ConsensusThreads {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
-            // Waiting for them is not allowed in async code.
+            // Async code is not allowed to wait for a runtime's threads.
             runtime.shutdown_background();
         }
     }

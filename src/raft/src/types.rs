@@ -1,4 +1,4 @@
-//! openraft with our types: commands, answers, nodes.
+//! Configures openraft with this program's types for commands, answers and nodes.
 
 use std::{fmt, sync::Arc};
 
@@ -11,7 +11,7 @@ use swell_model::{
 };
 use swell_storage::checkpoint::SnapshotDir;
 
-/// Names an entry, so that the server that proposed it knows it again.
+/// Identifies an entry, so that the server that proposed it can recognize it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticket {
     /// A random number for each start of a node.
@@ -19,8 +19,8 @@ pub struct Ticket {
     pub number: u64,
 }
 
-/// What one log entry carries: a group of commands, applied in order, each by itself. Cheap to
-/// clone.
+/// The payload of one log entry: a group of commands that are applied in order, each succeeding or
+/// failing on its own. Cheap to clone.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Commands {
     pub ticket: Ticket,
@@ -28,7 +28,8 @@ pub struct Commands {
 }
 
 impl Commands {
-    /// Whether another server proposed them than the leader that gave them their time.
+    /// Whether the commands were proposed by a server other than the leader that stamped them with
+    /// its time.
     pub fn is_forwarded(&self) -> bool {
         self.commands.first().is_none_or(|command| command.monotonic.run != self.ticket.run)
     }
@@ -56,7 +57,7 @@ openraft::declare_raft_types!(
         R = (),
         NodeId = u64,
         Node = openraft::BasicNode,
-        // One leader a term, as in the paper: so a term is a fencing token by itself.
+        // One leader for each term, as in the Raft paper, so that a term alone is a fencing token.
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
 );
 

@@ -1,21 +1,22 @@
-//! How often a subscriber of the feed is woken. Waking it for each batch would cost a busy server
-//! more than the subscriber's work does. Knows nothing of the feed.
+//! Limits how often a subscriber of the feed is woken. On a busy server, waking a subscriber for
+//! each batch would cost more than the subscriber's work does.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The least time between two wake-ups, on average.
+/// Minimum average interval between two wake-ups.
 const EVERY: Duration = Duration::from_millis(5);
 
-/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so
-/// the steps of a deploy on a quiet server wait for nothing. On a busy one each waits up to
-/// [`EVERY`].
+/// Maximum idle time that is saved up as a burst allowance. After such a pause, twenty batches each
+/// wake a subscriber at once, so the steps of a deploy on a quiet server are not delayed. On a busy
+/// server each batch waits for up to [`EVERY`].
 const BURST: Duration = Duration::from_millis(100);
 
-/// The wake-ups of one subscriber (the generic cell rate algorithm).
+/// The rate limit on one subscriber's wake-ups. It uses the generic cell rate algorithm.
 pub(super) struct WakeLimit {
-    /// When those so far would have ended at one in [`EVERY`].
+    /// The time at which the wake-ups so far would have ended, had they come at intervals of
+    /// [`EVERY`].
     paid_at: Instant,
 }
 
@@ -24,7 +25,7 @@ impl WakeLimit {
         Self { paid_at: now }
     }
 
-    /// The time before which the next wake-up must not be; `None` if it may be now.
+    /// The earliest time for the next wake-up, or `None` if it may happen now.
     pub fn next_at(&self, now: Instant) -> Option<Instant> {
         (self.paid_at > now + BURST).then(|| self.paid_at - BURST)
     }

@@ -1,6 +1,8 @@
-//! Gets a group of commands into the log exactly once, whoever leads. An attempt has a ticket and
-//! is for one term, whose leader appends each ticket once. The next attempt begins only when this
-//! server's own log shows that the term ended without it.
+//! Gets a group of commands into the log exactly once, whichever server leads.
+//!
+//! Each attempt has a ticket and is valid for one term. The leader of that term appends each ticket
+//! at most once. The next attempt begins only when this server's own log shows that the term ended
+//! without the entry.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -29,27 +31,27 @@ use crate::{
     types::{Commands, LogId, Ticket, Types},
 };
 
-/// Runs of other servers whose tickets a leader remembers; the one that was silent the longest
-/// gives way.
+/// Maximum number of other servers' runs whose tickets a leader remembers. The least recently
+/// active run is evicted.
 const RUNS_MAX: usize = 64;
-/// Tickets that it remembers of each. It refuses older ones.
+/// Number of tickets that a leader remembers for each run. It refuses older tickets.
 const TICKETS_MAX: u64 = 1024;
 
-/// Answered with whether this request appended the entry.
+/// Forwards an entry to the leader. The answer says whether this request appended the entry.
 pub const FORWARD: Method<Attempt, bool> =
     Method::new("raft/forward", Channel::Consensus).bytes_max(COMMANDS_BYTES_MAX);
 
 /// The answer to one command.
 pub type WriteResult = Result<Outcome, ProposeError>;
 
-/// An entry for the leader of `term`, and for no other.
+/// An entry that only the leader of `term` may append.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Attempt {
     pub term: u64,
     pub entry: Commands,
 }
 
-/// The way of commands into the log and back.
+/// Writes commands to the log, and returns their answers.
 pub struct Writer {
     consensus: Arc<Consensus>,
     clocks: Arc<Clocks>,
@@ -58,21 +60,21 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins to take the entries of other servers.
+    /// Begins to accept the entries that other servers forward.
     pub fn start(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Arc<Self> {
         let (next_ticket, taken) = (AtomicU64::new(0), Mutex::default());
         let writer =
             Arc::new(Self { consensus: Arc::clone(consensus), clocks, next_ticket, taken });
-        // A task of its own, which frees the ticket of a refused entry also when the connection
-        // broke.
+        // A separate task, so that the ticket of a refused entry is freed even if the connection
+        // breaks.
         consensus.answer(&FORWARD, &writer, |writer, _, attempt| async move {
             tokio::spawn(writer.append_forwarded(attempt)).await.unwrap_or(false)
         });
         writer
     }
 
-    /// The answers to the commands, in their order, once this server has applied them. The caller
-    /// bounds the wait.
+    /// Writes the commands, and returns their answers in order once this server has applied them.
+    /// The caller must set a timeout.
     pub async fn write(&self, commands: Vec<Command>) -> Vec<WriteResult> {
         let mut fenced = vec![None; commands.len()];
         let (mut commands, mut ended_term) = (Arc::new(commands), 0);
@@ -82,7 +84,8 @@ impl Writer {
             if commands.is_empty() {
                 break Vec::new();
             }
-            // Here, where nobody shares them yet. Another leader stamps them anew.
+            // Stamps the commands while they are not shared yet, which avoids a copy. If another
+            // server leads, it stamps them again.
             self.stamp(&mut commands);
             let ticket = Ticket {
                 run: self.clocks.run,
@@ -119,13 +122,15 @@ impl Writer {
         fate.unwrap_or(Fate::Unknown)
     }
 
-    /// `None` unless the leader is known to have appended the entry.
+    /// Sends the attempt to `leader`. Returns `None` unless the leader is known to have appended
+    /// the entry.
     async fn send(&self, leader: u64, attempt: Attempt) -> Option<()> {
         if leader == self.consensus.options.node_id {
             return self.append(attempt).await.then_some(());
         }
-        // The entry is often applied here before the leader's answer comes. A request that is
-        // dropped resets its stream, and HTTP/2 takes many resets for an attack.
+        // The call runs in its own task, so that it is never dropped. The entry is often applied
+        // here before the leader's answer arrives. Dropping the request would reset its stream, and
+        // HTTP/2 treats many resets as an attack.
         let consensus = Arc::clone(&self.consensus);
         tokio::spawn(async move { consensus.call(leader, &FORWARD, &attempt).await })
             .await
@@ -140,7 +145,8 @@ impl Writer {
             .for_each(|command| (command.at, command.monotonic) = now);
     }
 
-    /// Returns false only where the entry certainly is not in the log.
+    /// Appends the entry as the leader. Returns false only if the entry is certainly not in the
+    /// log.
     async fn append(&self, Attempt { term, entry }: Attempt) -> bool {
         let (responder, written) = WriteResponderOf::<Types>::complete_only();
         let leader = LogId::new_term_index(term, 0).leader_id;
@@ -169,8 +175,9 @@ impl Writer {
     }
 }
 
-/// Takes out the commands of an earlier leader's actors. The rules would accept them until the new
-/// leader has begun its epoch. `fenced` has an empty place for each of `commands`.
+/// Removes the commands of an earlier leader's actors, and puts their rejections into `fenced`. The
+/// rules would accept these commands until the new leader has begun its epoch. `fenced` has an
+/// empty slot for each of `commands`.
 fn fence(commands: &mut Vec<Command>, fenced: &mut [Option<Rejection>], now: Epoch) {
     let mut places = fenced.iter_mut().filter(|place| place.is_none());
     commands.retain(|command| {
@@ -186,21 +193,21 @@ fn fence(commands: &mut Vec<Command>, fenced: &mut [Option<Rejection>], now: Epo
     });
 }
 
-/// The numbers of the newest tickets that were appended for each run, the last active run first.
-/// Memory suffices: a restart ends the term.
+/// The numbers of the newest appended tickets for each run, with the most recently active run
+/// first. They need not be persisted, because a restart ends the leader's term.
 #[derive(Default)]
 struct TakenTickets(VecDeque<TicketsOfRun>);
 
 #[derive(Default)]
 struct TicketsOfRun {
     run: u64,
-    /// Lower numbers are forgotten.
+    /// The lowest ticket number that is still remembered.
     first: u64,
     numbers: BTreeSet<u64>,
 }
 
 impl TakenTickets {
-    /// Returns false where the ticket may have been taken before.
+    /// Marks the ticket as taken. Returns false if it may have been taken before.
     fn take(&mut self, Ticket { run, number }: Ticket) -> bool {
         let known = self
             .0

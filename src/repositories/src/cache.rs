@@ -1,5 +1,5 @@
-//! What this server knows of a repository's cache on its disk, and who may change it. Knows nothing
-//! of git.
+//! This server's in-memory state for the on-disk cache of a repository: its locks, and what is
+//! known about its refs.
 
 use std::{
     sync::{
@@ -11,22 +11,23 @@ use std::{
 
 use tokio::sync::{RwLock, Semaphore, SemaphorePermit};
 
-/// How long a request waits for its turn before it is refused as busy.
+/// How long a request waits for the `changing` lock before it is refused as busy.
 pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Locks and marks of a repository's cache on disk. Cheap to clone.
+/// The locks and flags of a repository's on-disk cache. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Cache {
-    /// The right to change its refs.
+    /// The lock for changing the cache's refs. Holding it is called having the turn.
     pub changing: Arc<Semaphore>,
-    /// Held by each push that git receives; whoever has it alone may remove what was not accepted.
+    /// Each push that git receives holds this lock shared. The exclusive holder may remove the
+    /// objects of pushes that were not accepted.
     pub receiving: Arc<RwLock<()>>,
-    /// Set when git missed objects in it: it is checked before it is used again.
+    /// Set when git reports missing objects. The cache is then checked before it is used again.
     pub suspect: Arc<AtomicBool>,
-    /// The right to check it, and to rebuild it for what the check found.
+    /// The lock for checking the cache, and for rebuilding it if the check finds damage.
     pub checking: Arc<Semaphore>,
-    /// Bundles of pushes that git completed in it since it was last compared with state: it has
-    /// their objects.
+    /// Number of pushes with bundles that git completed in this cache since it was last compared
+    /// with the cluster's state. The cache already has their objects.
     pub pushed_here: Arc<AtomicU64>,
     refs: Arc<Mutex<Refs>>,
 }
@@ -34,12 +35,12 @@ pub(super) struct Cache {
 /// What is known of the refs in a cache.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Refs {
-    /// Nothing, before they are compared with state.
+    /// The refs have not been compared with the cluster's state.
     #[default]
     Unknown,
-    /// Whoever may change them makes them those in state.
+    /// The holder of the `changing` lock is updating the refs to match the cluster's state.
     Compared,
-    /// They are those of this revision of the repository, or newer.
+    /// The refs match this revision of the repository, or a newer one.
     AsOf(u64),
 }
 
@@ -56,22 +57,24 @@ impl Cache {
         }
     }
 
-    /// Waits for the right to change its refs, for at most [`TURN_TIMEOUT`].
+    /// Waits for the lock for changing refs, for at most [`TURN_TIMEOUT`].
     pub async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         tokio::time::timeout(TURN_TIMEOUT, self.changing.acquire()).await.ok()?.ok()
     }
 
-    /// Whether its refs are those that state had at `revision` of the repository, or newer.
+    /// Whether the cache's refs match `revision` of the repository, or a newer one.
     pub fn has_refs_of(&self, revision: u64) -> bool {
         matches!(*self.refs(), Refs::AsOf(known) if known >= revision)
     }
 
-    /// Its refs are now compared with state, by whoever may change them.
+    /// Records that the holder of the `changing` lock has started to update the refs from the
+    /// cluster's state.
     pub fn compare(&self) {
         *self.refs() = Refs::Compared;
     }
 
-    /// Its refs were made those of `revision`, unless somebody may have moved them meanwhile.
+    /// Records that the refs now match `revision`, unless `forget_refs` was called during the
+    /// update.
     pub fn compared(&self, revision: u64) {
         let mut refs = self.refs();
         if *refs == Refs::Compared {
@@ -79,7 +82,8 @@ impl Cache {
         }
     }
 
-    /// Somebody may have moved its refs who no longer had the right to.
+    /// Marks the refs as unknown, because a process that no longer held the lock may have moved
+    /// them.
     pub fn forget_refs(&self) {
         *self.refs() = Refs::Unknown;
     }

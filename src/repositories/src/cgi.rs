@@ -1,5 +1,5 @@
-//! Calling a CGI program (RFC 3875) as an HTTP handler, with bodies streamed both ways through
-//! bounded buffers. Knows nothing of git but that it may work long in silence.
+//! Runs a CGI program (RFC 3875) as an HTTP handler. Bodies are streamed in both directions through
+//! bounded buffers. The timeouts allow for git, which may work for a long time without output.
 
 use std::{
     fmt::Display,
@@ -35,25 +35,25 @@ use swell_git::{
     process::{Child, Prepared, ProcessGroup},
 };
 
-/// The body of an answer. Dropping it ends the program.
+/// A response body. Dropping it ends the program.
 pub type GitBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Times after which an exchange is given up.
+/// The timeouts of one exchange.
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
-    /// For git to take or say anything. It says nothing while a pack comes in, and sends progress
-    /// every few seconds once it has it.
+    /// How long git may neither read nor write. Git writes nothing while it receives a pack, and
+    /// afterward sends progress every few seconds.
     idle: Duration,
-    /// For the client to be behind the least rate.
+    /// How far the client may fall behind the minimum rate.
     client: Duration,
 }
 
-/// The time-outs of a server.
+/// The timeouts that a server uses.
 pub(super) const TIMEOUTS: Timeouts =
     Timeouts { idle: Duration::from_secs(300), client: Duration::from_secs(60) };
 const HEADER_BYTES_MAX: u64 = 16 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
-/// How much of a program's last output is looked at for why it failed.
+/// Number of bytes at the end of a program's output that are searched for the cause of a failure.
 const TAIL_BYTES: usize = 4 << 10;
 
 /// Sets the variables that describe `request`. `path_info` is the part of the path that the program
@@ -65,9 +65,8 @@ pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info
         .env("REQUEST_METHOD", request.method().as_str())
         .env("PATH_INFO", path_info)
         .env("QUERY_STRING", request.uri().query().unwrap_or_default());
-    // What git's back end reads; other headers are none of its business. Not the length: where this
-    // server is killed during a push, git would try to read the rest for ever, and keep a processor
-    // busy.
+    // Pass on only the headers that git's back end reads. Omit the content length: if this server
+    // were killed during a push, git would try to read the rest forever in a busy loop.
     let passed_on = [
         ("content-type", "CONTENT_TYPE"),
         ("content-encoding", "HTTP_CONTENT_ENCODING"),
@@ -81,7 +80,7 @@ pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info
     }
 }
 
-/// A short answer in plain text, which git shows to its user.
+/// A short plain-text response, which git shows to its user.
 pub(super) fn plain(status: StatusCode, text: impl Into<String>) -> Response<GitBody> {
     let body =
         Full::new(Bytes::from(text.into() + "\n")).map_err(|never| match never {}).boxed_unsync();
@@ -93,9 +92,9 @@ pub(super) fn plain(status: StatusCode, text: impl Into<String>) -> Response<Git
     response
 }
 
-/// Runs the program over the request's body. `place` is given back with the answer's body, so that
-/// a client who stops reading gets no further one for it; `suspect` is set when the program says
-/// that objects are missing.
+/// Runs the program with the request's body as its input. `place` is released only with the
+/// response body, so a client that stops reading does not get that slot back. `suspect` is set if
+/// the program reports missing objects.
 pub(super) async fn call<B>(
     command: Prepared,
     body: B,
@@ -129,7 +128,7 @@ where
     let mut response = Response::new(answer_body(running, Credit::new(client), place));
     *response.status_mut() = head.status;
     for (name, value) in head.headers {
-        // The length of what is streamed is hyper's to tell.
+        // hyper determines the framing of a streamed body.
         if name != CONTENT_LENGTH {
             response.headers_mut().append(name, value);
         }
@@ -137,17 +136,17 @@ where
     Ok(response)
 }
 
-/// How long an exchange lives on: while anything moves, in either direction.
+/// The idle timeout of an exchange. Data that moves in either direction keeps the exchange alive.
 #[derive(Clone)]
 struct Life {
     idle: Duration,
-    /// Set when the program took something in.
+    /// Set when the program has accepted input.
     fed: Arc<AtomicBool>,
 }
 
 impl Life {
-    /// Waits for `work`, which speaks for the program's output; an error when neither it nor the
-    /// input moved for `idle` or twice that.
+    /// Waits for `work`, which reads the program's output. Fails once neither the output nor the
+    /// input has moved for between one and two times `idle`.
     async fn span<T>(&self, work: impl Future<Output = T>) -> Result<T, Elapsed> {
         let mut work = pin!(work);
         loop {
@@ -159,8 +158,8 @@ impl Life {
     }
 }
 
-/// Copies the request's body to the program, a chunk at a time. When the client is cut off the
-/// program sees an early end.
+/// Copies the request's body to the program, a chunk at a time. If the client is cut off, the
+/// program's input ends early.
 async fn feed<B>(body: B, mut stdin: pipe::Sender, life: Life, mut credit: Credit)
 where
     B: Body<Data = Bytes> + Send,
@@ -184,7 +183,8 @@ where
         credit.earn(data.len());
         let written = tokio::time::timeout(life.idle, stdin.write_all(&data)).await;
         if !matches!(written, Ok(Ok(()))) {
-            // The program has read enough, for instance because it refuses; its answer says why.
+            // The program has stopped reading, for example because it refuses the request. Its
+            // response gives the reason.
             return;
         }
         life.fed.store(true, Ordering::Relaxed);
@@ -230,7 +230,8 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// The program while its output is read. Dropped half-way, everything that it started is ended.
+/// The program while its output is being read. Dropping this early ends the program and all
+/// processes that it started.
 struct Running {
     stdout: BufReader<pipe::Receiver>,
     /// The last [`TAIL_BYTES`] of its output.
@@ -242,10 +243,10 @@ struct Running {
     suspect: Arc<AtomicBool>,
 }
 
-/// Streams the program's output. A task of its own reads it: nobody polls the body while the client
-/// takes nothing.
+/// Streams the program's output. A separate task reads the output and enforces the timeouts,
+/// because the body is not polled while the client reads nothing.
 fn answer_body(mut running: Running, mut credit: Credit, place: Place) -> GitBody {
-    // `Ok(None)` is the good end.
+    // `Ok(None)` marks a successful end.
     let (sender, receiver) = mpsc::channel::<io::Result<Option<Bytes>>>(1);
     let reading = AbortOnDrop(tokio::spawn(async move {
         let end = loop {
@@ -275,7 +276,7 @@ fn answer_body(mut running: Running, mut credit: Credit, place: Place) -> GitBod
 }
 
 impl Running {
-    /// Returns the next output; none at its end.
+    /// Returns the next chunk of output, or an empty chunk at the end.
     async fn next_chunk(&mut self) -> io::Result<Bytes> {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
         let read = self.life.span(self.stdout.read_buf(&mut chunk)).await;
@@ -291,7 +292,8 @@ impl Running {
         self.tail.extend_from_slice(chunk);
     }
 
-    /// After the last byte: a program that failed must not look as if it had finished.
+    /// Waits for the program to exit after its last byte. Returns an error if it failed, so that
+    /// the response does not look complete.
     async fn end(mut self) -> Option<io::Error> {
         let status = match tokio::time::timeout(self.life.idle, self.group.wait()).await {
             Ok(Ok(status)) => status,
@@ -305,7 +307,8 @@ impl Running {
         };
         drop(self.feeding);
         let said = self.stderr.await.unwrap_or_default();
-        // Of a push, git tells its client alone, and does not fail.
+        // Search the output too. For a push, git reports missing objects only to its client, and
+        // still exits successfully.
         let is_suspect =
             misses_objects(&said) || misses_objects(&String::from_utf8_lossy(&self.tail));
         self.suspect.fetch_or(is_suspect, Ordering::Relaxed);
@@ -313,8 +316,8 @@ impl Running {
             return None;
         }
         tracing::info!(%status, said = ?gist(&said), "git ended an exchange with an error");
-        // An answer that is broken off may lose its last bytes, and these tell the client why, such
-        // as that a commit is unknown.
+        // Do not abort the response if git has told the client the cause, such as an unknown
+        // commit. An aborted response may lose those last bytes.
         let has_said_why = String::from_utf8_lossy(&self.tail).contains("ERR upload-pack: ");
         (!has_said_why).then(|| io::Error::other("git failed"))
     }
@@ -371,7 +374,7 @@ mod tests {
         assert_eq!(unread.collect().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
-    /// Like receive-pack: not a word until all of a long upload is there.
+    /// The program behaves like receive-pack, which writes nothing until a long upload is complete.
     #[tokio::test]
     async fn upload_may_take_longer_than_the_idle_limit() {
         let begun = Instant::now();

@@ -1,5 +1,6 @@
-//! From what people call a commit to the commit: a ref of a hosted repository as state has it, or
-//! of another as git reads it there. Knows nothing of who asks.
+//! Resolves the name that a user gives for a commit to the commit itself. Refs of a hosted
+//! repository are read from the cluster's state. Refs of any other repository are read from its
+//! remote with git.
 
 use std::{
     collections::HashMap,
@@ -19,8 +20,8 @@ use swell_model::{
 };
 use swell_raft::Node;
 
-/// Least time between two fetches of one repository for people who only read, so that made-up
-/// commits do not flood a forge.
+/// Minimum interval between two fetches of one repository on behalf of read-only requests. It keeps
+/// requests for made-up commits from flooding a forge.
 const FETCH_PAUSE: Duration = Duration::from_secs(30);
 
 /// A commit, and the ref that led to it.
@@ -28,12 +29,12 @@ const FETCH_PAUSE: Duration = Duration::from_secs(30);
 pub struct FoundCommit {
     /// The commit that the ref points at.
     pub commit: CommitId,
-    /// The ref's full name. `HEAD` where only the commit was named: no branch is blamed for it, so
-    /// none deploys it by itself.
+    /// The ref's full name, or `HEAD` if only a commit id was given. Such a commit is not
+    /// attributed to any branch, so it is not deployed automatically.
     pub git_ref: String,
 }
 
-/// Why a name leads to no commit. The API adds the way out as a hint.
+/// Why a name could not be resolved to a commit. The API adds the remedy as a hint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResolveError {
@@ -45,31 +46,31 @@ pub enum ResolveError {
     NoRef {
         /// The name that was asked for.
         wanted: String,
-        /// The repository, for a reader.
+        /// A human-readable name of the repository.
         place: String,
     },
     /// This server was started without mirrors of remote repositories.
     #[error("this server reads no remote repositories")]
     NoMirrors,
-    /// The source is no address, or none that this server's operator allows.
+    /// The source is not a valid address, or this server's operator does not allow it.
     #[error(transparent)]
     Refused(GitError),
     /// The remote repository could not be read.
     #[error(transparent)]
     Remote(#[from] GitError),
-    /// This server cannot show the newest state.
+    /// This server cannot read the cluster's latest state.
     #[error(transparent)]
     State(#[from] ProposeError),
     /// State could not be read.
     #[error(transparent)]
     Tables(#[from] TablesError),
-    /// The remote repository named something that is no commit id, or the reading thread ended.
+    /// The remote repository returned an invalid commit id, or the reading thread ended.
     #[error("failed to resolve a ref: {0}")]
     Internal(String),
 }
 
 impl ResolveError {
-    /// Whether the same may work later without anybody changing anything.
+    /// Whether repeating the same request later may succeed.
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Remote(error) if error.retryable())
     }
@@ -80,8 +81,8 @@ impl ResolveError {
 pub struct Commits {
     node: Node,
     mirrors: Option<Mirrors>,
-    /// The ends of the last fetches for readers, by address. Locked during such a fetch, so that
-    /// there is one at a time.
+    /// When the last fetch for a read-only request ended, by address. The lock is held during such
+    /// a fetch, so only one runs at a time.
     fetched: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
@@ -91,11 +92,11 @@ impl Commits {
         Self { node, mirrors, fetched: Arc::default() }
     }
 
-    /// Checks a source before it is proposed: the log keeps what the rules refuse, too, and an
-    /// address may hold a password.
+    /// Checks a source before it is proposed. The Raft log keeps rejected proposals too, and an
+    /// address may contain a password.
     ///
     /// # Errors
-    /// [`ResolveError::Refused`], where this server would not fetch from it.
+    /// [`ResolveError::Refused`], if this server would not fetch from the source.
     pub fn check_source(&self, source: &Source) -> Result<(), ResolveError> {
         match (source, &self.mirrors) {
             (Source::Remote(url), Some(mirrors)) => {
@@ -105,8 +106,8 @@ impl Commits {
         }
     }
 
-    /// The commit that `wanted` (a ref's full or short name; none: the default branch) names in the
-    /// source of `pipeline` now.
+    /// Resolves `wanted` to its current commit in the source of `pipeline`. `wanted` is a ref's
+    /// full or short name, and `None` means the default branch.
     ///
     /// # Errors
     /// [`ResolveError`], when there is no such ref or the repository cannot be read.
@@ -122,12 +123,13 @@ impl Commits {
         }
     }
 
-    /// Opens this server's mirror of `url`, the source of `pipeline`. Updates it first if it lacks
-    /// one of `wanted`. An update that has begun goes on when the caller gives up.
+    /// Opens this server's mirror of `url`, the source of `pipeline`. Fetches first if the mirror
+    /// lacks any commit in `wanted`. A fetch that has begun continues even if the caller is
+    /// canceled.
     ///
     /// # Errors
-    /// [`ResolveError`], when the mirror cannot be opened. An update that fails is no error: the
-    /// commits are missing then.
+    /// [`ResolveError`], when the mirror cannot be opened. A failed fetch is not an error, and just
+    /// leaves the commits missing.
     pub async fn mirrored(
         &self,
         pipeline: &Pipeline,
@@ -204,8 +206,8 @@ impl Commits {
     }
 }
 
-/// The full names that a short one may mean. Unlike in git the branch comes first: any developer
-/// can push a tag with the name of a protected branch.
+/// The full ref names that a short name may mean. Unlike in git, the branch comes first, because
+/// any developer can push a tag with the name of a protected branch.
 fn candidates(name: &str) -> Vec<String> {
     if name.starts_with("refs/") {
         return vec![name.to_owned()];

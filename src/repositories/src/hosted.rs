@@ -1,9 +1,9 @@
-//! Repositories that Groundswell hosts: the refs are state and the objects are bundles, both kept
-//! elsewhere; what lies on disk here is a cache that can be thrown away. Knows neither Raft nor the
-//! content store: it asks a [`PushSink`].
+//! The repositories that Groundswell hosts. Their refs are part of the cluster's state, and their
+//! objects are stored as bundles. The repository on this server's disk is only a disposable cache.
+//! All access to Raft and the content store goes through a [`PushSink`].
 //!
-//! Refs in a cache change in three ways, never at once (`changing`): a push that was accepted,
-//! catching up with state, and packing.
+//! The refs in a cache change when a push is accepted, when the cache catches up with the cluster's
+//! state, and when they are packed. The `changing` lock serializes all three.
 
 mod following;
 mod merging;
@@ -44,24 +44,25 @@ use swell_system::disk_space::{self, DiskSpace, NoSpace};
 
 /// The largest pack that one push may send, in bytes.
 const PUSH_BYTES_MAX: u64 = 4 << 30;
-/// The least that a push may need, in bytes.
+/// Size of the smallest push for which there must be disk space, in bytes.
 const PUSH_BYTES_MIN: u64 = 1 << 20;
-/// How often a push is on the disk before git answers: as git received it, as a bundle, and in the
-/// content store, which may share the disk.
+/// Number of copies of a push on disk before git answers: as git received it, as a bundle, and in
+/// the content store, which may share the disk.
 const PUSH_COPIES: u64 = 3;
-/// The most bytes of a listing of missing objects: about a million.
+/// Maximum size of a listing of missing objects, in bytes. It fits about a million objects.
 const MISSING_BYTES_MAX: usize = 64 << 20;
-/// The file in a cache that lists the bundles it has taken in, by their hexadecimal digests.
+/// The file in a cache that lists the applied bundles by their hexadecimal digests.
 const APPLIED: &str = "groundswell-bundles";
 
-/// What a client may do; the caller has checked it.
+/// What a client may do. The caller has already checked the permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Access {
     /// Fetch and clone.
     Read { fetcher: Principal },
     /// Fetch, clone and push.
     Write {
-        /// Recorded in the event log, and inherited by the builds that the push starts.
+        /// The principal who pushes. It is recorded in the event log, and inherited by the builds
+        /// that the push starts.
         pusher: Principal,
     },
 }
@@ -72,7 +73,7 @@ pub struct HostedRepositories {
     root: PathBuf,
     git: Git,
     sink: Arc<dyn PushSink>,
-    /// As many entries as there are repositories.
+    /// The state of each cache, with one entry per repository.
     pub(super) caches: Arc<Mutex<HashMap<RepositoryName, Cache>>>,
     pub(super) places: Places,
     /// Returns the disk space at a path.
@@ -80,8 +81,8 @@ pub struct HostedRepositories {
 }
 
 impl HostedRepositories {
-    /// Keeps caches below `root`, which is created. Left-overs of an earlier process are removed.
-    /// Errors: the disk.
+    /// Keeps caches under `root`, which is created if necessary. Removes the leftovers of an
+    /// earlier process. Fails on disk errors.
     pub async fn open(root: impl Into<PathBuf>, sink: Arc<dyn PushSink>) -> Result<Self, GitError> {
         let git = Git::with_config_in(&root.into()).await?;
         let root = git.folder().to_owned();
@@ -107,7 +108,7 @@ impl HostedRepositories {
         Ok(hosted)
     }
 
-    // Names of repositories do not begin with a dot, so these collide with none.
+    // Repository names cannot begin with a dot, so these directories cannot collide with one.
     fn incoming(&self) -> PathBuf {
         self.root.join(".incoming")
     }
@@ -140,7 +141,7 @@ impl HostedRepositories {
 
     /// Answers one request of git's smart HTTP protocol (gitprotocol-http(5)). `sub_path` is what
     /// follows the repository in the path: `info/refs`, `git-upload-pack` or `git-receive-pack`.
-    /// Errors become answers that git shows to its user.
+    /// Errors become responses that git shows to its user.
     pub async fn serve<B>(
         &self,
         name: &RepositoryName,
@@ -211,8 +212,8 @@ impl HostedRepositories {
         B::Error: Display + Send,
     {
         let git_dir = self.refresh(name).await?;
-        // Only now, so that those who wait for a busy repository take no place from other
-        // repositories.
+        // Take the slot only now, so that requests that wait for a busy repository do not use up
+        // the slots of other repositories.
         let Some(place) = self.places.take(&client, is_push) else {
             let kind = if is_push { "pushes" } else { "fetches" };
             let why = format!(
@@ -234,17 +235,18 @@ impl HostedRepositories {
             .env("GIT_HTTP_EXPORT_ALL", "1");
         cgi::describe(command, &request, &format!("/{name}.git/{sub_path}"));
         if is_push {
-            // Git lets known users push, and this is enough for it to know; the name itself goes
-            // another way.
+            // Git only allows authenticated users to push, and any name satisfies it. The real
+            // principal is passed separately.
             command.env("REMOTE_USER", "pusher");
-            // Said anew each time, and last: a push past our hook would be accepted by nobody.
+            // Set the hook path on every request, with the highest precedence. A push that bypassed
+            // the hook would never reach the cluster.
             command
                 .envs([("GIT_CONFIG_COUNT", "2"), ("GIT_CONFIG_KEY_0", "core.hooksPath")])
                 .env("GIT_CONFIG_VALUE_0", self.hooks())
                 .env("GIT_CONFIG_KEY_1", "receive.maxInputSize")
                 .env("GIT_CONFIG_VALUE_1", self.push_bytes_max()?.to_string());
         }
-        // Nothing is pushed in a probe, so nobody waits for what it brings.
+        // A probe pushes nothing, so it needs no session.
         if sub_path == "git-receive-pack" && !is_probe(&request) {
             let session = PushSession {
                 git: self.git.clone(),
@@ -260,8 +262,8 @@ impl HostedRepositories {
         cgi::call(git, request.into_body(), place, self.cache(name).suspect, cgi::TIMEOUTS).await
     }
 
-    /// How many bytes a push may send now. Errors: the disk is full, which git shows before it
-    /// sends anything.
+    /// The maximum size of a push, given the free disk space. Fails if the disk is full, which git
+    /// shows to its user before it sends anything.
     fn push_bytes_max(&self) -> Result<u64, GitError> {
         let space = (self.disk_space)(&self.root)
             .map_err(GitError::io("ask for the space of", &self.root))?;
@@ -277,7 +279,7 @@ impl HostedRepositories {
         Ok(PUSH_BYTES_MAX.min(space.available / PUSH_COPIES))
     }
 
-    /// Errors: the disk has no room for so many copies of the bundles.
+    /// Fails unless the disk has room for `copies` copies of the bundles.
     fn check_space(&self, bundles: &[Bundle], copies: u64) -> Result<(), GitError> {
         let size: u64 = bundles.iter().map(|bundle| bundle.size.0).sum();
         let space = (self.disk_space)(&self.root)
@@ -291,7 +293,8 @@ impl HostedRepositories {
         Ok(())
     }
 
-    /// Reads commits of a repository as it is agreed now. Errors: as of [`Self::refresh`].
+    /// Gives access to a repository's commits as of the cluster's current state. Errors: those of
+    /// [`Self::refresh`].
     pub async fn commit_files(&self, name: &RepositoryName) -> Result<CommitFiles, GitError> {
         Ok(CommitFiles {
             git: self.git.clone(),
@@ -300,13 +303,16 @@ impl HostedRepositories {
         })
     }
 
-    /// Makes the cache what is agreed now, from bundles where objects are missing, from nothing
-    /// where it is lost or broken; returns its folder, a bare repository. While no ref moves it
-    /// waits for nobody, starts no process and reads one record. What it has begun goes on when the
-    /// caller gives up, so that callers with little time do not begin again and again.
+    /// Brings the cache up to date with the cluster's state, and returns its directory, a bare
+    /// repository. Missing objects are restored from bundles, and a lost or broken cache is rebuilt
+    /// from scratch.
     ///
-    /// Errors: `NoRepository` for a name that state does not know; `State`; `Io`; `Failed` when the
-    /// bundles do not hold the refs.
+    /// If no ref has moved, this reads one record, waits for no other request and starts no
+    /// process. An update that has begun continues even if the caller is canceled, so that callers
+    /// with short timeouts do not restart it again and again.
+    ///
+    /// Errors: `NoRepository` for a name that the cluster does not know; `State`; `Io`; `Failed`
+    /// when the bundles lack objects of the refs.
     pub async fn refresh(&self, name: &RepositoryName) -> Result<PathBuf, GitError> {
         let git_dir = self.git_dir(name);
         let revision = self
@@ -315,7 +321,8 @@ impl HostedRepositories {
             .await
             .map_err(|error| in_state("reading the revision of", name, &error))?;
         if revision.is_none() && !tokio::fs::try_exists(&git_dir).await.unwrap_or(true) {
-            // Before anything is kept for the name: people ask for what they like.
+            // Return before any state is kept for the name, because clients can ask for arbitrary
+            // names.
             return Err(no_repository(name));
         }
         let cache = self.cache(name);
@@ -338,8 +345,8 @@ impl HostedRepositories {
         revision: Option<u64>,
     ) -> Result<PathBuf, GitError> {
         let (cache, git_dir) = (self.cache(name), self.git_dir(name));
-        // Before the turn, as it takes a minute in a large repository: others go on meanwhile with
-        // what there is.
+        // Check before taking the lock, because the check takes a minute in a large repository.
+        // Other requests use the existing cache meanwhile.
         let mut check = None;
         if cache.suspect.load(Ordering::Relaxed)
             && let Ok(right) = cache.checking.try_acquire()
@@ -357,14 +364,14 @@ impl HostedRepositories {
             return Ok(git_dir);
         }
         cache.compare();
-        // Read after the turn has come: a push that was just accepted is in it.
+        // Read the state after taking the lock, so that it includes a push that was just accepted.
         let state = self
             .sink
             .state(name)
             .await
             .map_err(|error| in_state("reading the refs of", name, &error))?;
         let Some(state) = state else {
-            // Deleted, or never there: nothing may be served from an old cache.
+            // The repository was deleted or never existed. Nothing may be served from an old cache.
             files::remove(&git_dir).await?;
             files::remove(&self.rebuilt(name)).await?;
             return Err(no_repository(name));
@@ -376,7 +383,7 @@ impl HostedRepositories {
         let has_new_packs = self.follow(name, &git_dir, &state).await?;
         self.update_or_rebuild(name, &git_dir, &state, is_broken).await?;
         cache.compared(state.revision);
-        // Only now do refs lead to the new objects. Nobody waits for it.
+        // Tidy only now that refs point to the new objects, and do so in the background.
         if has_new_packs {
             let (git, cache, git_dir, name) =
                 (self.git.clone(), cache.clone(), git_dir.clone(), name.clone());
@@ -410,7 +417,7 @@ impl HostedRepositories {
                 });
             }
         }
-        // First what goes: a name may stand in the way of a new one.
+        // Delete refs first, because an old name may conflict with a new one.
         let gone: String = present
             .keys()
             .filter(|name| !state.refs.contains_key(*name))
@@ -440,12 +447,13 @@ impl HostedRepositories {
         let settings = [
             ("core", "logAllRefUpdates = false"),
             ("http", "getanyfile = false"),
-            // Whether a branch may be deleted or rewound is for the sink to say.
+            // The sink decides whether a branch may be deleted or rewound.
             ("receive", "denyDeletes = false"),
             ("receive", "denyNonFastForwards = false"),
             ("receive", "denyDeleteCurrent = ignore"),
             ("receive", "autogc = false"),
-            // Objects that could harm a check-out are refused; harmless old mistakes are not.
+            // Refuse objects that could harm a checkout, but accept harmless mistakes in old
+            // objects.
             ("receive", "fsckObjects = true"),
             ("receive \"fsck\"", "zeroPaddedFilemode = warn"),
             ("receive \"fsck\"", "missingSpaceBeforeDate = warn"),
@@ -457,7 +465,7 @@ impl HostedRepositories {
         let config =
             settings.map(|(section, setting)| format!("[{section}]\n\t{setting}\n")).concat();
         files::append(&git_dir.join("config"), config).await?;
-        // Last, since its presence says that the rest is done.
+        // Set `HEAD` last, because it marks the setup as complete.
         let head = self.git.command("naming the default branch").in_repository(git_dir);
         head.args(["symbolic-ref", "HEAD", &format!("refs/heads/{default_branch}")])
             .run_ok()
@@ -465,8 +473,8 @@ impl HostedRepositories {
         Ok(())
     }
 
-    /// Whether everything that `wanted` leads to is there; what refs have already is taken as
-    /// whole.
+    /// Whether all objects reachable from `wanted` are present. Objects reachable from the existing
+    /// refs are assumed to be complete.
     async fn has_all(
         &self,
         git_dir: &Path,
@@ -491,13 +499,15 @@ impl HostedRepositories {
         let applied: BTreeSet<String> = list.lines().map(str::to_owned).collect();
         for bundle in bundles.iter().filter(|bundle| !applied.contains(&bundle.digest.hex())) {
             self.apply_bundle(git_dir, None, bundle).await?;
-            // Not synced: whoever reads a shorter list takes a bundle in twice, which is harmless.
+            // The list is not synced. If an entry is lost, its bundle is applied twice, which is
+            // harmless.
             files::append(&list_path, format!("{}\n", bundle.digest.hex())).await?;
         }
         Ok(())
     }
 
-    /// Returns the commits that the bundle builds on, which may be in the repository `lender`.
+    /// Fetches and applies a bundle. Returns the commits that it builds on, which may be in the
+    /// repository `lender`.
     async fn apply_bundle(
         &self,
         git_dir: &Path,
@@ -506,7 +516,8 @@ impl HostedRepositories {
     ) -> Result<Vec<CommitId>, GitError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let digest = bundle.digest;
-        // A rebuild and a merge may take in the same bundle at once.
+        // Use a unique file name, because a rebuild and a merge may apply the same bundle
+        // concurrently.
         let path = self.incoming().join(format!(
             "{}-{}",
             digest.hex(),
@@ -521,7 +532,7 @@ impl HostedRepositories {
     }
 }
 
-/// Whether a cache is there, has the refs of `revision`, and nothing speaks against using it.
+/// Whether a cache exists, has the refs of `revision`, and is not suspected of damage.
 async fn is_current(cache: &Cache, git_dir: &Path, revision: Option<u64>) -> bool {
     revision.is_some_and(|revision| cache.has_refs_of(revision))
         && !cache.suspect.load(Ordering::Relaxed)
@@ -539,8 +550,8 @@ fn in_state(what: &str, name: &RepositoryName, error: &SinkError) -> GitError {
     GitError::State { what: format!("{what} `{name}`"), detail: error.to_string() }
 }
 
-/// Whether git only tries whether it may push, as it does before a large push: one flush packet,
-/// `0000` (remote-curl.c).
+/// Whether the request is the probe that git sends before a large push to check its permission. A
+/// probe is one flush packet, `0000` (remote-curl.c).
 fn is_probe<B>(request: &Request<B>) -> bool {
     request.headers().get(CONTENT_LENGTH).is_some_and(|length| length.as_bytes() == b"4")
 }

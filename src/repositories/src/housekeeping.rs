@@ -1,4 +1,4 @@
-//! Keeps small what pushes leave on this server's disk. Knows nothing of where they were accepted.
+//! Compacts and cleans up the files that pushes leave on this server's disk.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ use swell_git::{
 };
 use swell_model::ids::RepositoryName;
 
-/// Packs what many small pushes left in a cache. Git decides whether there are enough objects, and
-/// lets one pack them at a time.
+/// Packs the objects and refs that many small pushes left in a cache. Git decides whether there are
+/// enough objects, and runs only one `gc` at a time.
 pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &RepositoryName) {
-    // It runs beside pushes, so it may lock no ref.
+    // This runs concurrently with pushes, so it must not lock any ref.
     let gc = git.command("tidying up").in_repository(git_dir).args([
         "-c",
         "gc.packRefs=false",
@@ -23,7 +23,7 @@ pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &
     if let Err(error) = gc.timeout(NETWORK_TIMEOUT).run_ok().await {
         tracing::warn!(%error, %repository, "failed to tidy the cache of a repository");
     }
-    // Counted again in the turn: the task of another push may have packed them.
+    // Count again with the lock held, because the task of another push may have packed the refs.
     if loose_refs::are_many(git_dir).await
         && let Some(_turn) = cache.turn().await
         && loose_refs::are_many(git_dir).await
@@ -33,7 +33,7 @@ pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &
     }
 }
 
-/// Removes the file of a bundle when it is dropped, also with a future that is canceled.
+/// Removes a bundle's file when dropped, even if the owning future is canceled.
 pub(super) struct RemoveFile(pub PathBuf);
 
 impl Drop for RemoveFile {

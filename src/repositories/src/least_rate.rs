@@ -1,11 +1,12 @@
-//! Holds a client to a least rate: waiting for it spends its credit of time, and each byte earns a
-//! little back. Time in which the server works does not count. Knows nothing of what is sent.
+//! Enforces a minimum transfer rate on a client. The client has a credit of time. Waiting for the
+//! client spends the credit, and each transferred byte earns a little back. Time in which the
+//! server is working does not count.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The least rate, in bytes a second.
+/// The minimum rate, in bytes per second.
 const BYTES_PER_SECOND_MIN: f64 = 8192.0;
 
 /// The time that a client may still keep the server waiting.
@@ -15,12 +16,13 @@ pub(super) struct Credit {
 }
 
 impl Credit {
-    /// Begins with `max`, which is also the longest pause: a fast beginning buys no more.
+    /// Starts with a credit of `max`. The credit never grows beyond that, so a fast start does not
+    /// buy a longer pause.
     pub fn new(max: Duration) -> Self {
         Self { left: max, max }
     }
 
-    /// Waits for the client; `None` when it is too slow.
+    /// Waits for the client. Returns `None` if its credit runs out.
     pub async fn wait<T>(&mut self, client: impl Future<Output = T>) -> Option<T> {
         let begun = Instant::now();
         let done = tokio::time::timeout(self.left, client).await.ok()?;
@@ -28,7 +30,7 @@ impl Credit {
         Some(done)
     }
 
-    /// Counts bytes that the client sent or took.
+    /// Credits the client for bytes that it sent or received.
     pub fn earn(&mut self, bytes: usize) {
         self.left =
             self.max.min(self.left + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN));

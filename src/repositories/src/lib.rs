@@ -1,14 +1,15 @@
-//! Git as a server: repositories whose refs are state and whose objects are bundles in the content
-//! store. The git command speaks the protocol; this drives it. Must not know of builds, actors or
-//! the HTTP framework.
+//! Git as a server. The refs of a hosted repository are part of the cluster's state, and its
+//! objects are bundles in the content store. This crate drives the git command, which speaks the
+//! protocol. It must not depend on builds, actors or the HTTP framework.
 //!
-//! - `hosted`: the repositories that clients fetch from and push to; `cgi`: git's HTTP back end
-//! - `places`, `least_rate`: how many requests a client may have, and how slow it may be
-//! - `cache`: who may change a repository on this server's disk; `stale_caches`: removes those of
-//!   repositories that are gone
-//! - `housekeeping`: keeps small what pushes leave on the disk
+//! - `hosted`: the repositories that clients fetch from and push to
+//! - `cgi`: runs git's HTTP back end
+//! - `places`, `least_rate`: limit a client's concurrent requests, and how slow it may be
+//! - `cache`: the locks of a repository's cache on this server's disk
+//! - `stale_caches`: removes the caches of repositories that no longer exist
+//! - `housekeeping`: compacts what pushes leave on the disk
 //! - `pre_receive`: the hook that asks whether a push is accepted
-//! - `sink`: the [`PushSink`] that decides, and keeps what was pushed
+//! - `sink`: the [`PushSink`] trait, which accepts or refuses pushes and stores them
 //! - `raft_sink`: the [`PushSink`] of a server
 //! - `commits`: resolves refs to commits
 

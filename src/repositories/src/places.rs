@@ -1,16 +1,16 @@
-//! Shares out the git processes that serve requests, so that neither a kind of request nor a
-//! principal keeps the others out. Nobody waits for a place: who waits would hold one of the
-//! server's. Knows nothing of git.
+//! Fair limits on the git processes that serve requests, so that no kind of request and no
+//! principal can starve the others. Each request needs a slot, called a place. A request never
+//! waits for one, because a waiting request would occupy one of the server's own slots.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swell_model::principal::{Principal, Role};
 
-/// Places of each pool. One is smaller than the fewest transfers that a server takes, and all three
-/// than the usual number.
+/// Slots in each pool. One pool is smaller than a server's lowest limit on transfers, and all three
+/// together are smaller than its usual limit.
 const POOL_SIZE: usize = 40;
 
-/// Requests that compete with each other, and with no others.
+/// A group of requests that compete for slots only with each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pool {
     Pushes,
@@ -21,19 +21,19 @@ enum Pool {
 
 type Holder = (Pool, Role, String);
 
-/// The places that are taken. Cheap to clone.
+/// The slots that are in use. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Places(Arc<Mutex<Vec<Holder>>>);
 
-/// The place of one request; free when it is dropped.
+/// The slot of one request. It is released when dropped.
 pub(super) struct Place {
     places: Places,
     holder: Holder,
 }
 
 impl Places {
-    /// Gives a place to a principal who holds fewer than are free. So one takes half a pool at
-    /// most, and the next half of the rest.
+    /// Grants a slot if the principal holds fewer slots than are free. One principal can therefore
+    /// take at most half of a pool, and the next at most half of the rest.
     pub fn take(&self, principal: &Principal, is_push: bool) -> Option<Place> {
         let pool = match principal.role {
             _ if is_push => Pool::Pushes,

@@ -1,10 +1,10 @@
-//! The pre-receive hook: git has received a push and asks whether it is accepted. The push is made
-//! durable and agreed through the [`PushSink`], and only then does git go on. Knows neither where
-//! bundles are kept nor how refs are agreed.
+//! The pre-receive hook, through which git asks whether a received push is accepted. The
+//! [`PushSink`] stores the push and commits its refs to the cluster's state. Only then does git
+//! continue.
 //!
-//! The hook speaks over a socket that it inherits as descriptor 3 through git's own processes. So
-//! when this process dies, the hook reads an end and refuses; and when all of git's processes have
-//! ended, we read an end and let the next push in.
+//! The hook communicates over a socket that it inherits as descriptor 3 through git's processes. If
+//! this process dies, the hook reads EOF and refuses the push. Once all of git's processes have
+//! ended, this process reads EOF and admits the next push.
 
 use std::{
     collections::BTreeSet,
@@ -45,17 +45,17 @@ use swell_model::{
     repository::{CommitId, RefUpdate},
 };
 
-/// The most bytes that the hook may send: [`UPDATES_MAX`] lines of two ids and a name.
+/// Maximum bytes that the hook may send. It fits [`UPDATES_MAX`] lines of two ids and a name.
 const HOOK_BYTES_MAX: u64 = 1 << 20;
-/// How long storing a bundle may take, and then agreeing on the refs, before the pusher is told to
-/// try again.
+/// Timeout for storing a bundle, and again for committing the refs. The pusher is then told to try
+/// again.
 const SINK_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long git's processes may take to end once they have our answer.
+/// How long git's processes may take to exit once they have the verdict.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
 const SOCKET_IN_HOOK: usize = 3;
 
-/// What git runs before it accepts a push. Plain sh, so that it starts in a millisecond and needs
-/// no version of ours.
+/// The script that git runs before it accepts a push. It is plain sh, so it starts in a millisecond
+/// and does not depend on this program's version.
 pub(super) const PRE_RECEIVE: &str = "\
 #!/bin/sh
 # Written by Groundswell at each start. Asks the server that runs this git whether the push is accepted.
@@ -66,22 +66,23 @@ while IFS= read -r line <&3; do printf '%s\\n' \"$line\" >&2; done
 [ \"$verdict\" = accepted ]
 ";
 
-/// How git's run over a push ended.
+/// How git's handling of a push ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PushEnd {
-    /// Before the hook asked: git refused by itself, or the pusher left.
+    /// Git ended before the hook asked, because git refused the push itself or the pusher
+    /// disconnected.
     NotAsked,
-    /// After our answer, while nobody else could change refs.
+    /// Git ended after the verdict, while the lock for changing refs was still held.
     Answered,
-    /// Later than others could change refs.
+    /// Git was still running when the lock for changing refs was released.
     Late,
 }
 
-/// One run of git that may bring a push.
+/// One run of git that may receive a push.
 pub(super) struct PushSession {
     pub git: Git,
     pub git_dir: PathBuf,
-    /// Folder that holds bundles and nothing else.
+    /// A directory that holds only bundles.
     pub incoming: PathBuf,
     pub repository: RepositoryName,
     pub pusher: Principal,
@@ -96,9 +97,9 @@ struct HookRequest {
 }
 
 impl PushSession {
-    /// Lets `git` inherit the hook's socket, and answers on it in a task of its own: a pusher who
-    /// leaves must not leave a half-made decision. The command must be spawned and dropped soon, as
-    /// it holds the other end.
+    /// Lets `git` inherit the hook's socket, and answers the hook in a separate task. A pusher who
+    /// disconnects therefore cannot leave a decision half made. The caller must spawn and drop the
+    /// command promptly, because it holds the other end of the socket.
     pub async fn attach(self, git: &mut Prepared) -> Result<(), GitError> {
         let ours_and_theirs = StdUnixStream::pair().and_then(|(ours, theirs)| {
             ours.set_nonblocking(true)?;
@@ -111,8 +112,8 @@ impl PushSession {
         tokio::spawn(async move {
             let (reader, writer) = ours.into_split();
             let mut reader = BufReader::new(reader);
-            // The pack is received before the hook runs, and that takes as long as the pusher's
-            // line is slow. It ends with git.
+            // Wait without a timeout. Git receives the pack before it runs the hook, which can take
+            // arbitrarily long on a slow connection. The wait ends at the latest when git exits.
             if let Err(error) = reader.fill_buf().await {
                 tracing::debug!(%error, "push ended before the hook ran");
             }
@@ -127,7 +128,7 @@ impl PushSession {
                 self.cache.forget_refs();
             }
             drop(receiving);
-            // Where others push, the last of them does it.
+            // If other pushes are running, the last one to finish cleans up.
             if let Ok(_alone) = self.cache.receiving.try_write() {
                 leftovers::remove_pushes(&self.git_dir).await;
             }
@@ -146,7 +147,7 @@ impl PushSession {
     ) -> PushEnd {
         let request = match read_hook(reader).await {
             Ok(Some(request)) => request,
-            // Git refused by itself, or the pusher left.
+            // Git refused the push itself, or the pusher disconnected.
             Ok(None) => return PushEnd::NotAsked,
             Err(why) => {
                 send(&mut writer, "refused", &why).await;
@@ -155,7 +156,7 @@ impl PushSession {
         };
         let updates = request.updates.len();
         let (mut permit, mut words, mut bundled) = (None, String::new(), None);
-        // What takes long comes before the turn, so that others fetch and push meanwhile.
+        // Do the slow work before taking the lock, so that others can fetch and push meanwhile.
         let agreed = match self.prepare(request).await {
             Ok((push, next_steps)) => {
                 permit = Arc::clone(&self.cache.changing).acquire_owned().await.ok();
@@ -172,8 +173,8 @@ impl PushSession {
         tracing::info!(repository = %self.repository, pusher = %self.pusher, updates, verdict, "push answered");
         send(&mut writer, verdict, &words).await;
         drop(writer);
-        // Git now moves the objects in and changes its refs; nobody else may touch them until its
-        // processes have ended.
+        // Git now moves the objects in and updates its refs. Hold the lock until its processes have
+        // ended.
         if tokio::time::timeout(END_TIMEOUT, until_end(reader)).await.is_err() {
             return PushEnd::Late;
         }
@@ -186,8 +187,9 @@ impl PushSession {
         PushEnd::Answered
     }
 
-    /// Whether git has written the new refs, which it does after it has moved their objects in. It
-    /// has not where the pusher left. Reads the refs' files, to start no process during the turn.
+    /// Whether git has written the new refs, which it does after moving their objects in. It does
+    /// not write them if the pusher disconnected. Reads the ref files directly, to avoid starting a
+    /// process while the lock is held.
     async fn has_moved_refs(&self, updates: &[RefUpdate]) -> bool {
         for update in updates {
             let Some(new) = &update.new else { continue };
@@ -199,9 +201,11 @@ impl PushSession {
         true
     }
 
-    /// Checks what the state machine cannot, makes the bundle and stores it. Refs that move
-    /// meanwhile do no harm: the bundle lacks only what accepted pushes have brought, and the state
-    /// machine compares the refs. Returns the push, with the line for its pusher.
+    /// Runs the checks that the state machine cannot, then creates and stores the bundle. Returns
+    /// the push, and a message for the pusher.
+    ///
+    /// Refs may move meanwhile without harm. The bundle omits only objects that accepted pushes
+    /// have brought, and the state machine compares the refs.
     async fn prepare(&self, mut request: HookRequest) -> Result<(PushRequest, String), String> {
         let refs =
             local_refs(&self.git, &self.git_dir).await.map_err(|error| self.broken(error))?;
@@ -277,8 +281,8 @@ impl PushSession {
         })
     }
 
-    /// Marks the branches that would lose commits, which the state machine cannot see. One whose
-    /// ancestry git cannot tell counts as such.
+    /// Marks the updates that would remove commits from a branch, which the state machine cannot
+    /// see. An update whose ancestry git cannot determine counts as forced.
     async fn mark_forced(
         &self,
         updates: &mut [RefUpdate],
@@ -301,7 +305,8 @@ impl PushSession {
         Ok(())
     }
 
-    /// Git finds this out only after the hook, when we have agreed already.
+    /// Checks that every branch points to a commit. Git itself checks this only after the hook,
+    /// when the cluster has already accepted the push.
     async fn check_branches_are_commits(
         &self,
         updates: &[RefUpdate],
@@ -330,7 +335,7 @@ impl PushSession {
     }
 }
 
-/// Until all of git's processes have ended.
+/// Waits until all of git's processes have ended.
 async fn until_end(reader: &mut BufReader<OwnedReadHalf>) {
     let mut nothing = [0; 64];
     while let Ok(1..) = reader.read(&mut nothing).await {}
@@ -355,7 +360,7 @@ async fn read_hook(
     Err(format!("a push may change at most {UPDATES_MAX} refs; push in several parts"))
 }
 
-/// A line for git's pre-receive hook: old id, new id, name (githooks(5)).
+/// Parses an input line of git's pre-receive hook: old id, new id and name (githooks(5)).
 fn parse_update(line: &str) -> Option<RefUpdate> {
     let mut fields = line.splitn(3, ' ');
     let old = parse_or_none(fields.next()?).ok()?;
@@ -363,7 +368,8 @@ fn parse_update(line: &str) -> Option<RefUpdate> {
     Some(RefUpdate { name: fields.next()?.to_owned(), old, new, is_forced: false })
 }
 
-/// Refuses what git would refuse only after the hook, and what is not a branch or a tag.
+/// Refuses ref names that git would refuse only after the hook, and refs that are neither branches
+/// nor tags.
 fn check_names<'a>(
     updates: &'a [RefUpdate],
     existing: impl Iterator<Item = &'a str>,
@@ -388,7 +394,8 @@ fn check_names<'a>(
     let kept: Vec<&str> =
         existing.chain(seen.iter().copied()).filter(|name| !deleted.contains(name)).collect();
     for update in updates.iter().filter(|update| update.new.is_some()) {
-        // Also against what is deleted in the same push: git does not do both in one transaction.
+        // Also check against refs that the same push deletes, because git cannot do both in one
+        // transaction.
         let others =
             kept.iter().chain(&deleted).filter(|other| exclude_each_other(other, &update.name));
         if let Some(other) = others.into_iter().next() {
@@ -401,7 +408,8 @@ fn check_names<'a>(
     Ok(())
 }
 
-/// Tells the hook; when it is gone, so is the pusher, and git has refused already.
+/// Sends the verdict to the hook. If the hook is gone, the pusher has disconnected and git has
+/// already refused the push.
 async fn send(writer: &mut OwnedWriteHalf, verdict: &str, words: &str) {
     let mut answer = format!("{verdict}\n");
     for line in words.lines() {

@@ -1,5 +1,5 @@
-//! The [`PushSink`] of a server: bundles go to the content store, refs through the state machine.
-//! Knows nothing of git.
+//! The [`PushSink`] of a server. Bundles go to the content store, and ref updates go through the
+//! state machine.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
@@ -27,17 +27,18 @@ use swell_raft::{Node, View};
 /// How long the disk may take for the next chunk of a bundle.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most pipelines that a pusher is told by name.
+/// Maximum number of pipelines that the message to a pusher lists by name.
 const NAMED_MAX: usize = 10;
 
-/// What a pusher is told where state could not be read.
+/// The message to a pusher if the cluster's state could not be read.
 const UNREADABLE: &str = "failed to read which pipelines consider this push; see what it led to with `swell status --watch`";
 
-/// Keeps what is pushed to this server's hosted repositories, and reads what is agreed.
+/// Stores the pushes to this server's hosted repositories, and reads their refs from the cluster's
+/// state.
 pub struct RaftPushSink {
     pub node: Node,
     pub proposer: Arc<dyn Proposer>,
-    /// The store of the bundles that pushes are kept in.
+    /// The store that keeps the bundles of pushes.
     pub content: Arc<dyn ContentStore>,
 }
 
@@ -59,8 +60,8 @@ impl PushSink for RaftPushSink {
             if !builds {
                 return String::new();
             }
-            // Only a word for the pusher: where it cannot be read, the push is accepted all the
-            // same.
+            // This message is only informational. The push is accepted even if the pipelines cannot
+            // be read.
             tokio::task::spawn_blocking(move || next_steps(&view, &name))
                 .await
                 .unwrap_or_else(|_| UNREADABLE.to_owned())
@@ -128,7 +129,7 @@ impl PushSink for RaftPushSink {
 }
 
 impl RaftPushSink {
-    /// Reads what is agreed now about `repository`.
+    /// Reads the cluster's current state of `repository`, with a linearizable read.
     async fn read<T: Send + 'static>(
         &self,
         repository: &RepositoryName,
@@ -157,7 +158,8 @@ impl RaftPushSink {
         }
     }
 
-    /// Whether every ref is where the push wants it: it was applied, and its answer was lost.
+    /// Whether every ref already has the value that the push wants. That means that the push was
+    /// applied, but its response was lost.
     async fn is_done(&self, request: &PushRequest) -> Result<bool, SinkError> {
         let Some(now) = self.state(&request.repository).await? else { return Ok(false) };
         Ok(request.updates.iter().all(|update| now.refs.get(&update.name) == update.new.as_ref()))
@@ -171,8 +173,8 @@ impl RaftPushSink {
     }
 }
 
-/// Writes the object `digest` to a new file, and no more than `size`: who can write to a bucket
-/// must not fill a server's disk.
+/// Writes the object `digest` to a new file, but never more than `size` bytes. The limit keeps
+/// anyone with write access to a bucket from filling a server's disk.
 async fn fetch(
     store: &dyn ContentStore,
     digest: Digest,
@@ -195,14 +197,14 @@ async fn fetch(
     file.flush().await.map_err(StoreError::Incoming)?;
     let found = Digest(hasher.finalize().into());
     if found != digest {
-        // The next read then finds another copy.
+        // Quarantine the damaged copy, so that the next read finds another one.
         store.scrub(digest).await?;
         return Err(StoreError::Mismatch { expected: digest, found, size: stored.size });
     }
     Ok(())
 }
 
-/// Says to the pusher which pipelines consider a push to `repository`.
+/// Builds the message that tells the pusher which pipelines consider a push to `repository`.
 fn next_steps(tables: &impl ReadTables, repository: &RepositoryName) -> String {
     let mut names = Vec::new();
     let read = tables.for_each(Scan::all(), |pipeline: Pipeline| {
@@ -238,8 +240,8 @@ fn revision(tables: &impl ReadTables, name: &RepositoryName) -> Result<Option<u6
     Ok(tables.get::<Repository>(&key(name.as_str()))?.map(|repository| repository.revision))
 }
 
-/// All of its refs: one that is overlooked would be deleted from the cache, and with it what builds
-/// read.
+/// Reads a repository with all of its refs. A ref that was left out would be deleted from the
+/// cache, along with objects that builds read.
 fn state(
     tables: &impl ReadTables,
     name: &RepositoryName,

@@ -1,5 +1,5 @@
-//! What hosted repositories need of the cluster: a [`PushSink`] makes pushes durable and agreed,
-//! and says what is. Knows neither git nor how that is done.
+//! The interface between hosted repositories and the cluster. A [`PushSink`] stores pushes durably,
+//! commits their refs, and reports the current state of a repository.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -15,23 +15,24 @@ use swell_model::{
     units::{ByteSize, Timestamp},
 };
 
-/// The most refs that one push may change: they are one command of the state machine.
+/// Maximum number of refs that one push may change. They all go into one command of the state
+/// machine.
 pub const UPDATES_MAX: usize = 500;
 const _: () = assert!(
     UPDATES_MAX <= REF_UPDATES_MAX,
     "the state machine would refuse a push that was stored"
 );
 
-/// Refs of a hosted repository, as agreed.
+/// The refs of a hosted repository, according to the cluster's state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepositoryState {
     /// Branches and tags by full name.
     pub refs: BTreeMap<String, CommitId>,
     /// The branch that a clone checks out, without `refs/heads/`; it need not exist yet.
     pub default_branch: String,
-    /// Grows with each push.
+    /// A counter that grows with each push.
     pub revision: u64,
-    /// Tells the repository from an earlier one of the same name.
+    /// The creation time, which distinguishes the repository from an earlier one of the same name.
     pub created_at: Timestamp,
     /// The number that the bundle of the next push gets.
     pub next_bundle: u64,
@@ -42,31 +43,32 @@ pub struct RepositoryState {
 #[derive(Debug, Clone)]
 pub struct PushRequest {
     pub repository: RepositoryName,
-    /// All or none of these are to be applied; between 1 and [`UPDATES_MAX`], no name twice. `old`
-    /// is what the pusher saw. A tag may point at a tag's own object, a branch always points at a
-    /// commit.
+    /// The ref updates, which must be applied atomically. There are 1 to [`UPDATES_MAX`], with no
+    /// name twice. `old` is the value that the pusher saw. A tag may point to a tag object, but a
+    /// branch always points to a commit.
     pub updates: Vec<RefUpdate>,
-    /// The new objects as a git bundle that [`PushSink::store`] has stored; nothing where the push
-    /// brings none. It may have more than the repository lacks by now.
+    /// The new objects, as a git bundle that [`PushSink::store`] has stored. `None` if the push
+    /// brings no objects. The bundle may contain objects that the repository has received in the
+    /// meantime.
     pub bundle: Option<(Digest, ByteSize)>,
-    /// As the caller of [`crate::HostedRepositories::serve`] has verified it.
+    /// The pusher, as verified by the caller of [`crate::HostedRepositories::serve`].
     pub pusher: Principal,
 }
 
 /// Why a [`PushSink`] did not do what it was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
-    /// The cluster refuses the push, now and when it is repeated unchanged.
+    /// The cluster refuses the push, and would refuse the same push again.
     #[error("{0}")]
     Refused(Rejection),
-    /// The cluster did not agree in time, or is not reachable; whether the push was applied is not
-    /// known. Pushing again is safe.
+    /// The cluster did not commit the push in time, or is unreachable. The push may or may not have
+    /// been applied. Pushing again is safe.
     #[error("{0}")]
     Undecided(ProposeError),
-    /// Reading or keeping something failed.
+    /// Reading or storing data failed.
     #[error("failed to {tried}: {cause}")]
     Failed {
-        /// The verb and its object.
+        /// The operation, in a form that completes "failed to …".
         tried: &'static str,
         #[source]
         cause: Box<dyn std::error::Error + Send + Sync>,
@@ -74,14 +76,14 @@ pub enum SinkError {
 }
 
 impl SinkError {
-    /// For what failed while `tried` was tried.
+    /// Returns a function that wraps an error from the operation `tried`.
     pub fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
         tried: &'static str,
     ) -> impl FnOnce(E) -> Self {
         move |cause| Self::Failed { tried, cause: cause.into() }
     }
 
-    /// What the pusher is shown: why not, and what to do.
+    /// The message for the pusher: why the push failed, and what to do.
     pub(super) fn for_pusher(&self) -> String {
         match self {
             Self::Refused(rejection) => format!("{self}; {}", rejection.hint()),
@@ -90,44 +92,45 @@ impl SinkError {
     }
 }
 
-/// Where pushes become durable and agreed, and where the truth about a repository is read from.
+/// Stores pushes and commits their refs. It is the source of truth for hosted repositories.
 pub trait PushSink: Send + Sync + 'static {
-    /// Stores the bundle at `path` durably. It is kept for a day, or as long as an accepted push
-    /// has it.
+    /// Stores the bundle at `path` durably. It is kept for a day, or for as long as an accepted
+    /// push refers to it.
     fn store<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(Digest, ByteSize), SinkError>>;
 
-    /// Returns a line for the pusher on what happens once `updates` are accepted, which may be
-    /// empty.
+    /// Returns a line that tells the pusher what happens once `updates` are accepted. The line may
+    /// be empty.
     fn next_steps<'a>(
         &'a self,
         repository: &'a RepositoryName,
         updates: &'a [RefUpdate],
     ) -> BoxFuture<'a, String>;
 
-    /// Changes all refs if each still is `old`. A push that is repeated after it was applied should
-    /// be accepted again. Nobody else pushes to this server's cache of the repository or updates it
-    /// meanwhile.
+    /// Updates all refs, provided that each still has its `old` value. A push that is repeated
+    /// after it was applied should be accepted again. During this call, nothing else pushes to or
+    /// updates this server's cache of the repository.
     ///
     /// # Errors
-    /// [`SinkError::Refused`] where nothing changed; after the others that may be unknown.
+    /// After [`SinkError::Refused`], nothing has changed. After any other error, the outcome may be
+    /// unknown.
     fn push(&self, request: PushRequest) -> BoxFuture<'_, Result<(), SinkError>>;
 
-    /// The revision of a repository's refs as agreed, read no earlier than now; nothing for an
-    /// unknown name. Asked by each request, so it must cost the same however many refs there are.
+    /// Returns the revision of a repository's refs, with a linearizable read. Returns `None` for an
+    /// unknown name. Every request calls this, so its cost must not depend on the number of refs.
     fn revision<'a>(
         &'a self,
         repository: &'a RepositoryName,
     ) -> BoxFuture<'a, Result<Option<u64>, SinkError>>;
 
-    /// The refs as agreed, read no earlier than now; nothing for an unknown name.
+    /// Returns a repository's refs, with a linearizable read. Returns `None` for an unknown name.
     fn state<'a>(
         &'a self,
         repository: &'a RepositoryName,
     ) -> BoxFuture<'a, Result<Option<RepositoryState>, SinkError>>;
 
-    /// What pushes brought, the oldest first: each builds on those before it. At least what held
-    /// the objects of the refs when they were read last. Asked to take in pushes to other servers,
-    /// to rebuild a cache, and to merge them.
+    /// Returns a repository's bundles, oldest first. Each builds on the earlier ones. Together they
+    /// contain at least all objects of the refs as they were last read. They are needed to apply
+    /// pushes made to other servers, to rebuild a cache, and for merging.
     fn bundles<'a>(
         &'a self,
         repository: &'a RepositoryName,
@@ -140,8 +143,8 @@ pub trait PushSink: Send + Sync + 'static {
         destination: &'a Path,
     ) -> BoxFuture<'a, Result<(), SinkError>>;
 
-    /// Stores the bundle at `path` durably and puts it in the place of `replaced`, whose objects it
-    /// has.
+    /// Stores the bundle at `path` durably, and substitutes it for the bundles in `replaced`. It
+    /// must contain their objects.
     fn merge<'a>(
         &'a self,
         repository: &'a RepositoryName,

@@ -1,5 +1,5 @@
-//! Removes this server's caches of repositories that are gone, also of those that went while it was
-//! away. Knows nothing of git.
+//! Removes this server's caches of repositories that no longer exist, including repositories that
+//! were removed while the server was down.
 
 use std::{
     convert::Infallible,
@@ -14,13 +14,14 @@ use swell_model::{
 };
 use swell_raft::Node;
 
-/// Least and longest pause between two looks.
+/// Minimum and maximum pause between two scans.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
-/// A pause is so many times as long as the look before it, so that many repositories cost no larger
-/// share of the time.
+/// The pause is this multiple of the time that the previous scan took. Scanning many repositories
+/// then takes no larger share of the time.
 const PAUSE_FACTOR: u32 = 200;
 
-/// Compares the caches with this server's state, until it is dropped.
+/// Periodically compares the caches with this server's copy of the cluster's state. Runs until it
+/// is dropped.
 pub async fn remove_stale_caches(repositories: HostedRepositories, node: Node) -> Infallible {
     let created_at = |name: &RepositoryName| {
         Some(node.view().get::<Repository>(&key(name.as_str())).ok()??.created_at)

@@ -1,5 +1,5 @@
-//! Mirrors and hosted repositories with the real git on both sides, over a loopback server that
-//! does what `http` will do.
+//! Tests of mirrors and hosted repositories with the real git on both sides. A loopback server
+//! stands in for the server's HTTP API.
 
 #![allow(clippy::unwrap_used)]
 
@@ -41,7 +41,7 @@ mod servers;
 
 pub(crate) use leftovers::until;
 
-/// The cluster, as one server's memory.
+/// A fake cluster, kept in memory.
 #[derive(Default)]
 struct Cluster {
     repositories: Mutex<BTreeMap<String, RepositoryState>>,
@@ -49,15 +49,15 @@ struct Cluster {
     /// The bundles of the repository `shop`, oldest first.
     order: Mutex<Vec<Bundle>>,
     pushes: Mutex<Vec<PushRequest>>,
-    /// The bundles that were asked for, in that order.
+    /// The bundles that were fetched, in order.
     fetched: Mutex<Vec<Digest>>,
     refuse: Mutex<Option<Rejection>>,
-    /// How often a revision was asked for, and how often all refs were.
+    /// Number of reads of a revision. The next field counts the reads of all refs.
     revisions_read: AtomicUsize,
     refs_read: AtomicUsize,
-    /// Makes pushes wait, and tells that one does.
+    /// If set, pushes block, and signal that they are waiting.
     hold: Mutex<Option<Arc<Hold>>>,
-    /// The same for the next bundle that is asked for, once its file is written.
+    /// If set, the next fetch of a bundle blocks in the same way once its file is written.
     hold_bundle: Mutex<Option<Arc<Hold>>>,
 }
 
@@ -202,7 +202,8 @@ impl PushSink for Cluster {
     }
 }
 
-/// A cluster that hosts `shop`, served over loopback, and a folder for the users' work.
+/// A cluster that hosts `shop` and is served over loopback, with a directory for the users' work
+/// trees.
 struct World {
     cluster: Arc<Cluster>,
     folder: TempDir,
@@ -255,7 +256,7 @@ impl World {
         Self { cluster, folder, hosted, address, server }
     }
 
-    /// `/rw/…` for those who may push, `/ro/…` for those who may not.
+    /// The read-write URL of a repository, under `/rw/`. Under `/ro/`, pushing is forbidden.
     fn url(&self, name: &str) -> String {
         format!("http://{}/rw/{name}", self.address)
     }
@@ -277,7 +278,7 @@ impl World {
         path
     }
 
-    /// Mirrors in the folder `name` that may fetch from this server.
+    /// Mirrors in the directory `name` that may fetch from this server.
     async fn mirrors(&self, name: &str) -> Mirrors {
         let settings = GitSettings { http_roots: vec![self.url("")], ..GitSettings::default() };
         Mirrors::open(self.path(name)).await.unwrap().with_settings(&settings).unwrap()
@@ -364,7 +365,8 @@ async fn commit(folder: &Path, file: &str, text: &str) -> CommitId {
 async fn accepted_push_can_be_cloned() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
-    // Larger than every buffer on the way, and more objects than git unpacks singly.
+    // The push is larger than every buffer on its way, and has more objects than git would unpack
+    // into loose ones.
     for number in 0..150 {
         std::fs::write(work.join(format!("file-{number}")), format!("{number} ").repeat(5000))
             .unwrap();
@@ -395,7 +397,7 @@ async fn accepted_push_can_be_cloned() {
         std::fs::read(world.path("copy/noise")).unwrap(),
         std::fs::read(work.join("noise")).unwrap()
     );
-    // Nothing new is nothing to agree on.
+    // A push with nothing new does not reach the cluster.
     ok(&work, &["push", "swell", "main"]).await;
     assert_eq!(world.cluster.pushes.lock().unwrap().len(), 1);
 }
@@ -464,7 +466,7 @@ async fn lost_or_broken_cache_is_rebuilt_from_bundles() {
         assert!(listed.contains(&format!("{id}\t{name}")), "{name} in {listed}");
     }
 
-    // A disk that lost a part of it.
+    // Simulate a disk that lost part of the cache.
     for pack in std::fs::read_dir(world.path("hosted/shop.git/objects/pack")).unwrap() {
         std::fs::remove_file(pack.unwrap().path()).unwrap();
     }
@@ -473,7 +475,7 @@ async fn lost_or_broken_cache_is_rebuilt_from_bundles() {
     ok(&work, &["push", "-q", "swell", "topic"]).await;
     assert_eq!(world.refs()["refs/heads/topic"], tip);
 
-    // Every bundle is one that git itself reads.
+    // Git itself can read every bundle.
     let bundles = world.cluster.bundles.lock().unwrap().clone();
     for (digest, bytes) in bundles {
         let path = world.path(&digest.hex());
@@ -512,7 +514,7 @@ async fn merged_bundles_have_every_object_that_was_pushed() {
     ok(&work, &["push", "-q", "swell", ":gone"]).await;
     let name: RepositoryName = "shop".parse().unwrap();
     assert!(!world.hosted.merge_bundles(&name).await.unwrap(), "they are few");
-    // As many small pushes bring them: each is taken in once more, and has nothing new.
+    // Simulate many small pushes by repeating the last bundle. The repeats add no objects.
     {
         let mut order = world.cluster.order.lock().unwrap();
         let last = order.last().unwrap().clone();
@@ -547,7 +549,7 @@ async fn branches_can_be_rewound_and_deleted() {
     assert_eq!(world.refs()["refs/heads/main"], tip);
     ok(&work, &["push", "-q", "swell", ":other"]).await;
     assert_eq!(world.refs().keys().collect::<Vec<_>>(), ["refs/heads/main"]);
-    // A name that was in the way is free now, also where the cache has yet to learn of it.
+    // The conflicting name is free now, even if the cache does not know that yet.
     world.lose_cache();
     ok(&work, &["push", "-q", "swell", "main:other/below"]).await;
     ok(&work, &["push", "-q", "swell", ":main"]).await;
@@ -619,7 +621,8 @@ async fn mirror_lists_refs_and_checks_out() {
     ));
     assert!(matches!(mirror.file_at(&second, "../x", 100).await, Err(GitError::Invalid { .. })));
 
-    // More than one command is given, in a folder, missing, and one that is too large.
+    // Ask for more paths than fit in one command. They include files in directories, missing files,
+    // and one that is too large.
     let missing: Vec<String> =
         (0..1000).map(|number| format!("services/{number}/swell.toml")).collect();
     let names = ["services/shop/swell.toml", "libs/ü b", "services", "readme"].into_iter();
@@ -641,7 +644,7 @@ async fn mirror_lists_refs_and_checks_out() {
         mirror.checkout(&first, &dest).await.unwrap(),
         Checkout { commit: first.clone(), committed_at_s: 1_700_000_000 }
     );
-    assert!(mirror.checkout(&first, &dest).await.is_err(), "only into an empty folder");
+    assert!(mirror.checkout(&first, &dest).await.is_err(), "only into an empty directory");
     std::fs::remove_dir_all(world.path("mirrors")).unwrap();
     assert_eq!(ok(&dest, &["status", "--porcelain", "--ignored"]).await, "");
     assert_eq!(ok(&dest, &["rev-parse", "HEAD"]).await, first.as_str());
@@ -677,7 +680,7 @@ async fn mirrored_commit_outlives_its_branch() {
     assert_eq!(mirrored(&world.path("one")).await, ["refs/heads/main"]);
     mirror.checkout(&topic, &world.path("checkout")).await.unwrap();
 
-    // A machine that has never seen it.
+    // Use a machine that has never fetched the commit.
     let other = world.mirrors("two").await.of(&world.url("shop"), None).await.unwrap();
     other.fetch_commit(&topic).await.unwrap();
     other.checkout(&topic, &world.path("checkout-2")).await.unwrap();
@@ -696,8 +699,8 @@ async fn mirrored_commit_outlives_its_branch() {
     ));
 }
 
-/// Empties the loose objects whose names begin with `object`, as a power cut leaves those that were
-/// not synced. Returns how many.
+/// Empties the loose objects whose ids begin with `object`, as a power failure does to unsynced
+/// ones. Returns their number.
 fn empty_loose_objects(git_dir: &Path, object: &str) -> usize {
     use std::os::unix::fs::PermissionsExt as _;
     let below =
@@ -731,7 +734,7 @@ async fn mirror_that_a_power_cut_damaged_is_fetched_anew() {
     let git_dir =
         paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
     mirror.fetch().await.unwrap();
-    // With each kind of object another command fails.
+    // Each kind of lost object makes a different command fail.
     for lost in ["HEAD", "HEAD:folder", "HEAD:folder/file", ""] {
         let object =
             if lost.is_empty() { String::new() } else { ok(&work, &["rev-parse", lost]).await };
@@ -788,7 +791,7 @@ async fn unpack(git_dir: &Path) {
 async fn unreachable_repositories_get_distinct_errors() {
     let world = World::new().await;
     let mirrors = world.mirrors("mirrors").await;
-    // It stays bound, or another test's server could get its port.
+    // The socket stays bound, so that no other test's server gets the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let closed = socket.local_addr().unwrap();

@@ -1,5 +1,5 @@
-//! The first phase: a clean checkout of exactly the commit, and reading its pipeline file. Must not
-//! know what is run in it.
+//! The first phase of an attempt: makes a clean checkout of the exact commit, and reads its
+//! pipeline file.
 
 use std::time::{Duration, Instant};
 
@@ -21,11 +21,11 @@ use swell_model::{
     units::Millis,
 };
 
-/// How often the disk is looked at during a checkout.
+/// Interval between disk space checks during a checkout.
 const MEASURE_EVERY: Duration = Duration::from_millis(200);
 
 impl Run {
-    /// Checks out, unless that was done before.
+    /// Checks out the commit, unless that is already done.
     pub(super) async fn check_out(&mut self) -> Result<CheckedOut, Stop> {
         if let Some(done) = &self.record.checkout {
             self.open_disk().await?;
@@ -53,7 +53,8 @@ impl Run {
         swell_system::crash::point("attempt::before_checkout");
         let source = self.job.source.clone();
         let mirrors = self.unless_stopped(self.mirrors()).await??;
-        // Most files ask for no size, so the disk is made before the file is read.
+        // Most pipeline files use the default disk size, so create that disk during the fetch,
+        // before the file is read.
         let default_size = self.inner.options.caps.default_disk();
         let (fetched, default_disk) = tokio::join!(
             self.unless_stopped(self.fetch(&mirrors, source)),
@@ -82,7 +83,7 @@ impl Run {
         Ok(done)
     }
 
-    /// Fetches the commit, and returns it with its pipeline file and the text of that.
+    /// Fetches the commit. Returns it with its parsed pipeline file and that file's text.
     async fn fetch(
         &self,
         mirrors: &Mirrors,
@@ -98,12 +99,13 @@ impl Run {
         )
         .await?;
         let path = self.job.file.as_str();
-        // Before the rest is laid out, so that a mistake in it is told at once.
+        // Read the pipeline file before the checkout, so that a mistake in it is reported at once.
         let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
         let file =
             read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
         let granted = self.inner.options.caps.grant(&file);
-        // Whoever asks for a build by hand has not read its file.
+        // A build that was requested by hand was scheduled without reading its file, so it may need
+        // more resources.
         if !self.job.build.resources.holds(granted.resources) {
             return Err(Stop::End(AttemptEnd::Lost(LossReason::NeedsMore(Resources::asked_by(
                 &file.build,
@@ -112,8 +114,8 @@ impl Run {
         Ok((root, file, String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// Waits for `checkout`, and ends it when its time or its disk is used up: git itself goes on
-    /// to try every other file.
+    /// Waits for `checkout`, and aborts it when it runs out of time or disk space. On a full disk,
+    /// git itself would go on to try every other file.
     async fn within<T>(
         &self,
         granted: BuildLimits,
@@ -136,7 +138,7 @@ impl Run {
             Err(Stop::End(AttemptEnd::Lost(LossReason::Reported(why)))) => why.clone(),
             _ => String::new(),
         };
-        // Also where git succeeded: it passes over some files that it cannot write.
+        // Check even if git succeeded, because git skips some files that it cannot write.
         self.check_space(granted, said).await?;
         done
     }
@@ -149,7 +151,7 @@ impl Run {
     }
 }
 
-/// The pipeline file, if it can be carried out to the end.
+/// Parses the pipeline file, and checks that it can produce an artifact.
 fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
     let failure = |reason: String, hint: &str, output: String| BuildFailure {
         phase: Phase::Checkout,

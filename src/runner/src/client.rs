@@ -1,5 +1,5 @@
-//! The cluster over the API port: reports, uploads and sources, at the server with which the runner
-//! had its last session. Knows nothing of attempts but their keys.
+//! The runner's client for the servers' API: reports, uploads and sources. Requests go to the
+//! server of the runner's latest session.
 
 use std::{io, time::Duration};
 
@@ -28,10 +28,10 @@ use swell_model::{
 use swell_session::Servers;
 use swell_system::error_chain::chain;
 
-/// Time for a server to ask the others how much they have of an upload.
+/// Timeout for a server to ask the other servers how much of an upload they have.
 const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for a server to open secrets, for which it may ask Vault.
+/// Timeout for a server to decrypt secrets, which may involve Vault.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The largest answer that is read, in bytes.
@@ -43,7 +43,7 @@ pub(super) struct ApiClient {
     relay: GitRelay,
 }
 
-/// The parts of an error answer that decide what to do.
+/// The fields of an error response that determine how to handle it.
 #[derive(Deserialize)]
 struct Problem {
     code: String,
@@ -56,8 +56,8 @@ impl ApiClient {
         Ok(Self { relay: GitRelay::start(servers.clone())?, servers })
     }
 
-    /// The way to fetch a pipeline's repository. The password goes to the relay, never to an
-    /// address that a pipeline names.
+    /// Returns how to fetch a pipeline's repository. The password is sent only to the relay, never
+    /// to an address that a pipeline names.
     pub fn git_source(&self, source: &Source) -> GitSource {
         match source {
             Source::Hosted(name) => GitSource {
@@ -90,13 +90,13 @@ impl ApiClient {
         let bytes = timeout(SECRETS_TIMEOUT, asked)
             .await
             .map_err(|error| ClusterError::Unavailable(error.to_string()))??;
-        // Without the parser's message, which may quote a value.
+        // Drop the parser's message, because it may quote a secret.
         rmp_serde::from_slice(&bytes).map_err(|_| {
             ClusterError::Unavailable("the server's answer holds no secrets".to_owned())
         })
     }
 
-    /// Posts, and returns the answer if it is a success.
+    /// Sends a POST request, and returns the response if it is a success.
     async fn ask(
         &self,
         (build, attempt): AttemptKey,
@@ -118,7 +118,7 @@ impl ApiClient {
         }
         let is_small = response.content_length().is_some_and(|length| length <= PROBLEM_BYTES_MAX);
         let problem = if is_small { response.json::<Problem>().await.ok() } else { None };
-        // A server that stops, or a token that is being replaced, says nothing of the attempt.
+        // Retry these: a stopping server or a token rotation is not a problem with the attempt.
         let may_pass = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::UNAUTHORIZED);
         Err(match problem {
             Some(problem) if problem.code == "stale_attempt" => ClusterError::Fenced,

@@ -1,4 +1,4 @@
-//! All that an attempt needs of the cluster. Knows nothing of how a server is reached.
+//! The interface through which an attempt uses the cluster, independent of the transport.
 
 use futures::future::BoxFuture;
 
@@ -15,35 +15,36 @@ use swell_model::{
     secret::AttemptSecrets,
 };
 
-/// Why the cluster did not take a report or an upload.
+/// Why the cluster did not accept a report or an upload.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The attempt has ended, or is not this runner's.
     #[error("the attempt is not the live one")]
     Fenced,
-    /// Repeating it is of no use.
+    /// The request was refused permanently, so retrying does not help.
     #[error("{0}")]
     Refused(String),
-    /// It may have arrived or not, and is to be repeated.
+    /// The request may or may not have arrived, and should be retried.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Takes the reports and uploads of attempts. Both may be repeated. The caller bounds the wait.
+/// Accepts the reports and uploads of attempts. Both are safe to repeat. The caller applies the
+/// timeout.
 pub trait Cluster: Send + Sync {
     /// HOST:PORT of the servers, whose machines builds must not reach.
     fn addresses(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Sends a report, and waits until state has it.
+    /// Sends a report, and waits until it is applied to the replicated state.
     fn report(
         &self,
         attempt: AttemptKey,
         report: AttemptReport,
     ) -> BoxFuture<'_, Result<(), ClusterError>>;
 
-    /// Opens the deploy keys and tokens of the attempt's pipeline.
+    /// Returns the decrypted deploy keys and tokens of the attempt's pipeline.
     fn logins(&self, attempt: AttemptKey) -> BoxFuture<'_, Result<OpenLogins, ClusterError>>;
 
     /// Returns the values of the secrets with these names, within a bounded time. A refusal names
@@ -78,7 +79,8 @@ pub trait Cluster: Send + Sync {
         body: Vec<u8>,
     ) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>>;
 
-    /// Returns the bytes that the cluster has of an interrupted upload, if it says.
+    /// Returns how many bytes of an interrupted upload the cluster has, or `None` if that is
+    /// unknown.
     fn upload_offset(
         &self,
         attempt: AttemptKey,
@@ -86,7 +88,8 @@ pub trait Cluster: Send + Sync {
         digest: Digest,
     ) -> BoxFuture<'_, Option<u64>>;
 
-    /// Stores an object durably, if it has this digest. `content` is its bytes from `offset` on.
+    /// Stores an object durably if it matches `digest`. `content` is the object's bytes from
+    /// `offset` on.
     fn upload(
         &self,
         attempt: AttemptKey,

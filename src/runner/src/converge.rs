@@ -1,6 +1,5 @@
-//! Keeps what runs in step with the assignments: starts or adopts what is assigned, stops what is
-//! canceled, deletes the rest. Keeps nothing that it could not read again from the disk, and must
-//! not know where assignments come from.
+//! Converges the runner on its assignments: starts or adopts assigned attempts, stops canceled
+//! ones, and deletes the rest. All its state can be rebuilt from the disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,21 +20,21 @@ use swell_model::build::{
     messages::RunnerStatus,
 };
 
-/// How often attempts that broke off are taken up again, and the free space is measured. Nothing
-/// else waits for it.
+/// Interval at which interrupted attempts are resumed and free space is measured. Nothing else
+/// waits for this tick.
 const TICK: Duration = Duration::from_secs(1);
 
 /// State of an attempt on this runner.
 enum Local {
-    /// It is on the disk, and nothing works on it.
+    /// The attempt is on disk, and no task is working on it.
     Idle,
-    /// A task runs it, until true is sent.
+    /// A task is running the attempt. Sending true stops it.
     Running(watch::Sender<bool>),
-    /// It could not report its end, and is idle from the next tick on.
+    /// The attempt could not report its result. It becomes idle at the next tick.
     Interrupted,
-    /// The cluster has its end, which the assignments may not show yet.
+    /// The cluster has the attempt's result, although the assignments may not show that yet.
     Settled,
-    /// Being deleted, which takes as long as its folder is large.
+    /// The attempt is being deleted, which can take long for a large directory.
     Discarding,
 }
 
@@ -43,16 +42,17 @@ struct Converger {
     attempts: Attempts,
     client: Arc<ApiClient>,
     local: BTreeMap<AttemptKey, Local>,
-    /// Given up while this runner was away. It begins nothing new before they are gone.
+    /// Attempts that the cluster gave up on while this runner was away. No new attempt starts until
+    /// they are deleted.
     fenced: BTreeSet<AttemptKey>,
-    /// Each ends with the next state of its attempt; None where nothing is left of it.
+    /// Each task returns the next state of its attempt, or `None` if the attempt was deleted.
     tasks: JoinSet<(AttemptKey, Option<Local>)>,
-    /// Tracks the runs of attempts, which end a moment after this is dropped.
+    /// Tracks the running attempts, which end shortly after the converger is dropped.
     runs: TaskTracker,
 }
 
-/// Converges on `assignments` until their sender is gone, and says in `status` what it works on.
-/// Before the first it touches no attempt.
+/// Converges on `assignments` until their sender is dropped, and publishes the active attempts in
+/// `status`. No attempt is touched before the first assignments arrive.
 pub(super) async fn converge(
     attempts: Attempts,
     client: Arc<ApiClient>,
@@ -151,14 +151,14 @@ impl Converger {
             .local
             .iter()
             .filter(|(_, local)| matches!(local, Local::Running(_) | Local::Interrupted));
-        // Measured each time: on a full disk an attempt is lost within milliseconds, and its build
-        // would come back at once.
+        // Measure every time: on a full disk an attempt is lost within milliseconds, and its build
+        // would be reassigned here at once.
         let accepts_work = self.fenced.is_empty() && !lacks_space(&self.attempts.inner.root);
         RunnerStatus { attempts: at_work.map(|(attempt, _)| *attempt).collect(), accepts_work }
     }
 }
 
-/// Runs `work` in a task of its own, so that a panic ends the work on this attempt and on no other.
+/// Runs `work` in its own task, so that a panic affects only this attempt.
 async fn contained<T: Send + 'static>(
     (build, attempt): AttemptKey,
     work: impl Future<Output = T> + Send + 'static,
@@ -211,7 +211,7 @@ mod tests {
         let client = Arc::new(ApiClient::new(servers).unwrap());
         let attempts = Attempts::open(options, mirrors, client.clone()).await.unwrap();
         std::fs::create_dir(dir.path().join("attempts/b1-1")).unwrap();
-        // Deleting it waits for this.
+        // The deletion waits for this hold.
         let hold = attempts.hold((BuildId(1), 1)).await;
 
         let ((_assign, assignments), (status, mut statuses)) =

@@ -1,5 +1,5 @@
-//! The disk of an attempt: a volume that holds its checkout and `$OUT`, and the runner's own disk
-//! below that. Must not know what is run there.
+//! The disk of an attempt, which is a volume that holds its checkout and `$OUT`. Also watches the
+//! free space on the runner's underlying disk.
 
 use std::{
     path::{Path, PathBuf},
@@ -22,17 +22,17 @@ use swell_system::{disk_space, files::failed};
 /// The smallest volume that is worth making, in bytes.
 const VOLUME_BYTES_MIN: u64 = 8 << 20;
 
-/// The free bytes beyond the reserve that the smallest volume takes: see [`bytes_allowed`].
+/// The free bytes beyond the reserve that the smallest volume requires: see [`bytes_allowed`].
 const AVAILABLE_BYTES_MIN: u64 = 2 * VOLUME_BYTES_MIN;
 
 /// How often space is freed on a full disk.
 const FREE_EVERY: Duration = Duration::from_secs(2);
 
-/// How often the runner's own disk is looked at while a phase runs.
+/// Interval between checks of the runner's own disk while a phase runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The bytes for a disk of `size` in `folder`: half of the free space at most, so that no build
-/// fills that by itself.
+/// The bytes that a requested disk of `size` gets in `folder`. This is at most half of the free
+/// space, so that no single build can fill the runner's disk.
 fn bytes_allowed(folder: &Path, size: ByteSize) -> Result<u64, FolderError> {
     Ok(size.0.min(disk_space::of(folder).map_err(failed("measure", folder))?.available / 2))
 }
@@ -42,8 +42,8 @@ pub(super) fn lacks_space(folder: &Path) -> bool {
     disk_space::of(folder).is_ok_and(|space| space.available < AVAILABLE_BYTES_MIN)
 }
 
-/// Removes unused caches and layers whenever the disk lacks space: no attempt comes then that
-/// would. Never returns.
+/// Removes unused caches and layers whenever the disk lacks space. New attempts normally do that,
+/// but a full runner gets none. Never returns.
 pub(super) async fn keep_space(inner: Arc<Inner>) {
     let mut was_full = false;
     loop {
@@ -68,7 +68,7 @@ fn free_space(inner: &Inner) {
     if let Err(error) = inner.caches.shrink() {
         tracing::debug!(%error, "failed to remove unused caches");
     }
-    // Whoever has the turn frees space itself.
+    // If another task holds the lock, that task frees space itself.
     let Ok(_turn) = inner.layers.turn.try_lock() else { return };
     if let Err(error) = inner.layers.make_space(AVAILABLE_BYTES_MIN) {
         tracing::debug!(error = %chain(&error), "failed to free enough space by removing unused layers");
@@ -76,7 +76,8 @@ fn free_space(inner: &Inner) {
 }
 
 impl Run {
-    /// Makes an empty disk of `size`, or of less where space is short, and returns its bytes.
+    /// Creates an empty disk of `size`, or a smaller one if space is short. Returns its size in
+    /// bytes.
     pub(super) async fn make_disk(&self, size: ByteSize) -> Result<u64, Stop> {
         let (folder, has_volumes, inodes) =
             (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
@@ -98,8 +99,7 @@ impl Run {
         self.run_blocking(make).await?
     }
 
-    /// Makes the disk anew, unless the bytes that it was `made` with are those that a disk of
-    /// `size` would get now.
+    /// Recreates the disk, unless its size `made` equals what a disk of `size` would get now.
     pub(super) async fn resize_disk(&self, made: Option<u64>, size: ByteSize) -> Result<(), Stop> {
         let folder = self.folder.clone();
         if made != Some(self.run_blocking(move || bytes_allowed(folder.path(), size)).await??) {
@@ -108,8 +108,8 @@ impl Run {
         Ok(())
     }
 
-    /// Mounts the disk where an earlier process made it, and returns the first of the user ids that
-    /// belong to it.
+    /// Mounts the disk if necessary, as after a runner restart. Returns the first user id of the
+    /// disk's id range.
     pub(super) async fn open_disk(&self) -> Result<u32, Stop> {
         if !self.inner.has_volumes {
             return Ok(ContainerSpec::ID_BASE);
@@ -121,14 +121,14 @@ impl Run {
             .map_err(FolderError::from)?)
     }
 
-    /// Fails if something that was written to the disk is lost, so that no artifact is made of it.
+    /// Fails if writes to the disk were lost, so that no artifact is built from incomplete files.
     pub(super) async fn check_disk(&self) -> Result<(), Stop> {
         let volume = self.folder.volume();
         Ok(self.run_blocking(move || volume.check_writes()).await?.map_err(FolderError::from)?)
     }
 
-    /// The space that a writer lacked, if any. It was granted `size`, and its last words were
-    /// `output`.
+    /// Determines which kind of space a writer ran out of, if any. `size` is the granted disk size,
+    /// and `output` is the writer's final output.
     pub(super) async fn shortage(
         &self,
         size: ByteSize,
@@ -146,8 +146,8 @@ impl Run {
     }
 }
 
-/// Ready once the disk of `folder` has only its reserve left. Volumes take space as they are
-/// written, so several can get there.
+/// Completes when the disk of `folder` has only its reserve left. Volumes are sparse, so several
+/// together can fill the disk.
 pub(super) async fn reserve_reached(folder: PathBuf) {
     loop {
         sleep(POLL_INTERVAL).await;

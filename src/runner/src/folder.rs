@@ -1,18 +1,17 @@
-//! What an attempt leaves on disk, so that whoever comes after a crash goes on where it stood.
-//! Blocking; every write is whole or not at all, also through a power cut. Must not know how phases
-//! run.
+//! The on-disk state of an attempt, from which a restarted runner resumes it. Every write is
+//! atomic, even across a power loss. Blocking.
 //!
 //! | in `attempts/b12-1/` | meaning |
 //! |---|---|
 //! | `record` | [`Record`]: what has been done so far (MessagePack, since sizes must be exact) |
-//! | `end` | [`Ending`]: how it ended, before state is told; from then on nothing but telling is left, and the log is complete |
-//! | `disk.img`, `disk/` | the volume of the attempt, and where it is mounted; a plain folder without isolation |
+//! | `end` | [`Ending`]: the result, written before it is reported; once it exists, the log is complete and only the report remains |
+//! | `disk.img`, `disk/` | the volume of the attempt and its mount point; a plain directory without isolation |
 //! | `disk/workspace/`, `disk/out/`, `disk/home/` | the checkout, `$OUT`, and `$HOME` of phases that are not isolated |
 //! | `disk/image/` | the changes of the last phase to its image |
-//! | `ca.pem` | the authorities that phases with a network trust, where the site has its own |
-//! | `cache-*` | links that keep the layers of its caches: see `cache::layers` |
+//! | `ca.pem` | the CA bundle for phases with network access, if the site has its own CA |
+//! | `cache-*` | hard links that pin the attempt's cache layers: see `cache::layers` |
 //! | `log/` | see `log` |
-//! | `*.part` | the archive and the log on their way into the content store |
+//! | `*.part` | the archive and the log that are being uploaded to the content store |
 
 use std::{
     fs, io,
@@ -39,13 +38,13 @@ use swell_system::{
     removal::remove_tree,
 };
 
-/// Why the folder of an attempt could not be used.
+/// Why the directory of an attempt could not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// The disk did not do as told.
-    #[error("{0}; check the owner, mode and free space of the runner's data folder")]
+    /// A file system operation failed.
+    #[error("{0}; check the owner, mode and free space of the runner's data directory")]
     File(#[from] FileError),
-    /// It is not what was written.
+    /// A file is damaged and cannot be parsed.
     #[error("{} is damaged: {why}", path.display())]
     Damaged {
         path: PathBuf,
@@ -54,14 +53,14 @@ pub enum FolderError {
     },
 }
 
-/// The checkout, once it is whole.
+/// A completed checkout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct CheckedOut {
     /// The time of the commit, in seconds since 1970; phases see it as `SOURCE_DATE_EPOCH`.
     pub committed_at_s: u64,
     /// The pipeline file of the commit.
     pub file: PipelineFile,
-    /// Its text, which the server parses for itself.
+    /// The text of the pipeline file, which the server parses for itself.
     pub text: String,
 }
 
@@ -69,41 +68,41 @@ pub(super) struct CheckedOut {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Running {
     pub phase: Phase,
-    /// The shim's folder below `log/`.
+    /// The shim's directory below `log/`.
     pub segment: String,
 }
 
 /// The caches of an attempt, from its checkout on.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct CacheProgress {
-    /// Stands for the pipeline in the objects that it saves.
+    /// Identifies the pipeline in the cache objects that the attempt saves.
     pub owner: Digest,
-    /// The folders under its workspace.
+    /// The directories of the cache layers that are mounted under the workspace.
     pub layers: Vec<PathBuf>,
-    /// Those that are still to be saved, by their place in the pipeline file.
+    /// The caches that still have to be saved, by their index in the pipeline file.
     pub unsaved: Vec<(usize, CacheKey)>,
 }
 
-/// What has been done so far.
+/// The progress of an attempt so far.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     pub build: BuildId,
     pub attempt: u32,
     pub pipeline: PipelineName,
     pub commit: CommitId,
-    /// Files of phases that ended before the machine restarted may never have reached the disk:
-    /// such an attempt cannot go on.
+    /// The boot in which the attempt began. After a reboot the attempt cannot continue, because the
+    /// files of finished phases may never have reached the disk.
     pub boot_id: String,
-    /// Phases that began; those that ended did well or were skipped, except the last.
+    /// The phases that have begun. Each one except the last either succeeded or was skipped.
     pub phases: Vec<PhaseRecord>,
-    /// The time that the phases which ended took.
+    /// The total duration of the finished phases.
     pub spent: Millis,
     pub checkout: Option<CheckedOut>,
-    /// The image that the name in the pipeline file meant when the attempt asked.
+    /// The image that the name in the pipeline file resolved to when the attempt asked.
     pub image: Option<Image>,
     pub running: Option<Running>,
     pub caches: CacheProgress,
-    /// Findings so far; state gets them just before the end.
+    /// The facts collected so far. They are reported just before the result.
     pub facts: AttemptFacts,
     /// The artifact, once it and its manifest are in the content store.
     pub artifact: Option<StoredArtifact>,
@@ -128,8 +127,8 @@ impl Record {
         }
     }
 
-    /// Whether it is of this attempt, and not of one with the same number in a cluster that was
-    /// made anew.
+    /// Whether the record belongs to this attempt, and not to one with the same number from before
+    /// the cluster was recreated.
     pub fn is_of(&self, build: &Build, attempt: u32) -> bool {
         (self.build, self.attempt, &self.pipeline, &self.commit)
             == (build.id, attempt, &build.pipeline, &build.commit)
@@ -139,7 +138,7 @@ impl Record {
         self.phases.iter().find(|record| record.phase == phase)
     }
 
-    /// Keeps how a phase stands, in place of what was known of it.
+    /// Adds or replaces the record of a phase.
     pub fn set_phase(&mut self, phase: PhaseRecord) {
         match self.phases.iter_mut().find(|kept| kept.phase == phase.phase) {
             Some(kept) => *kept = phase,
@@ -152,38 +151,38 @@ impl Record {
     }
 }
 
-/// How an attempt ended, as state is told.
+/// The result of an attempt, as it is reported to the servers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Ending {
     Succeeded { artifact: StoredArtifact, file: String, log: Option<Digest> },
     Ended { end: AttemptEnd, log: Option<Digest> },
 }
 
-/// The machine's clock: for what people see, never for what is decided.
+/// Reads the wall clock. Use it for display only, never for decisions.
 pub(super) fn now() -> Timestamp {
     Timestamp(swell_system::clock::unix_ms())
 }
 
-/// The name of an attempt's folder: `b12-1`.
+/// The name of an attempt's directory, such as `b12-1`.
 pub(super) fn name_of((build, attempt): AttemptKey) -> String {
     format!("{build}-{attempt}")
 }
 
-/// The attempt whose folder has this name.
+/// The attempt whose directory has this name.
 pub(super) fn key_of(name: &str) -> Option<AttemptKey> {
     let (build, attempt) = name.rsplit_once('-')?;
     let key = (build.parse().ok()?, attempt.parse().ok()?);
     (name_of(key) == name).then_some(key)
 }
 
-/// One attempt's folder.
+/// The directory of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Folder {
     path: PathBuf,
 }
 
 impl Folder {
-    /// The folder of `key` below `attempts`; creates nothing.
+    /// Refers to the directory of `key` below `attempts`, without creating it.
     pub fn of(attempts: &Path, key: AttemptKey) -> Self {
         Self { path: attempts.join(name_of(key)) }
     }
@@ -246,14 +245,15 @@ impl Folder {
         make_dir(&self.log())
     }
 
-    /// Leaves an empty folder for the volume: what an interrupted checkout left is removed.
+    /// Creates an empty directory for the volume, after removing the remains of an interrupted
+    /// checkout.
     pub fn clear_disk(&self) -> Result<(), FolderError> {
         self.volume().remove()?;
         remove_dir(&self.disk())?;
         make_dir(&self.disk())
     }
 
-    /// The record; none before the first was written.
+    /// Reads the record. `None` if none has been written yet.
     pub fn read_record(&self) -> Result<Option<Record>, FolderError> {
         read(&self.record_path())
     }
@@ -270,9 +270,9 @@ impl Folder {
         write(&self.end_path(), end)
     }
 
-    /// Removes everything. Whatever runs in it must have been ended before. The name disappears
-    /// first, so that half a folder is never taken for an attempt; [`remove_leftovers`] ends what a
-    /// crash interrupted here.
+    /// Removes the whole directory. Its processes must already be stopped. The directory is renamed
+    /// first, so that a partly deleted one is never mistaken for an attempt. If a crash interrupts
+    /// the removal, [`remove_leftovers`] finishes it.
     pub fn remove(&self) -> Result<(), FolderError> {
         let parent = self.path.parent().unwrap_or(Path::new("/"));
         let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -296,8 +296,8 @@ fn remove_set_aside(path: &Path) -> Result<(), FolderError> {
     remove_dir(path)
 }
 
-/// Removes folders whose removal was interrupted. One that cannot be removed only takes space,
-/// until the next start tries again.
+/// Removes directories whose removal was interrupted. One that cannot be removed only wastes space
+/// until the next start retries.
 pub(super) fn remove_leftovers(attempts: &Path) {
     let entries = match fs::read_dir(attempts) {
         Ok(entries) => entries,

@@ -1,5 +1,5 @@
-//! Following the log of an attempt while it is written. Its files are looked at for new output once
-//! for all who follow it. Must not know how a log is kept.
+//! Follows the log of an attempt while it is written. One task polls a log's files on behalf of all
+//! its followers.
 
 use std::{
     collections::HashMap,
@@ -22,18 +22,17 @@ use super::{
 };
 use swell_model::interfaces::LogChunk;
 
-/// How often a log is looked at when it has just changed, and at the least when it does not.
+/// The polling interval just after a log has changed, and the longest interval while it is idle.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
 
-/// A follower shows the beginning of a line that is not ended after so long: a prompt, a progress
-/// bar.
+/// Delay after which a follower shows an unterminated line, such as a prompt or a progress bar.
 const PARTIAL_LINE_AFTER: Duration = Duration::from_millis(500);
 
-/// The logs that are followed, by the folder of the attempt.
+/// The logs that are being followed, by the attempt's directory.
 #[derive(Default)]
 pub(super) struct FollowedLogs(Mutex<HashMap<PathBuf, Weak<LogWatch>>>);
 
-/// Tells the followers of one log when there may be more in it.
+/// Notifies the followers of one log when there may be new output.
 struct LogWatch {
     changes: watch::Receiver<()>,
     _looking: AbortOnDropHandle<()>,
@@ -73,7 +72,7 @@ impl FollowedLogs {
     }
 }
 
-/// Looks at a log until nobody follows it.
+/// Polls a log until nobody follows it.
 async fn watch_files(folder: Folder, changes: watch::Sender<()>) {
     let (mut known, mut pause) = (None, POLL_INTERVAL.0);
     loop {
@@ -95,7 +94,7 @@ struct Follower {
     pending: std::vec::IntoIter<LogChunk>,
     found: Found,
     changes: watch::Receiver<()>,
-    /// Looked at as long as it is followed.
+    /// Keeps the log's polling task alive while this follower exists.
     _watch: Arc<LogWatch>,
 }
 
@@ -109,7 +108,8 @@ impl Follower {
             if self.found == Found::End {
                 return None;
             }
-            // Before it is read, so that what comes meanwhile is read next.
+            // Mark before reading, so that output which arrives during the read triggers another
+            // read.
             self.changes.mark_unchanged();
             let mut reader = self.reader.take()?;
             let show_partial = silent_since.elapsed() >= PARTIAL_LINE_AFTER;

@@ -1,6 +1,6 @@
-//! Lets git fetch hosted repositories without the runner's key: git asks this relay on loopback,
-//! with a password that is good for nothing else, and the relay asks the runner's present server.
-//! Knows nothing of what is fetched.
+//! Lets git fetch hosted repositories without access to the runner's key. Git connects to this
+//! relay on loopback with a password that is valid only here. The relay forwards the request to the
+//! runner's current server.
 
 use std::{convert::Infallible, io, net::Ipv4Addr, time::Duration};
 
@@ -24,18 +24,18 @@ use swell_model::{digest::Digest, ids::RepositoryName};
 use swell_session::Servers;
 use swell_system::{error_chain::chain, sockets};
 
-/// Connections that are served at once; further ones wait. A fetch has one.
+/// Maximum concurrent connections; further ones wait. Each fetch uses one.
 const CONNECTIONS_MAX: usize = 256;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// The headers of git's protocol, in both directions.
+/// The headers of git's protocol that are forwarded, in both directions.
 const PASSED: [&str; 3] = ["content-type", "content-encoding", "git-protocol"];
 
 /// A relay that serves until it is dropped.
 pub(super) struct GitRelay {
-    /// Base address on loopback, without a slash at the end.
+    /// The base URL on loopback, without a trailing slash.
     pub url: String,
     pub password: String,
     _serving: AbortOnDropHandle<()>,
@@ -66,7 +66,8 @@ async fn accept(listener: TcpListener, servers: Servers, password: Digest) {
     }
 }
 
-/// Git bounds the time of a fetch, and repeats one that is cut because the runner left its server.
+/// Serves one connection. It needs no timeout here, because the fetch has its own. A fetch that is
+/// cut off because the runner switched servers is retried.
 async fn serve(stream: TcpStream, servers: Servers, password: Digest) {
     stream.set_nodelay(true).ok();
     let service = service_fn(|request| relay(request, servers.clone(), password));
@@ -113,7 +114,7 @@ fn fetch_path<'a>(method: &Method, uri: &'a Uri) -> Option<&'a str> {
     (is_fetch && repository.parse::<RepositoryName>().is_ok()).then_some(path)
 }
 
-/// A hash, so that the time of comparing it tells nothing.
+/// Returns a hash of the request's password, so that comparing it leaks nothing through timing.
 fn password_of(headers: &HeaderMap) -> Option<Digest> {
     let decoded =
         STANDARD.decode(headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"Basic ")?).ok()?;

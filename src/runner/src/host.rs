@@ -1,5 +1,5 @@
-//! What a build with `image = "host"` depends on besides its commit: a fingerprint of the runner's
-//! own system. Blocking; must not know what it is used for.
+//! Computes a fingerprint of the runner's own system. A build with `image = "host"` depends on that
+//! system as well as on its commit. Blocking.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
 
 use sha2::{Digest as _, Sha256};
 
-/// What the distributions' package managers write whenever they change `/usr`.
+/// The package databases, which package managers update whenever they change `/usr`.
 const PACKAGE_LISTS: [&str; 5] = [
     "/var/lib/dpkg/status",
     "/usr/lib/sysimage/rpm/rpmdb.sqlite",
@@ -19,20 +19,21 @@ const PACKAGE_LISTS: [&str; 5] = [
     "/lib/apk/db/installed",
 ];
 
-/// Where nothing lists what is installed, and for what was installed past the package manager.
+/// Directories whose entry names are hashed, to cover software that no package database lists.
 const FOLDERS: [&str; 3] = ["/usr/local/bin", "/usr/local/lib", "/usr/local/include"];
 
-/// The longest list that is read; of a longer one, size and time count.
+/// Maximum size of a package database that is hashed. A larger one is left out of the fingerprint.
 const LIST_BYTES_MAX: u64 = 256 << 20;
 
-/// The sizes and times of the files that it depends on, and the fingerprint itself.
+/// The sizes and modification times of the input files, and the fingerprint itself.
 type Fingerprint = (Vec<(u64, SystemTime)>, String);
 
-/// The last answer, and the times and sizes of the files from which it follows.
+/// The last fingerprint, which is reused while its input files are unchanged.
 static CACHED: Mutex<Option<Fingerprint>> = Mutex::new(None);
 
-/// `sha256:` and the hash of the architecture, `/etc/os-release`, the list of installed packages,
-/// and the names in `/usr/local`. Two runners with the same packages have the same.
+/// Returns `sha256:` and a hash of the architecture, `/etc/os-release`, the list of installed
+/// packages, and the names in `/usr/local`. Two runners with the same packages have the same
+/// fingerprint.
 pub(super) fn fingerprint() -> String {
     let stamp = |path: &&str| {
         let meta = fs::metadata(path).ok();

@@ -1,5 +1,5 @@
-//! The image of an attempt: asks the servers once which one its name means, and fetches the layers
-//! that this runner lacks. Must not know how they are unpacked or mounted.
+//! The image of an attempt. Resolves the image's name once through the servers, and fetches the
+//! layers that this runner lacks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,18 +25,18 @@ use swell_model::{
 };
 use swell_sandbox::shim::ImageSpec;
 
-/// Time for all layers, with the wait for those of other images.
+/// Timeout for fetching and unpacking all layers, including the wait for layers of other images.
 const READY_WITHIN: Duration = Duration::from_secs(60 * 60);
-/// The longest silence of a server.
+/// Timeout for a server's response, and between two chunks of a layer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Tries in a row that bring nothing, and the pause between them: longer in all than hundreds of
-/// runners take to fetch a new image from a server, which serves only some at a time.
+/// Maximum consecutive tries without progress. A server serves only a few runners at a time, so the
+/// tries together last longer than hundreds of runners need to fetch a new image.
 const TRIES_MAX: u32 = 600;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl Run {
-    /// Records the image that `file` names, unless that was done before: all phases run in the same
-    /// one.
+    /// Resolves and records the image that `file` names, unless that is already done. All phases
+    /// therefore run in the same image.
     pub(super) async fn prepare_image(&mut self, file: &PipelineFile) -> Result<(), Stop> {
         let (pipeline_file::Image::Oci(name), None) = (&file.build.image, &self.record.image)
         else {
@@ -74,7 +74,7 @@ impl Run {
         }
     }
 
-    /// Sees to it that this runner has the layers of the image, and keeps them for the attempt.
+    /// Fetches and unpacks the image's missing layers, and pins all its layers for the attempt.
     pub(super) async fn unpack_image(&mut self) -> Result<(), Stop> {
         let Some(image) = self.record.image.clone() else { return Ok(()) };
         let (inner, folder, ids) = (self.inner.clone(), self.folder.clone(), image.chain_ids());
@@ -107,7 +107,7 @@ impl Run {
             Stop::Later(format!("unpacking a layer was broken off: {error}"))
         };
         for index in missing {
-            // The guard moves into the blocking work on the disk, which outlasts an attempt that is
+            // Move the guard into the blocking work, which keeps running even if the attempt is
             // stopped.
             let turn = Arc::clone(&self.inner.layers.turn).lock_owned().await;
             let (inner, ids, layer) = (self.inner.clone(), image.chain_ids(), image.layers[index]);
@@ -127,8 +127,8 @@ impl Run {
         Ok(())
     }
 
-    /// Writes a layer to `file`, and goes on at any server where it broke off. Unpacking checks its
-    /// digest.
+    /// Downloads a layer to `file`. An interrupted download resumes from any server. The digest is
+    /// checked during unpacking.
     async fn fetch_layer(&self, image: Digest, layer: Layer, mut file: File) -> Result<(), Stop> {
         let (mut offset, mut tries) = (0, 0);
         while offset < layer.size {
@@ -162,7 +162,7 @@ impl Run {
         Ok(())
     }
 
-    /// The root of a phase's container. None for the runner's own system.
+    /// The image for a phase's container. `None` means the runner's own system.
     pub(super) fn image_spec(&self) -> Option<ImageSpec> {
         let layers = self.inner.layers.stack(&self.record.image.as_ref()?.chain_ids());
         Some(ImageSpec { layers, scratch: self.folder.image_writes() })

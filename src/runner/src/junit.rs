@@ -1,6 +1,5 @@
-//! Reads JUnit reports, which a build wrote and may have written to do harm. No entity that a
-//! document declares is expanded, nothing is fetched, and nesting takes no memory. Pure; must not
-//! know where reports lie.
+//! Parses JUnit reports, which come from a build and may be malicious. Entities that a document
+//! declares are not expanded, nothing is fetched, and nesting uses no memory. Pure.
 
 use quick_xml::{
     Reader,
@@ -13,13 +12,13 @@ use swell_model::{
     scrub::Scrubber,
 };
 
-/// The most that is kept of a name or a message, and of details, in bytes.
+/// Maximum bytes that are kept of a name or a message.
 const NAME_BYTES_MAX: usize = 1 << 10;
 const DETAILS_BYTES_MAX: usize = 6 << 10;
 
 const DEPTH_MAX: usize = 64;
 
-/// Why a report was not read to its end. It quotes nothing of the report.
+/// Why a report could not be parsed completely. The message never quotes the report.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum JunitError {
     #[error("it is not well-formed XML near byte {0}")]
@@ -37,7 +36,7 @@ pub(super) struct Results {
     pub failures: Vec<FailedTest>,
 }
 
-/// A `testcase` whose end has not come.
+/// A `testcase` element that is still open.
 #[derive(Default)]
 struct Case {
     texts: FailedTest,
@@ -47,8 +46,8 @@ struct Case {
 }
 
 impl Results {
-    /// Adds the cases of a report, also those before an error. The counts that it states are
-    /// ignored.
+    /// Adds the test cases of a report, including those before a parse error. The totals that the
+    /// report states are ignored.
     pub fn read(&mut self, xml: &[u8], scrubber: &Scrubber) -> Result<(), JunitError> {
         let mut reader = Reader::from_reader(xml);
         reader.config_mut().expand_empty_elements = true;
@@ -128,12 +127,14 @@ impl Case {
     }
 }
 
-/// Resolves the references that XML itself defines. A text with others stays as it is.
+/// Resolves XML's predefined references. A text that contains other references is returned
+/// unchanged.
 fn unescaped(text: &str) -> String {
     unescape(text).unwrap_or(text.into()).into_owned()
 }
 
-/// The beginning of a text. It is masked before it is cut, since half a secret is not recognized.
+/// Masks secrets in a text and then truncates it. Masking comes first, because a truncated secret
+/// would not be recognized.
 fn masked(text: &str, bytes_max: usize, scrubber: &Scrubber) -> String {
     let (mut scrubber, mut out) = (scrubber.clone(), Vec::new());
     for part in text.trim().as_bytes().chunks(bytes_max) {

@@ -1,12 +1,11 @@
-//! The unpacked layers of images on this runner, within a bound on their size. Blocking. Must not
-//! know where layers come from.
+//! The store of unpacked image layers on this runner, with a limit on its total size. Blocking.
 //!
 //! | path | meaning |
 //! |---|---|
-//! | `images/layers/CHAIN_ID/files/` | a layer, whole and synced before it gets this name |
-//! | `images/layers/CHAIN_ID/size` | its bytes; the time of this file is its last use |
-//! | `images/scratch/` | the one layer that is fetched or unpacked, and one that is removed |
-//! | `attempts/ATTEMPT/layers` | chain ids that stay for as long as the attempt does, also through a restart |
+//! | `images/layers/CHAIN_ID/files/` | a layer, complete and synced before it gets this name |
+//! | `images/layers/CHAIN_ID/size` | the layer's size in bytes; the file's modification time is the layer's last use |
+//! | `images/scratch/` | the layer that is being fetched or unpacked, and one that is being removed |
+//! | `attempts/ATTEMPT/layers` | the chain ids that the attempt pins while it exists, even across a restart |
 
 use std::{
     fs::{self, File},
@@ -33,7 +32,7 @@ pub(super) enum LayerError {
         "the runner lacks {0} for it, beside the images in use; raise its `image_disk_max`, or free space on its disk"
     )]
     NoSpace(ByteSize),
-    /// No runner could unpack it.
+    /// The layer is invalid, so no runner could unpack it.
     #[error("{0}")]
     Invalid(io::Error),
     #[error(transparent)]
@@ -49,12 +48,13 @@ pub(super) struct Layers {
     bytes_max: u64,
     /// Keeps a layer from being pinned between the decision to remove it and its removal.
     pins: Mutex<()>,
-    /// Held while `scratch/` is used. Builds whose layers are here do not wait for it.
+    /// Held while `scratch/` is in use. Builds whose layers are already unpacked do not wait for
+    /// it.
     pub turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Layers {
-    /// Names the layers beside the folder `attempts`; creates nothing.
+    /// Refers to the layer store next to the directory `attempts`, without creating anything.
     pub fn beside(attempts: &Path, size_max: ByteSize) -> Self {
         let (root, attempts) = (attempts.with_file_name("images"), attempts.to_owned());
         Self { root, attempts, bytes_max: size_max.0, pins: Mutex::default(), turn: Arc::default() }
@@ -68,7 +68,7 @@ impl Layers {
         self.root.join("scratch")
     }
 
-    /// The folders of these chain ids as an overlay takes them, the topmost first.
+    /// The directories of these chain ids in overlay order, topmost first.
     pub fn stack(&self, ids: &[Digest]) -> Vec<PathBuf> {
         ids.iter().rev().map(|id| self.folder(id).join("files")).collect()
     }
@@ -77,7 +77,8 @@ impl Layers {
         self.folder(id).is_dir()
     }
 
-    /// Keeps these layers, present or to come, while the folder `attempt` exists.
+    /// Pins these layers while the directory `attempt` exists, whether or not they are unpacked
+    /// yet.
     pub fn pin(&self, attempt: &Path, ids: &[Digest]) -> Result<(), LayerError> {
         let _pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
         let (path, text) =
@@ -109,7 +110,7 @@ impl Layers {
         Ok(File::create_new(&path).map_err(failed("create", &path))?)
     }
 
-    /// Unpacks the file of [`Layers::begin`] as the layer `id`, onto those `below`.
+    /// Unpacks the file from [`Layers::begin`] as the layer `id`, on top of the layers `below`.
     pub fn unpack(&self, below: &[Digest], id: &Digest, diff_id: Digest) -> Result<(), LayerError> {
         let unpacked = self.unpack_in(&self.scratch(), below, id, diff_id);
         remove_dir(&self.scratch())?;
@@ -148,8 +149,8 @@ impl Layers {
             .map_err(failed("keep", &layer))?)
     }
 
-    /// Removes the layers that were used least recently until `needed` bytes may be written.
-    /// Returns how many may.
+    /// Removes the least recently used layers until `needed` bytes may be written. Returns the
+    /// number of bytes that may be written.
     fn free(&self, needed: u64) -> Result<u64, LayerError> {
         if needed > self.bytes_max {
             return Err(LayerError::NoSpace(ByteSize(needed - self.bytes_max)));
@@ -170,13 +171,13 @@ impl Layers {
         }
     }
 
-    /// Each layer's last use, bytes and id.
+    /// Lists each layer's last use, size and id, most recently used first.
     fn newest_first(&self) -> io::Result<Vec<(SystemTime, u64, Digest)>> {
         let mut layers = Vec::new();
         for entry in fs::read_dir(self.root.join("layers"))? {
             let Ok(id) = entry?.file_name().to_string_lossy().parse::<Digest>() else { continue };
             let size = self.folder(&id).join("size");
-            // One whose file is damaged goes first.
+            // A layer with a damaged `size` file counts as the oldest, so it is evicted first.
             let read = || {
                 Some((
                     size.metadata().ok()?.modified().ok()?,
@@ -206,7 +207,7 @@ impl Layers {
         let removed = self.scratch().join("removed");
         fs::rename(self.folder(id), &removed)?;
         drop(pins);
-        // Else a power cut could leave half a layer under its name.
+        // Without this sync, a power loss could leave a half-removed layer under its real name.
         File::open(self.root.join("layers"))?.sync_all()?;
         remove_tree(&removed).map(|()| true)
     }

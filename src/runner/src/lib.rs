@@ -1,40 +1,41 @@
-//! A runner: runs the attempts that a server assigns, from the checkout to the artifact, and
-//! survives its own death and the server's. Must not know how attempts are assigned, nor of Raft.
+//! The runner, which runs the attempts that a server assigns, from the checkout to the artifact.
+//! Attempts survive a crash of the runner or of the server. This crate does not depend on the
+//! scheduler or on Raft.
 //!
-//! - `service`: the whole runner; `converge`: keeps what runs in step with the assignments
-//! - `session`, `log_readers`, `client`, `git_relay`: the way to the servers; `cluster`,
-//!   `transfer`: all that an attempt knows of it
-//! - `folder`: what an attempt leaves on disk
-//! - `run`: the attempt from its beginning, or from where it stood, to its end
-//! - `checkout`, `phase`, `upload`: what it does on the way; `phase_outcome`: what a phase's end
-//!   means
+//! - `service`: the whole runner; `converge`: converges the running attempts on the assignments
+//! - `session`, `log_readers`, `client`, `git_relay`: communication with the servers; `cluster`,
+//!   `transfer`: an attempt's interface to it
+//! - `folder`: the on-disk state of an attempt
+//! - `run`: starts or resumes an attempt, and runs it to its end
+//! - `checkout`, `phase`, `upload`: the steps of an attempt; `phase_outcome`: interprets a phase's
+//!   exit
 //! - `sources`: the commit with its submodules and LFS files
-//! - `secrets`: those of its phases; `test_reports`, `junit`: the results of its tests
-//! - `image`: the image that its phases run in; `layers`: those of all images, unpacked
-//! - `cache`: files of earlier builds, or their whole artifact
-//! - `disk`: the bounded file system that it writes to, and the free space below that
-//! - `network`: the hosts that its phases reach
-//! - `log`: its log, as it is written and read; `follow`: reading it while it is written
-//! - `report`: telling state, in order, again while no server leads
+//! - `secrets`: the secrets of the phases; `test_reports`, `junit`: the results of the tests
+//! - `image`: the image that the phases run in; `layers`: the unpacked layers of all images
+//! - `cache`: reuses files of earlier builds, or their whole artifact
+//! - `disk`: an attempt's size-limited file system, and the free space on the runner's disk
+//! - `network`: the hosts that the phases may reach
+//! - `log`: writes and reads an attempt's log; `follow`: reads it while it is written
+//! - `report`: reports progress to the servers in order, with retries while there is no leader
 //! - `host`: a fingerprint of this machine
 //!
-//! After `kill -9` of the runner at any moment the phase that ran goes on in its shim;
-//! [`Attempts::run`] with the same job adopts it. A phase that ended is not run again. A checkout
-//! that was not finished is made anew. Storing is repeated: content has one name. That the attempt
-//! ended is on disk before state is told, unless the disk is full, and is told until it is
-//! answered.
+//! If the runner is killed with `kill -9` at any moment, the running phase continues in its shim,
+//! and [`Attempts::run`] with the same job adopts it. A finished phase is not run again. An
+//! unfinished checkout starts over. Uploads are simply repeated, because they are
+//! content-addressed. The result of an attempt is written to disk before it is reported, unless the
+//! disk is full. The report is retried until a server answers.
 //!
-//! A machine that restarted meanwhile is another matter: files that phases wrote may be missing.
-//! Such an attempt is lost.
+//! If the machine itself has rebooted, files that phases wrote may be missing, so the attempt is
+//! lost.
 //!
 //! Crash points, in the order in which they are passed: `attempt::acknowledging`, `attempt::begun`
-//! (the folder exists), `attempt::before_checkout`, `attempt::checked_out` (not yet recorded),
+//! (the directory exists), `attempt::before_checkout`, `attempt::checked_out` (not yet recorded),
 //! `attempt::checkout_recorded`, for each phase that has a script `attempt::before_phase`,
 //! `attempt::phase_recorded` (not yet started), `attempt::phase_started`, `attempt::phase_ended`
 //! (not yet recorded), `attempt::phase_done`; then `attempt::packed`, `attempt::artifact_stored`,
 //! `attempt::manifest_stored`, `attempt::upload_done`, `attempt::log_stored`,
-//! `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the folder has lost its
-//! name).
+//! `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the directory has been
+//! renamed).
 
 mod cache;
 mod checkout;
@@ -99,11 +100,11 @@ pub use swell_sandbox::isolation::Level;
 use swell_sandbox::runtime::{self, ShimRuntime};
 use swell_system::{error_chain::chain, files::failed};
 
-/// What one attempt holds while something works on it; what is done aside has a share, so that
-/// nobody else begins before that has ended.
+/// The lock on an attempt that is being worked on. Blocking work holds a clone, so that no other
+/// task starts on the attempt before that work has finished.
 type Hold = Arc<OwnedMutexGuard<()>>;
 
-/// How often removing an attempt is tried, and how long between.
+/// Number of tries to remove an attempt.
 const DISCARD_TRIES: u32 = 3;
 const DISCARD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
@@ -116,10 +117,10 @@ pub struct GitSource {
     pub token: Option<String>,
 }
 
-/// What is to be run.
+/// One attempt to run, with its build and its sources.
 #[derive(Debug, Clone)]
 pub struct AttemptJob {
-    /// The build, as state has it.
+    /// The build, as recorded in the replicated state.
     pub build: Build,
     /// Number of the attempt within the build.
     pub attempt: u32,
@@ -132,40 +133,42 @@ pub struct AttemptJob {
 /// How attempts are run on this machine.
 #[derive(Debug, Clone)]
 pub struct AttemptsOptions {
-    /// Where they are kept: in `attempts/` below. Belongs to one process at a time.
+    /// The data directory, which holds the attempts in `attempts/`. Only one process may use it at
+    /// a time.
     pub data_dir: PathBuf,
     /// Starts the shims that run phases.
     pub shim: ShimRuntime,
     /// What this machine allows: see [`swell_sandbox::isolation::probe`].
     pub isolation: Level,
-    /// Whether phases may run as plain processes where the machine allows no better. For
-    /// `swell dev` and the demo alone.
+    /// Whether phases may run as plain processes if the machine cannot isolate them. Only for
+    /// `swell dev` and the demo.
     pub allow_unisolated: bool,
-    /// The most that builds get, whatever they ask.
+    /// The upper limits for builds, whatever they request.
     pub caps: BuildCaps,
-    /// The most that builds may reach, and the site's CA and proxy.
+    /// The upper limit on the hosts that builds may reach, and the site's CA and proxy.
     pub network: NetworkSettings,
-    /// How long a fetch is repeated while its source does not answer; then the attempt is lost.
+    /// How long a fetch is retried while its source does not answer. After that, the attempt is
+    /// lost.
     pub fetch_timeout: Duration,
 }
 
 /// Why attempts cannot be run here.
 #[derive(Debug, thiserror::Error)]
 pub enum AttemptError {
-    /// Builds could do what they like to the machine.
+    /// Builds cannot be isolated, so they would have full access to the machine.
     #[error(
         "builds cannot be isolated on this machine ({0}); `swell doctor` says what to change, and only `swell dev` runs them regardless"
     )]
     NotIsolated(String),
-    /// Builds could fill the machine's disk.
+    /// Volumes are unavailable, so builds could fill the machine's disk.
     #[error(
         "the disks of builds cannot be bounded here ({0}); install e2fsprogs and mount, and load the kernel's module `loop`"
     )]
     NoVolumes(String),
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
-    /// The process is ending.
+    /// The process is shutting down.
     #[error("the program is shutting down")]
     ShuttingDown,
 }
@@ -178,30 +181,31 @@ pub struct Attempts {
 
 struct Inner {
     options: AttemptsOptions,
-    /// Why phases are not isolated, where they are not.
+    /// The reason why phases are not isolated. `None` if they are.
     unisolated: Option<String>,
-    /// Whether attempts get volumes, and with them ids of their own. Only `swell dev` may do
-    /// without.
+    /// Whether attempts get volumes, and with them their own user ids. Only `swell dev` may run
+    /// without volumes.
     has_volumes: bool,
-    /// The folder `attempts/` below `data_dir`.
+    /// The directory `attempts/` below `data_dir`.
     root: PathBuf,
-    /// Tells this runner's control groups from those of another on the same machine.
+    /// Distinguishes this runner's control groups from those of another runner on the same machine.
     tag: String,
     mirrors: Mirrors,
     caches: cache::layers::CacheLayers,
     layers: Layers,
     cluster: Arc<dyn Cluster>,
-    /// One at a time works on an attempt. As many entries as there are attempts on disk.
+    /// One lock for each attempt on disk, so that only one task works on an attempt at a time.
     holds: Mutex<HashMap<AttemptKey, Arc<tokio::sync::Mutex<()>>>>,
     logs: FollowedLogs,
 }
 
 impl Attempts {
-    /// Opens the attempts in `options.data_dir`. Nothing is started or ended: what ran goes on
-    /// until [`Attempts::run`] or [`Attempts::discard`] is called for it.
+    /// Opens the attempts in `options.data_dir`. Nothing is started or stopped. A running phase
+    /// continues until [`Attempts::run`] or [`Attempts::discard`] is called for its attempt.
     ///
     /// # Errors
-    /// Where builds cannot be isolated and that is not allowed; where the folder cannot be used.
+    /// When builds cannot be isolated and that is not allowed, or when the directory cannot be
+    /// used.
     pub async fn open(
         options: AttemptsOptions,
         mirrors: Mirrors,
@@ -235,7 +239,7 @@ impl Attempts {
         });
         let root = prepared.await.map_err(|_| AttemptError::ShuttingDown)??;
         let leftovers = root.clone();
-        // Nobody waits for it: it takes as long as builds left files.
+        // Remove them in the background, because builds may have left many files.
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
         let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8]
             .to_owned();
@@ -260,8 +264,8 @@ impl Attempts {
         })
     }
 
-    /// The attempts of which something is on disk, such as after a restart, in order. Reads one
-    /// folder.
+    /// Lists the attempts that have a directory on disk, such as after a restart, in order. Reads
+    /// one directory.
     pub fn on_disk(&self) -> Vec<(BuildId, u32)> {
         let entries = std::fs::read_dir(&self.inner.root).into_iter().flatten().flatten();
         let mut keys: Vec<_> =
@@ -270,17 +274,20 @@ impl Attempts {
         keys
     }
 
-    /// Runs an attempt to its end, from its beginning or from where it stood, and tells state.
-    /// Returns true when state knows how it ended or says that it is not the live one (then nothing
-    /// of it is left), and false when nobody could be told: then call again.
+    /// Starts or resumes an attempt, runs it to its end, and reports the result.
     ///
-    /// `stopped` becoming true stops it: what runs is asked to end, then killed, and state is told
-    /// that it was canceled.
+    /// Returns true if the servers have the result, or if they say that the attempt is no longer
+    /// the live one, in which case it is deleted. Returns false if the result could not be
+    /// reported, and the caller must then call again.
+    ///
+    /// Setting `stopped` to true cancels the attempt. Its running phase is asked to stop and then
+    /// killed, and the attempt is reported as canceled.
     pub async fn run(&self, job: AttemptJob, stopped: watch::Receiver<bool>) -> bool {
         let key = (job.build.id, job.attempt);
         let hold = self.hold(key).await;
         let (build, attempt) = key;
-        // Boxed: each future around this large one would copy it on the stack.
+        // Box this large future, because each enclosing future would otherwise copy it on the
+        // stack.
         if let Err(why) =
             Box::pin(Run::new(self.inner.clone(), job, stopped, hold).until_its_end()).await
         {
@@ -290,7 +297,7 @@ impl Attempts {
         true
     }
 
-    /// Ends whatever runs of an attempt at once, and removes everything that it left.
+    /// Kills all processes of an attempt at once, and removes all its files.
     pub async fn discard(&self, build: BuildId, attempt: u32) {
         let key = (build, attempt);
         let hold = self.hold(key).await;

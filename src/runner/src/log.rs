@@ -1,10 +1,11 @@
-//! The log of an attempt as its runner has it: segments that are written one after the other and
-//! read as one. Must not know what the phases do.
+//! The log of an attempt on its runner. It consists of segments that are written one after the
+//! other and read as one log.
 //!
-//! `log/` holds a folder for each segment, `NNN-PHASE`, numbered from 000: either the folder of a
-//! phase's shim, or one with the spool of the runner's own lines. A segment gets nothing more once
-//! the next exists, or once the attempt's `end` exists; so readers know when to go on. The raw log
-//! is the bytes of all their frames, one after the other; an offset in it stays valid for good.
+//! `log/` holds a directory `NNN-PHASE` for each segment, numbered from 000. A segment is either
+//! the directory of a phase's shim, or a directory with a spool of the runner's own lines. A
+//! segment is complete once the next one exists, or once the attempt's `end` file exists. That
+//! tells readers when to move on. The raw log is the concatenated payload of all frames, so an
+//! offset into it stays valid forever.
 
 use std::{
     fs,
@@ -17,16 +18,17 @@ use swell_model::{build::Phase, interfaces::LogChunk};
 use swell_sandbox::spool::{Frame, OutputPolicy, SPOOL_FILE, SpoolReader, SpoolWriter, Stream};
 use swell_system::files::failed;
 
-/// The bound of all segments of an attempt together, in bytes of their files.
+/// Maximum total file size of all segments of an attempt, in bytes.
 pub(super) const LOG_BYTES_MAX: u64 = 256 << 20;
 
-/// What a segment may have even where the bound was reached: room for the words that say so.
+/// The size that a segment may have even after the total limit is reached, so that there is room
+/// for a note about the limit.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 /// Raw bytes that are read at once.
 const BATCH_BYTES: u64 = 128 << 10;
 
-/// A segment's number and phase; `None` for what is no segment.
+/// Parses a segment's name into its number and phase. `None` if it is not a segment's name.
 fn parse(name: &str) -> Option<(u32, Phase)> {
     let (number, phase) = name.split_once('-')?;
     let phase = Phase::ALL.into_iter().find(|known| known.name() == phase)?;
@@ -44,7 +46,8 @@ pub(super) fn segments(log: &Path) -> Vec<(u32, Phase, PathBuf)> {
     segments
 }
 
-/// Adds segments, and the runner's own lines. One at a time for each attempt.
+/// Adds segments to a log, and writes the runner's own lines. An attempt has only one writer at a
+/// time.
 pub(super) struct LogWriter {
     log: PathBuf,
     next: u32,
@@ -52,7 +55,7 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Goes on after what is there.
+    /// Opens the log to append after its existing segments.
     pub fn open(log: PathBuf) -> Self {
         let next = segments(&log).last().map_or(0, |(number, ..)| number + 1);
         Self { log, next, own: None }
@@ -65,7 +68,7 @@ impl LogWriter {
         name
     }
 
-    /// The name of a new segment for a shim, which creates the folder.
+    /// Returns the name of a new segment for a shim. The directory is created when the shim starts.
     pub fn add_shim(&mut self, phase: Phase) -> String {
         self.add(phase)
     }
@@ -102,13 +105,13 @@ impl LogWriter {
 /// Lines that follow each other within so many milliseconds may share a chunk, and its time.
 const TOGETHER_MS: u64 = 10;
 
-/// Cuts frames into chunks of whole lines, so that the cost of a log follows its bytes and not its
-/// lines. A chunk has the time of its first byte.
+/// Cuts frames into chunks of whole lines, so that the cost of a log grows with its bytes and not
+/// with its lines. A chunk has the timestamp of its first byte.
 struct Cutter {
     /// Where `line` begins in the raw log.
     start: u64,
     line: Vec<u8>,
-    /// Time, whether on standard error, and phase of `line`.
+    /// The timestamp of `line`, whether it is on standard error, and its phase.
     of: Option<(swell_model::units::Timestamp, bool, Phase)>,
 }
 
@@ -129,7 +132,8 @@ impl Cutter {
                 self.of = Some((frame.at, stderr, phase));
                 fitting.rposition(|byte| *byte == b'\n')
             } else {
-                // The lines after it did not begin at its time.
+                // Take only the rest of the pending line, because the following lines have a later
+                // timestamp.
                 fitting.position(|byte| *byte == b'\n')
             };
             let (now, later) = rest.split_at(line_break.map_or(capacity, |at| at + 1));
@@ -179,8 +183,7 @@ impl Cutter {
     }
 }
 
-/// How many of the bytes are there without the beginning of a character whose rest is still to
-/// come.
+/// The length of `bytes` without an incomplete UTF-8 character at the end.
 fn whole_characters(bytes: &[u8]) -> usize {
     let tail = bytes.len().saturating_sub(3);
     let incomplete = |at: &usize| {
@@ -195,14 +198,14 @@ fn whole_characters(bytes: &[u8]) -> usize {
     (tail..bytes.len()).find(incomplete).filter(|at| *at > 0).unwrap_or(bytes.len())
 }
 
-/// What a look at the log found.
+/// The result of one read of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
-    /// There may be more at once.
+    /// More output may be available immediately.
     More,
     /// Nothing new for now.
     Nothing,
-    /// The log is complete and was read to its end, or its folder is gone.
+    /// The log is complete and was read to its end, or its directory is gone.
     End,
 }
 
@@ -211,10 +214,10 @@ pub(super) struct LogReader {
     folder: Folder,
     /// The segment that is being read.
     current: Option<(u32, Phase, SpoolReader)>,
-    /// The number of the next.
+    /// The number of the next segment.
     next: u32,
     cutter: Cutter,
-    /// Frames before this raw offset are passed over.
+    /// Frames before this raw offset are skipped.
     start: u64,
     raw: u64,
 }
@@ -233,7 +236,7 @@ impl LogReader {
         found
     }
 
-    /// Of the chunks from `first` on, what comes before the raw offset that was asked for.
+    /// Trims the chunks from index `first` on, so that they begin at the requested raw offset.
     fn leave_out(&self, first: usize, chunks: &mut Vec<LogChunk>) {
         if chunks.get(first).is_some_and(|chunk| chunk.start < self.start) {
             let wanted: Vec<_> =
@@ -251,8 +254,8 @@ impl LogReader {
             if self.read_frame(chunks) {
                 continue;
             }
-            // In this order: whatever was written before the end, or before the next segment, is
-            // there by the second read.
+            // Check first and then read again. The second read sees everything that was written
+            // before the end or before the next segment.
             let is_over = self.folder.has_ended() || !self.folder.exists();
             let next =
                 segments(&self.folder.log()).into_iter().find(|(number, ..)| *number >= self.next);
@@ -277,13 +280,13 @@ impl LogReader {
         }
     }
 
-    /// Whether there was a frame.
+    /// Reads the next frame into `chunks`. Returns whether there was one.
     fn read_frame(&mut self, chunks: &mut Vec<LogChunk>) -> bool {
         let Some((_, phase, reader)) = &mut self.current else { return false };
         let frame = match reader.next_frame() {
             Ok(frame) => frame,
             Err(error) => {
-                // What comes after it in this segment is lost; the other segments are not.
+                // The rest of this segment is lost, but the other segments remain readable.
                 tracing::warn!(%error, "failed to read a part of a build's log");
                 None
             }
@@ -298,28 +301,29 @@ impl LogReader {
         true
     }
 
-    /// Gives a line that is waiting for its rest as it is.
+    /// Emits the pending unterminated line, except for an incomplete character at its end.
     pub fn flush(&mut self, chunks: &mut Vec<LogChunk>) {
         let first = chunks.len();
         self.cutter.cut(whole_characters(&self.cutter.line), chunks);
         self.leave_out(first, chunks);
     }
 
-    /// The same at the end, where no rest will come.
+    /// Emits all of the pending unterminated line. Call it at the end of the log.
     pub fn finish(&mut self, chunks: &mut Vec<LogChunk>) {
         self.cutter.flush(chunks);
     }
 
-    /// Whether a line is waiting for its rest.
+    /// Whether an unterminated line is pending.
     pub fn has_partial_line(&self) -> bool {
         !self.cutter.line.is_empty()
     }
 }
 
-/// The last words of a segment: at most `bytes_max`, beginning at a line where there is one.
+/// The tail of a segment's output: at most `bytes_max` bytes, starting at a line boundary if there
+/// is one.
 pub(super) fn last_output(dir: &Path, bytes_max: usize) -> String {
     let mut bytes = Vec::new();
-    // One more, so that what is not longer is all there is.
+    // Read one extra byte, to tell whether the output is longer than the limit.
     let mut reader = match SpoolReader::open_tail(dir, bytes_max as u64 + 1) {
         Ok(reader) => reader,
         Err(error) => return format!("(the output cannot be read: {error})"),
@@ -338,7 +342,8 @@ pub(super) fn last_output(dir: &Path, bytes_max: usize) -> String {
     }
 }
 
-/// How far a log was written: another one whenever there is more to read, or its end came.
+/// How far a log has been written. The value changes whenever there is more to read, or when the
+/// log ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogExtent {
     segments: usize,
@@ -348,7 +353,7 @@ pub(super) struct LogExtent {
 }
 
 impl LogExtent {
-    /// Looks at the log in `folder`. Blocking.
+    /// Measures the log in `folder`. Blocking.
     pub fn of(folder: &Folder) -> Self {
         let segments = segments(&folder.log());
         let last_bytes = segments
@@ -405,8 +410,8 @@ pub(super) mod tests {
         let shim = folder.log().join(log.add_shim(Phase::Build));
         make_dir(&shim).unwrap();
         let mut spool = SpoolWriter::create(&shim, log.policy()).unwrap();
-        // A character in two frames, a line in two streams, a byte that is no text, no line break
-        // at the end.
+        // These frames split a character, interrupt a line with the other stream, contain invalid
+        // UTF-8, and end without a line break.
         for (stream, bytes) in [
             (Stream::Stdout, b"caf\xc3".as_slice()),
             (Stream::Stdout, b"\xa9\nhalf".as_slice()),
@@ -415,7 +420,7 @@ pub(super) mod tests {
         ] {
             spool.append(now(), stream, bytes);
         }
-        // After a crash, another writer goes on behind it.
+        // After a crash, a new writer appends to the log.
         drop(log);
         LogWriter::open(folder.log()).line(Phase::Upload, "packed").unwrap();
         end(&folder);

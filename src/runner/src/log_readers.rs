@@ -1,5 +1,4 @@
-//! The logs that a server reads through one session, a batch for each request. Knows nothing of how
-//! a log is kept.
+//! The live logs that a server reads through one session. Each request gets one batch of lines.
 
 use std::collections::HashMap;
 
@@ -17,20 +16,20 @@ use swell_model::{
     interfaces::{LogChunk, LogSource},
 };
 
-/// The lines of a log in batches, and empty ones after its end.
+/// The lines of a log in batches. After the log's end, the batches are empty.
 type Batches = BoxStream<'static, Vec<LogChunk>>;
 
 /// Open logs by the number of their reader.
 #[derive(Default)]
 pub(super) struct LogReaders {
-    /// Those whose next batch the server waits for. No others are read.
+    /// The logs whose next batch the server has requested. Only these are read.
     requested: StreamMap<u64, Batches>,
     idle: HashMap<u64, Batches>,
 }
 
 impl LogReaders {
-    /// Notes that the server waits for a batch. Returns false where it has more readers than it
-    /// may.
+    /// Notes that the server has requested a batch. Returns false if the server has too many open
+    /// readers.
     pub fn request(
         &mut self,
         logs: &dyn LogSource,

@@ -1,5 +1,5 @@
-//! The network of a phase: its allow list within the operator's bound, the site's CA, and its
-//! ledger. Must not know how it is enforced.
+//! Network access of a phase: its allow list within the operator's limits, the site's CA, and the
+//! ledger of its traffic. The sandbox enforces the list.
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
@@ -20,7 +20,8 @@ use swell_sandbox::{
 };
 use swell_system::files::{Survives, replace};
 
-/// The authorities of the site and then those of the system, inside a container.
+/// The path of the CA bundle inside a container. It holds the site's authorities, followed by the
+/// system's.
 const BUNDLE: &str = "/etc/swell/ca.pem";
 
 /// The variables by which programs find [`BUNDLE`].
@@ -35,14 +36,14 @@ const BUNDLE_VARIABLES: [&str; 8] = [
     "CARGO_HTTP_CAINFO",
 ];
 
-/// The system's authorities on Debian, Red Hat and SUSE.
+/// The paths of the system's CA bundle on Debian, Red Hat and SUSE.
 const SYSTEM_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
 ];
 
-/// Refusals that the hint of a failure names.
+/// Maximum number of refused destinations that a failure's hint names.
 const NAMED_MAX: usize = 3;
 
 impl Run {
@@ -56,7 +57,8 @@ impl Run {
         let (Network::Allow(destinations), Isolation::Container(container)) =
             (&file.build.network, &mut spec.kind)
         else {
-            // A plain process reaches anything, and nobody counts.
+            // An unisolated process can reach anything and its traffic is not recorded, so the
+            // ledger is incomplete.
             self.record.facts.egress.is_incomplete = self.inner.unisolated.is_some();
             return Ok(spec);
         };
@@ -102,7 +104,7 @@ impl Run {
             protected,
             hides_names,
         }));
-        // Until the phase has ended and is counted.
+        // The ledger is incomplete until the phase has ended and its traffic is counted.
         self.record.facts.egress.is_incomplete = true;
         self.keep_record().await?;
         Ok(spec)
@@ -127,8 +129,8 @@ impl Run {
         self.keep_record().await
     }
 
-    /// Adds to a failure what the build could not reach: its programs see no more than a connection
-    /// that ends.
+    /// Adds the destinations that the build could not reach to a failure's hint. The build's own
+    /// programs see only a closed connection.
     pub(super) fn with_refusals(&self, mut end: AttemptEnd) -> AttemptEnd {
         if let AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) = &mut end {
             let refusals: String = self
@@ -167,10 +169,11 @@ fn refusal(entry: &EgressEntry) -> Option<String> {
     Some(format!("{host}{} {why}; ", entry.port.map(|port| format!(":{port}")).unwrap_or_default()))
 }
 
-/// Reads the site's authorities.
+/// Reads the site's CA certificates.
 ///
 /// # Errors
-/// Also when the file has no certificate, or a key, which every build could read.
+/// When the file cannot be read, has no certificate, or contains a private key, which every build
+/// could read.
 pub fn read_site_ca(path: &Path) -> io::Result<String> {
     let text = fs::read_to_string(path)?;
     if text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY") {
@@ -182,7 +185,7 @@ pub fn read_site_ca(path: &Path) -> io::Result<String> {
 fn write_bundle(ca_file: &Path, bundle: &Path) -> io::Result<()> {
     let system =
         SYSTEM_BUNDLES.iter().find_map(|path| fs::read_to_string(path).ok()).unwrap_or_default();
-    // Replacing it would take it from a phase that is being adopted.
+    // Do not replace the file, because a phase that is being adopted may have it mounted.
     if !bundle.exists() {
         replace(
             bundle,

@@ -1,5 +1,5 @@
-//! One phase in its own container, through a shim that outlives the runner: started, or adopted
-//! after a restart. Must not know which phases there are nor what their ends mean.
+//! Runs one phase in its own container, under a shim that outlives the runner. The shim is either
+//! started, or adopted after a runner restart.
 
 use std::{
     collections::BTreeMap,
@@ -36,16 +36,16 @@ use swell_sandbox::{
     },
 };
 
-/// How long a phase may take to end when it is asked to, before it is killed.
+/// Time that a phase gets to stop on request before it is killed.
 const STOP_WITHIN: Millis = Millis::from_secs(3);
 
-/// Open files of each process of a phase.
+/// Maximum open files for each process of a phase.
 const OPEN_FILES_MAX: u64 = 65_536;
 
 const WORKSPACE: &str = BUILD_FOLDERS[0];
 const OUT: &str = BUILD_FOLDERS[1];
 
-/// How long a shim that was being started when the runner died may take to show itself.
+/// How long to wait for a shim that was starting when the previous runner process died.
 const APPEAR_WITHIN: Duration = Duration::from_secs(10);
 
 impl Run {
@@ -99,7 +99,7 @@ impl Run {
             Begun::Ended(exit) => (exit, EndedBy::Itself),
         };
         let ended_by = match ended_by {
-            // Most likely asked by this runner before it died.
+            // The stop was most likely requested by this runner before it died.
             EndedBy::Itself if exit.stopped && self.was_stopped() => EndedBy::Cancel,
             EndedBy::Itself if exit.stopped => EndedBy::External,
             ended_by => ended_by,
@@ -127,7 +127,8 @@ impl Run {
         match phase_outcome(input, &exit, ended_by, shortage, output) {
             None => self.end_well(ended, exit.took).await?,
             Some(end) => {
-                // Not kept: after a crash here, the shim's exit record leads to the same end.
+                // This need not be saved: after a crash here, the shim's exit record leads to the
+                // same result.
                 self.record.set_phase(ended.clone());
                 self.say_phase(ended).await;
                 return Err(Stop::End(self.with_refusals(end)));
@@ -137,7 +138,7 @@ impl Run {
         Ok(())
     }
 
-    /// The folder of the shim that was started for this phase before a crash, if it got that far.
+    /// The directory of the shim that was started for this phase before a crash, if there is one.
     fn present_segment(&self, phase: Phase) -> Option<PathBuf> {
         let running = self.record.running.as_ref().filter(|running| running.phase == phase)?;
         let dir = self.folder.log().join(&running.segment);
@@ -157,8 +158,8 @@ impl Run {
             Ok(shim) => return Ok(Begun::Runs(shim)),
             Err(error) => error,
         };
-        // The server before us may have died while it started this very shim; then that one has the
-        // folder's lock.
+        // The previous runner process may have died while starting this same shim, which then holds
+        // the directory's lock.
         let started = Instant::now();
         while dir.join("shim.lock").exists() && started.elapsed() < APPEAR_WITHIN {
             if let Some(begun) = present(dir).await? {
@@ -169,7 +170,8 @@ impl Run {
         Err(lost(format!("a container could not be started: {}", chain(&error))))
     }
 
-    /// Until the phase has ended, by itself or because it must.
+    /// Waits for the phase to exit. Stops it if the attempt is canceled or the runner's disk is
+    /// nearly full.
     async fn watch(&self, shim: &ShimHandle) -> Result<(ExitRecord, EndedBy), Stop> {
         let mut ended_by = EndedBy::Itself;
         let wait = shim.wait();
@@ -200,7 +202,7 @@ impl Run {
         }
     }
 
-    /// The environment of a phase. What identifies the build cannot be overridden.
+    /// The environment of a phase. The variables that identify the build cannot be overridden.
     fn variables(
         &self,
         env: Option<&BTreeMap<String, String>>,
@@ -270,8 +272,8 @@ impl Run {
                 (WORKSPACE.into(), Isolation::Container(container))
             }
         };
-        // Other totals, another group: the kernel refuses some changes to one in which builds from
-        // before a restart run.
+        // The group's name includes the total limits, so new limits get a new group. The kernel
+        // refuses some changes to a group in which builds from before a restart still run.
         let all_builds =
             format!("{}-{}-{}", self.inner.tag, caps.total.cpu_millis, caps.total.memory.0);
         let left = Millis(granted.timeout.0.saturating_sub(self.record.spent.0).max(1));
@@ -282,7 +284,7 @@ impl Run {
             cwd,
             kind,
             limits: Limits {
-                // A plain process may have no right to raise it.
+                // An unisolated process may lack the privilege to raise this limit.
                 nofile: self.inner.unisolated.is_none().then_some(OPEN_FILES_MAX),
                 ..group_limits(granted.resources, caps.pids)
             },
@@ -305,7 +307,7 @@ fn group_limits(resources: Resources, pids: u64) -> Limits {
     }
 }
 
-/// Of a shim that could not say how its phase ended.
+/// Explains the loss of an attempt whose shim vanished without an exit record.
 async fn vanished(dir: &Path) -> Stop {
     let dir = dir.to_owned();
     match spawn_blocking(move || is_disk_full(&dir)).await {
@@ -319,14 +321,14 @@ enum Begun {
     Ended(ExitRecord),
 }
 
-/// What is in a shim's folder already; `None` where nothing was started.
+/// Adopts the running or finished phase in a shim's directory. `None` if nothing was started.
 async fn present(dir: &Path) -> Result<Option<Begun>, Stop> {
     let failed = |error: runtime::RuntimeError| {
         lost(format!("a container could not be taken over: {}", chain(&error)))
     };
     match runtime::status(dir).await.map_err(failed)? {
         ShimStatus::NotStarted => Ok(None),
-        // It may end at this very moment: then look again.
+        // If the shim exits at this very moment, check again.
         ShimStatus::Running(_) => match runtime::adopt(dir).await.map_err(failed)? {
             Some(shim) => Ok(Some(Begun::Runs(shim))),
             None => Box::pin(present(dir)).await,

@@ -1,5 +1,5 @@
-//! What the end of a phase means: whose fault it was, in words, and what to do about it. Pure; must
-//! not know how phases run.
+//! Interprets the exit of a phase: whether the build or the infrastructure is at fault, with a
+//! reason and a hint. Pure.
 
 use swell_model::{
     build::{AttemptEnd, BuildFailure, LossReason, OUTPUT_BYTES_MAX, Phase, caps::BuildLimits},
@@ -7,45 +7,45 @@ use swell_model::{
 };
 use swell_sandbox::shim::{ExitRecord, Outcome};
 
-/// The longest part of a script that is named in a sentence.
+/// Maximum characters of a script that are quoted in a message.
 const SCRIPT_CHARS_MAX: usize = 60;
 
-/// What a phase was given.
+/// The script and the limits of a phase.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PhaseInput<'a> {
     pub phase: Phase,
     pub script: &'a str,
     pub memory: ByteSize,
-    /// Of the whole attempt.
+    /// The timeout of the whole attempt.
     pub timeout: Millis,
 }
 
-/// What made the runner end a phase before its time.
+/// The reason why a phase was ended early, if it was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EndedBy {
-    /// Nothing: it ended by itself, or its limits ended it.
+    /// The phase exited on its own, or hit one of its limits.
     Itself,
-    /// Somebody stopped the attempt.
+    /// The attempt was canceled.
     Cancel,
     /// The runner's own disk was about to be full.
     RunnerDisk,
-    /// Somebody asked its shim to end, and it was not the runner.
+    /// Something other than the runner asked the phase's shim to stop.
     External,
 }
 
 /// The space that a phase ran out of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shortage {
-    /// Bytes of its disk, which has this size.
+    /// The attempt's disk is full. The value is its size.
     Disk(ByteSize),
-    /// Inodes of its disk, which has so many.
+    /// The attempt's disk has no free inodes. The value is its number of inodes.
     Inodes(u64),
-    /// The runner had less than it granted.
+    /// The runner had less disk space than it granted.
     RunnerDisk,
 }
 
 impl Shortage {
-    /// The end of an attempt in which `writer` ran out of it.
+    /// The result of an attempt in which `writer` ran out of this kind of space.
     pub fn end(self, phase: Phase, writer: &str, output: String) -> AttemptEnd {
         let (reason, hint) = match self {
             Self::RunnerDisk => {
@@ -57,7 +57,7 @@ impl Shortage {
             ),
             Self::Inodes(inodes) => (
                 format!(
-                    "{writer} ran out of inodes: its disk holds {inodes} files, folders and links"
+                    "{writer} ran out of inodes: its disk holds {inodes} files, directories and links"
                 ),
                 "make fewer files, or raise [build].disk: it has an inode for each 4KiB, up to the runner's `build_inodes_max`",
             ),
@@ -71,11 +71,11 @@ impl Shortage {
     }
 }
 
-/// The way out for a build that is too large for its disk.
+/// The hint for a build that is too large for its disk.
 pub(super) const DISK_HINT: &str =
     "write less, or raise [build].disk, up to the runner's `build_disk_max`";
 
-/// A line of the log for each limit of which a build gets less than it asked.
+/// One log line for each limit at which a build gets less than it requested.
 pub(super) fn capped(asked: BuildLimits, granted: BuildLimits) -> Vec<String> {
     let shown = |BuildLimits { resources, disk, timeout }| {
         let cpu = f64::from(resources.cpu_millis) / 1000.0;
@@ -94,8 +94,8 @@ pub(super) fn ended_well(exit: &ExitRecord, ended_by: EndedBy) -> bool {
     matches!(ended_by, EndedBy::Itself | EndedBy::External) && exit.succeeded()
 }
 
-/// How the attempt ends for what became of a phase; `None` where it goes on. `output` are the
-/// phase's last words, where it did not.
+/// The result of the attempt after a phase has exited, or `None` if the attempt continues. `output`
+/// is the tail of the phase's output if the phase failed.
 pub(super) fn phase_outcome(
     input: PhaseInput<'_>,
     exit: &ExitRecord,
@@ -164,20 +164,20 @@ pub(super) fn phase_outcome(
     Some(AttemptEnd::Failed(failure(format!("{script} {}", how_it_ended(&exit.outcome)), hint)))
 }
 
-/// The end of an attempt that the infrastructure failed.
+/// The result of an attempt that was lost through a fault of the infrastructure.
 fn lost(reason: String) -> AttemptEnd {
     AttemptEnd::Lost(LossReason::Reported(reason))
 }
 
 const TIMEOUT_HINT: &str = "make it faster, or raise [build].timeout, which is for all phases together, up to the runner's `build_timeout_max`";
 
-/// The end of an attempt that had no time left for a phase.
+/// The result of an attempt that had no time left to start a phase.
 pub(super) fn no_time_left(input: PhaseInput<'_>) -> AttemptEnd {
     let (reason, hint) = (timed_out(input), TIMEOUT_HINT.to_owned());
     AttemptEnd::TimedOut(BuildFailure { phase: input.phase, reason, hint, output: String::new() })
 }
 
-/// The end of an attempt whose sources took all of its time.
+/// The result of an attempt whose checkout used up its timeout.
 pub(super) fn checkout_timed_out(timeout: Millis) -> AttemptEnd {
     let (reason, hint) = (
         format!("the checkout was not done after the {timeout} of [build].timeout"),
@@ -210,7 +210,7 @@ fn how_it_ended(outcome: &Outcome) -> String {
     }
 }
 
-/// What a phase's record says: a signal counts as 128 plus its number.
+/// The exit code for a phase's record. A signal counts as 128 plus its number.
 pub(super) fn exit_code(outcome: &Outcome) -> Option<i32> {
     match outcome {
         Outcome::Exited(code) => Some(*code),
@@ -219,7 +219,7 @@ pub(super) fn exit_code(outcome: &Outcome) -> Option<i32> {
     }
 }
 
-/// The script as it can be named: its first line that does something.
+/// Quotes a script for a message, by its first line that is neither blank nor a comment.
 pub(super) fn in_a_sentence(script: &str) -> String {
     let mut lines =
         script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -229,7 +229,7 @@ pub(super) fn in_a_sentence(script: &str) -> String {
     format!("`{shown}{}`", if is_cut { " …" } else { "" })
 }
 
-/// The end of a text, where the reason usually stands.
+/// Truncates a text to its tail, which usually contains the cause of a failure.
 pub(super) fn cut(mut text: String) -> String {
     text.drain(..text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX)));
     text

@@ -1,5 +1,5 @@
-//! Sends the reports of one attempt in order, repeats them while no server leads, and does not hold
-//! up the phases meanwhile. Knows nothing of what the reports say.
+//! Sends the reports of one attempt in order, and retries them while there is no leader. This
+//! happens in the background, so that phases are not delayed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,14 +12,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::cluster::{Cluster, ClusterError};
 use swell_model::build::{assignment::AttemptKey, report::AttemptReport};
 
-/// First and longest pause before a report is repeated.
+/// The initial and the maximum delay before a report is retried.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
-/// Time-out of one report.
+/// Timeout for one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The most waiting reports, which is more than an attempt ever has: two for each phase, and three
-/// more.
+/// Capacity of the report queue. It exceeds the number of reports that an attempt can have: two for
+/// each phase, and three more.
 const WAITING_MAX: usize = 16;
 
 /// Progress of the reports.
@@ -29,7 +29,7 @@ struct ReporterState {
     answered: u64,
     /// Whether the attempt is not, or no longer, the live one.
     fenced: bool,
-    /// Whether the last report was rejected for good.
+    /// Whether the last report was rejected permanently.
     refused: bool,
 }
 
@@ -37,7 +37,7 @@ struct ReporterState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReportOutcome {
     Applied,
-    /// The rules reject it, now and later.
+    /// The server rejected the report permanently.
     Refused,
     /// The attempt is not the live one, so that none of its reports is applied.
     Fenced,
@@ -45,7 +45,7 @@ pub(super) enum ReportOutcome {
     Silence,
 }
 
-/// Sends the reports of one attempt. Dropping it drops those that wait.
+/// Sends the reports of one attempt. Dropping it discards the queued reports.
 pub(super) struct Reporter {
     queue: mpsc::Sender<AttemptReport>,
     queued: u64,

@@ -1,5 +1,5 @@
-//! An attempt from its beginning, or from where it stood, to its end: the order of things, and what
-//! is told to whom. What each phase does stands in `checkout`, `phase` and `upload`.
+//! Starts or resumes an attempt and runs it to its end. This module orders the steps and reports
+//! progress. The phases themselves are in `checkout`, `phase` and `upload`.
 
 use std::{
     fs::File,
@@ -34,21 +34,21 @@ use swell_model::{
 use swell_sandbox::shim::boot_id;
 use swell_system::files::failed;
 
-/// How long to wait for an answer of state before giving up until called again: longer than
-/// electing a leader takes.
+/// How long to wait for the servers to answer a report before returning to the caller, which
+/// retries. This is longer than a leader election takes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long storing the log may take, also while no server answers.
+/// Timeout for storing the log, including any time in which no server answers.
 const STORE_LOG_WITHIN: Duration = Duration::from_secs(30 * 60);
 
 /// Why an attempt does not go on.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// It ended, like this.
+    /// The attempt ended with this result.
     End(AttemptEnd),
-    /// It is not the live one.
+    /// The attempt is no longer the live one.
     Fenced,
-    /// Nobody could be told: later.
+    /// The attempt must be resumed later, for example because no server answered.
     Later(String),
 }
 
@@ -58,12 +58,12 @@ impl From<FolderError> for Stop {
     }
 }
 
-/// The infrastructure's fault.
+/// Ends the attempt as lost, which blames the infrastructure.
 pub(super) fn lost(why: impl Into<String>) -> Stop {
     Stop::End(AttemptEnd::Lost(LossReason::Reported(why.into())))
 }
 
-/// One attempt that is worked on.
+/// An attempt that is in progress.
 pub(super) struct Run {
     pub inner: Arc<Inner>,
     pub job: AttemptJob,
@@ -71,8 +71,8 @@ pub(super) struct Run {
     pub record: Record,
     pub log: LogWriter,
     pub secrets: AttemptSecrets,
-    /// Masks `secrets` in the runner's own messages, which may quote the build: the name of a file,
-    /// say.
+    /// Masks `secrets` in the runner's own messages, which may quote text from the build, such as a
+    /// file name.
     pub scrubber: Scrubber,
     stopped: watch::Receiver<bool>,
     reporter: Reporter,
@@ -108,7 +108,8 @@ impl Run {
         (self.job.build.id, self.job.attempt)
     }
 
-    /// Runs it, and tells state how it ended. The error is why nobody could be told.
+    /// Runs the attempt and reports its result. The error says why the result could not be
+    /// reported.
     pub async fn until_its_end(mut self) -> Result<(), String> {
         let (build, attempt) = self.key();
         let unisolated = self.inner.unisolated.clone();
@@ -130,7 +131,7 @@ impl Run {
         }
     }
 
-    /// How it ended; durably, unless the disk is full.
+    /// Runs the attempt to its result, which is saved to disk unless the disk is full.
     async fn ending(&mut self) -> Result<Ending, Stop> {
         match self.resume().await {
             Ok(Some(ending)) => return Ok(ending),
@@ -146,7 +147,7 @@ impl Run {
         }
     }
 
-    /// Takes up what is on disk; an ending where there is one already.
+    /// Loads the attempt's state from disk. Returns the ending if the attempt has already ended.
     async fn resume(&mut self) -> Result<Option<Ending>, Stop> {
         let folder = self.folder.clone();
         let (kept, ending) = self
@@ -168,7 +169,8 @@ impl Run {
             let is_fresh = kept.is_none();
             self.record = kept.unwrap_or_else(|| self.record.clone());
             self.log = LogWriter::open(self.folder.log());
-            // Also before an ending: state takes a success only after the last phase.
+            // Do this even if the attempt has ended, because the servers accept a success only
+            // after the last phase.
             self.repeat_phases().await;
             if ending.is_some() {
                 return Ok(ending);
@@ -190,7 +192,7 @@ impl Run {
         Ok(None)
     }
 
-    /// Says again what may not have been heard before a crash.
+    /// Reports again the phases that the servers may not have received before a crash.
     async fn repeat_phases(&mut self) {
         let attempts = &self.job.build.attempts;
         let known = attempts
@@ -204,7 +206,8 @@ impl Run {
         }
     }
 
-    /// Everything from the checkout to the stored artifact; what was done already is passed over.
+    /// Runs everything from the checkout to the stored artifact, and skips the steps that are
+    /// already done.
     async fn work(&mut self) -> Result<(StoredArtifact, String), Stop> {
         let checkout = self.check_out().await?;
         let file = checkout.file;
@@ -236,7 +239,7 @@ impl Run {
         Ok((artifact, checkout.text))
     }
 
-    /// Ends what was begun, and keeps how the attempt ended.
+    /// Closes the open phases, and saves the attempt's result.
     async fn conclude(&mut self, stop: Stop) -> Result<Ending, Stop> {
         let Stop::End(mut end) = stop else { return Err(stop) };
         self.mask(&mut end);
@@ -261,7 +264,7 @@ impl Run {
         self.keep(Ending::Ended { end, log }).await
     }
 
-    /// Writes `ending` to the disk if it can: on a full one it is reported all the same.
+    /// Writes `ending` to disk if possible. On a full disk, the result is reported anyway.
     async fn keep(&mut self, ending: Ending) -> Result<Ending, Stop> {
         swell_system::crash::point("attempt::log_stored");
         let (folder, kept) = (self.folder.clone(), ending.clone());
@@ -272,7 +275,7 @@ impl Run {
         Ok(ending)
     }
 
-    /// Tells state how it ended, until there is an answer.
+    /// Reports the attempt's result, and waits for the answer.
     async fn tell(&mut self, ending: Ending) -> Result<(), Stop> {
         let log = match &ending {
             Ending::Succeeded { log, .. } | Ending::Ended { log, .. } => *log,
@@ -306,8 +309,8 @@ impl Run {
         }
     }
 
-    /// Until state has acknowledged that the attempt is this runner's: before that, nothing of the
-    /// repository's is executed.
+    /// Waits until the servers have acknowledged that the attempt belongs to this runner. No code
+    /// from the repository runs before that.
     pub async fn acknowledged(&mut self) -> Result<(), Stop> {
         match self.reporter.first_answer(ANSWER_TIMEOUT).await {
             ReportOutcome::Applied | ReportOutcome::Refused => Ok(()),
@@ -318,7 +321,8 @@ impl Run {
         }
     }
 
-    /// Records and says that a phase begins; the same as before where it had begun.
+    /// Records and reports the start of a phase. If the phase has already begun, returns its
+    /// existing record.
     pub async fn begin(&mut self, phase: Phase) -> Result<PhaseRecord, Stop> {
         if let Some(begun) = self.record.phase(phase) {
             return Ok(begun.clone());
@@ -330,7 +334,7 @@ impl Run {
         Ok(begun)
     }
 
-    /// Records and says that a phase ended well after `took`.
+    /// Records and reports that a phase succeeded after `took`.
     pub async fn end_well(&mut self, ended: PhaseRecord, took: Millis) -> Result<(), Stop> {
         self.record.set_phase(ended.clone());
         self.record.spent.0 += took.0;
@@ -365,8 +369,7 @@ impl Run {
         Ok(self.log.line(phase, &self.scrubber.scrub_text(text))?)
     }
 
-    /// Blocking work, on a thread that may block. Nobody else works on this attempt before it has
-    /// ended.
+    /// Runs `work` on a blocking thread. The attempt stays locked until the work has finished.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -379,18 +382,18 @@ impl Run {
         done.await.map_err(|error| Stop::Later(format!("work on the disk was broken off: {error}")))
     }
 
-    /// Ready when somebody wants the attempt stopped.
+    /// Completes when the attempt is asked to stop.
     pub fn is_stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopped = self.stopped.clone();
         async move {
-            // Whoever could have stopped it is gone: then it is not stopped.
+            // If the sender is gone, the attempt can never be stopped.
             if stopped.wait_for(|stopped| *stopped).await.is_err() {
                 std::future::pending().await
             }
         }
     }
 
-    /// Whether somebody wants it stopped now.
+    /// Whether the attempt has been asked to stop.
     pub fn was_stopped(&self) -> bool {
         *self.stopped.borrow()
     }
@@ -399,7 +402,7 @@ impl Run {
         self.reporter.fenced()
     }
 
-    /// `work`, unless the attempt is stopped or fenced before it is done.
+    /// Awaits `work`, unless the attempt is stopped or fenced first.
     pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Stop> {
         tokio::select! {
             biased;
@@ -409,7 +412,7 @@ impl Run {
         }
     }
 
-    /// Stores the whole log. A log that cannot be stored ends no build.
+    /// Uploads the whole log. A failure to store it does not fail the build.
     async fn store_log(&mut self) -> Option<Digest> {
         let (folder, path) = (self.folder.clone(), self.folder.part("log"));
         let to = path.clone();
@@ -481,7 +484,7 @@ pub(super) fn new_phase(phase: Phase) -> PhaseRecord {
     }
 }
 
-/// The log's last line, and in which phase.
+/// The log's last line, and the phase that it belongs to.
 fn last_line(end: &AttemptEnd, present: Phase) -> (Phase, String) {
     match end {
         AttemptEnd::Succeeded => (present, "done".to_owned()),

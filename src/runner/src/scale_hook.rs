@@ -1,5 +1,5 @@
-//! Calls the operator's program when this runner's pool should grow, or this runner should leave
-//! it. Knows nothing of the queue, or of how machines come and go.
+//! Calls the operator's scale hook when this runner's pool should grow, or when this runner should
+//! leave the pool.
 
 use std::{io, path::PathBuf, process::Stdio, time::Duration};
 
@@ -18,15 +18,15 @@ use swell_model::build::messages::PoolAdvice;
 /// Time after which the program is killed with its children.
 const ENDS_WITHIN: Duration = Duration::from_secs(300);
 
-/// Time after which a size that the pool has not reached is asked for again. A larger one is asked
-/// for at once.
+/// Delay before a pool size that has not been reached is requested again. A larger size is
+/// requested at once.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// Time for the scheduler to learn that this runner accepts no work, and for its last assignments
 /// to arrive.
 const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 
-/// Time after which a runner that was to be stopped and still runs accepts work again.
+/// Time after which a runner accepts work again if the hook was to stop it but has not.
 const STOPPED_WITHIN: Duration = Duration::from_secs(600);
 
 /// The program that adds and removes the machines of a pool.
@@ -40,7 +40,7 @@ pub struct ScaleHook {
     pub is_launcher: bool,
 }
 
-/// Acts on the advice that answers each heartbeat. Never returns.
+/// Acts on the pool advice that the server returns for each heartbeat. Never returns.
 pub(super) async fn follow_advice(hook: Option<ScaleHook>, connection: &Connection) {
     let Some(hook) = hook else { return std::future::pending().await };
     let (mut advised, mut needed_at, mut asked) =
@@ -48,8 +48,8 @@ pub(super) async fn follow_advice(hook: Option<ScaleHook>, connection: &Connecti
     while advised.changed().await.is_ok() {
         let advice = *advised.borrow_and_update();
         match advice {
-            // The machines of a launcher end by themselves, so the same size may need a new one at
-            // any time.
+            // A launcher's machines shut down on their own, so even an unchanged size may need a
+            // new machine at any time.
             PoolAdvice::Grow(size)
                 if hook.is_launcher || size > asked.0 || asked.1.elapsed() >= REPEAT_AFTER =>
             {
@@ -88,7 +88,8 @@ impl ScaleHook {
     }
 
     async fn run(&self, arguments: &[&str]) -> io::Result<()> {
-        // It outlives the runner, which it may be stopping.
+        // Use a separate process group, so that the program outlives the runner that it may be
+        // stopping.
         let mut child = Command::new(&self.program)
             .args(arguments)
             .stdin(Stdio::null())

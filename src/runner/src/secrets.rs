@@ -1,6 +1,6 @@
-//! The secrets of an attempt: asked for before its first phase and again after a restart, kept only
-//! in memory, and given to the phases that name them. Must not know who may have which: the server
-//! decides that.
+//! The secrets of an attempt. They are fetched before the first phase and again after a restart,
+//! kept only in memory, and given to the phases that name them. The server decides which secrets an
+//! attempt may have.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use swell_model::{
 };
 use swell_sandbox::shim::ShimSecrets;
 
-/// How long asking is repeated while no server or Vault answers, and how often.
+/// How long the request is retried while no server or Vault answers.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -68,8 +68,8 @@ impl Run {
         Ok(())
     }
 
-    /// Masks the reason of an end, which goes into state and events. A phase's output is masked
-    /// already.
+    /// Masks secrets in the reason for an attempt's end, which goes into the replicated state and
+    /// into events. A phase's output is already masked.
     pub(super) fn mask(&self, end: &mut AttemptEnd) {
         if let AttemptEnd::Failed(BuildFailure { reason, .. })
         | AttemptEnd::TimedOut(BuildFailure { reason, .. })
@@ -79,8 +79,8 @@ impl Run {
         }
     }
 
-    /// Files of the secrets in `names`. The others are masked too, since an earlier phase may have
-    /// left them in the workspace.
+    /// Provides the secrets in `names` as files. All other secrets are still masked, because an
+    /// earlier phase may have left them in the workspace.
     pub(super) fn shim_secrets(&self, names: &[String]) -> ShimSecrets {
         let mut secrets = ShimSecrets::default();
         for (name, value) in &self.secrets {

@@ -1,5 +1,4 @@
-//! A whole runner: its attempts, what keeps them in step with its assignments, and its session.
-//! Knows nothing of flags or signals.
+//! Assembles a whole runner from its attempts, its convergence loop and its session.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,13 +22,14 @@ use swell_session::{Servers, SessionError};
 /// The pause after a panic, before the attempts are adopted again.
 const RESTART_AFTER: Duration = Duration::from_millis(500);
 
-/// A runner's place in the cluster.
+/// The settings with which a runner takes part in the cluster.
 pub struct Membership {
     pub servers: Servers,
     /// Capacity offered to the scheduler; a build that asks for more is never assigned here.
     pub resources: Resources,
     pub scale_hook: Option<ScaleHook>,
-    /// Whether it joined for one build, and so ends when the servers have revoked it.
+    /// Whether the runner joined for a single build, and therefore exits once the servers revoke
+    /// it.
     pub is_once: bool,
 }
 
@@ -40,14 +40,14 @@ pub enum RunnerError {
     Attempts(#[from] AttemptError),
     #[error("failed to listen on loopback, where git fetches hosted repositories")]
     Relay(#[from] std::io::Error),
-    /// The token is wrong, revoked or expired. The next start reads its file anew.
+    /// The token is wrong, revoked or expired. The next start reads the token file again.
     #[error(transparent)]
     Token(SessionError),
 }
 
-/// Runs what the servers assign until `stop`. Phases go on in their shims afterwards, and the next
-/// start adopts them. A runner for one build also ends when it is revoked, and leaves no phase
-/// running.
+/// Runs the servers' assignments until `stop` is canceled. Running phases continue in their shims,
+/// and the next start adopts them. A single-build runner also exits when it is revoked, and leaves
+/// no phase running.
 ///
 /// # Errors
 /// As [`Attempts::open`], and when a server refuses the token.
@@ -85,12 +85,12 @@ pub async fn run(
         () = scale_hook::follow_advice(scale_hook, &connection) => Ok(()),
         () = keep_converging(&attempts, &connection, &tasks) => Ok(()),
     };
-    // They are aborted by now. One that outlived this would take the errors of a runtime that shuts
-    // down for the loss of its attempt.
+    // Wait for the aborted tasks. A task that outlived this function would mistake the errors of
+    // the runtime's shutdown for the loss of its attempt.
     tasks.close();
     tasks.wait().await;
     if is_once {
-        // No later start adopts them.
+        // Discard the attempts, because no later start will adopt them.
         for (build, attempt) in attempts.on_disk() {
             attempts.discard(build, attempt).await;
         }

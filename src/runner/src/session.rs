@@ -1,5 +1,5 @@
-//! The runner's session with one of the servers: passes assignments on, sends heartbeats, serves
-//! live logs. Attempts go on without one. Must not know how they run.
+//! The runner's session with one of the servers. It receives assignments, sends heartbeats, and
+//! serves live logs. Attempts continue while there is no session.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -22,8 +22,8 @@ use swell_model::{
 };
 use swell_session::{Client, Session, SessionError, refusal_text};
 
-/// First and longest pause between two tries. The longest is well within the grace that a restarted
-/// server gives.
+/// The initial and the maximum delay before reconnecting. The maximum is well within the grace
+/// period that a restarted server allows.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 type RunnerSession = Session<ServerToRunner, RunnerToServer>;
@@ -41,25 +41,25 @@ enum SessionEnd {
     Version(u16),
 }
 
-/// Everything of a runner that its sessions work with.
+/// The parts of a runner that its sessions use.
 pub(super) struct Connection {
     pub client: Arc<ApiClient>,
     pub info: RunnerInfo,
     pub logs: Arc<dyn LogSource>,
     /// None until a server has said what should run.
     pub assignments: watch::Sender<Option<Vec<Assignment>>>,
-    /// None while it may not yet take the assignments of this session into account.
+    /// The runner's status. `None` until it reflects the assignments of the current session.
     pub status: watch::Sender<Option<RunnerStatus>>,
-    /// The answer to the last heartbeat of a pool's runner.
+    /// The server's advice in response to the last heartbeat, if this runner is in a pool.
     pub advice: watch::Sender<PoolAdvice>,
-    /// Whether it accepts no work because it leaves its pool.
+    /// Whether the runner refuses new work because it is leaving its pool.
     pub is_leaving: watch::Sender<bool>,
 }
 
 impl Connection {
-    /// Keeps a session with one of the servers. Fails when one refuses the token. If the runner
-    /// `is_once`, this returns when the servers that had accepted it refuse it, which they do from
-    /// the end of its attempt.
+    /// Keeps a session with one of the servers, and fails if a server refuses the token. With
+    /// `is_once`, this returns when the servers refuse a runner that they had accepted, which
+    /// happens after its attempt has ended.
     pub async fn keep(&self, is_once: bool) -> Result<(), SessionError> {
         let mut pause = RETRY_AFTER.0;
         loop {
@@ -124,8 +124,8 @@ impl Connection {
             _ => return Err(unexpected(server, "the session does not begin with assignments")),
         };
         tracing::info!(%server, attempts = assigned.len(), "runner is ready");
-        // At once: a heartbeat without what was assigned in the runner's absence would lose those
-        // attempts.
+        // Clear the status in the same update. A heartbeat that omits attempts assigned during the
+        // runner's absence would mark them as lost.
         self.assignments.send_modify(|assignments| {
             *assignments = Some(assigned);
             self.status.send_replace(None);

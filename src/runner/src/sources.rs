@@ -1,5 +1,5 @@
-//! Lays out all sources of an attempt: its commit, submodules and LFS files, each under the same
-//! rules. Must not know what bounds their space and time.
+//! Checks out all sources of an attempt: its commit, submodules and LFS files. The same access
+//! rules apply to each.
 
 use std::{
     path::{Path, PathBuf},
@@ -27,10 +27,10 @@ const SUBMODULE_HINT: &str = "correct it in .gitmodules and push its commit, or 
 const LFS_HINT: &str = "push the files with `git lfs push --all`, or leave them out with `lfs.fetchexclude` in .lfsconfig; a hosted \
                         repository needs an `lfs.url` there, and the runner git-lfs";
 
-/// A commit that is in its mirror, and the place of its files.
+/// A fetched commit, with its mirror and its checkout directory.
 pub(super) struct Tree {
     pub mirror: Mirror,
-    /// None for a hosted repository.
+    /// The repository's address. `None` for a hosted repository.
     address: Option<Address>,
     commit: CommitId,
     folder: PathBuf,
@@ -78,7 +78,7 @@ impl Run {
         }
     }
 
-    /// Checks `root` out, with all that it names.
+    /// Checks out `root` with its submodules and LFS files.
     pub(super) async fn lay_out(
         &self,
         mirrors: &Mirrors,
@@ -89,7 +89,7 @@ impl Run {
         if with_history {
             root.mirror.add_history(&root.commit, &root.folder).await.map_err(stop_for)?;
         }
-        // A stranger chose these addresses.
+        // In a fork, an untrusted author chose the addresses, so use no credentials.
         let mirrors =
             &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
         let (mut parents, mut count, mut bytes) = (vec![root], 0, 0);
@@ -161,7 +161,8 @@ impl Run {
                 self.job.build.is_of_fork(),
             )? {
                 Source::Remote(url) => GitSource { url, token: None },
-                // Only a hosted repository names one, so the attempt's own source is at the relay.
+                // Only a hosted repository can refer to another hosted one, so the attempt's own
+                // source URL points at the relay.
                 Source::Hosted(name) => {
                     let (relay, _) = self.job.source.url.rsplit_once('/').unwrap_or_default();
                     GitSource {
@@ -173,8 +174,8 @@ impl Run {
         )
     }
 
-    /// Names the submodule at `folder` in `stop`, unless that is the workspace, and gives it
-    /// `hint`.
+    /// Adds the path of the submodule at `folder` to the reason in `stop`, unless `folder` is the
+    /// workspace. A failure also gets `hint`.
     fn blame(&self, folder: &Path, hint: &str, stop: Stop) -> Stop {
         let path = folder.strip_prefix(self.folder.workspace()).unwrap_or(folder).to_string_lossy();
         let about =
@@ -187,7 +188,7 @@ impl Run {
     }
 }
 
-/// Ends the build in its checkout.
+/// Fails the build in its checkout phase.
 pub(super) fn failed(reason: String, hint: &str) -> Stop {
     Stop::End(AttemptEnd::Failed(BuildFailure {
         phase: Phase::Checkout,
@@ -197,8 +198,8 @@ pub(super) fn failed(reason: String, hint: &str) -> Stop {
     }))
 }
 
-/// Whose fault it is: what nobody can build however often it is tried has failed, the rest may work
-/// on another runner or later.
+/// Classifies a git error. The build fails if no retry can succeed. Otherwise the attempt is lost,
+/// because it may work later or on another runner.
 pub(super) fn stop_for(error: GitError) -> Stop {
     let hint = match &error {
         GitError::RefNotFound { .. } => {

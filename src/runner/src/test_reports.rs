@@ -1,5 +1,5 @@
-//! Collects the reports that `[test]` left in the workspace, whether it passed or not. No report
-//! fails a build: the log says what was wrong with it. Must not know their format.
+//! Collects the reports that `[test]` left in the workspace, whether or not the tests passed. A bad
+//! report never fails a build, and the log says what was wrong with it.
 
 use std::{
     fs,
@@ -28,30 +28,31 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// The largest report, and the most of all together. Each counts as a block at least, which bounds
-/// their number.
+/// Maximum size of one report. Toward the total limit each report counts as at least one block,
+/// which bounds their number.
 const REPORT_MAX: ByteSize = ByteSize(32 << 20);
 const ALL_REPORTS_MAX: ByteSize = ByteSize(256 << 20);
 const BLOCK_BYTES: u64 = 4096;
 
-/// Depth of the folders in which reports are looked for.
+/// Maximum directory depth that is searched for reports.
 const DEPTH_MAX: usize = 32;
 
-/// The longest glob, in bytes. Its compiler recurses into braces.
+/// Maximum length of a glob, in bytes. The glob compiler recurses into braces.
 const GLOB_BYTES_MAX: usize = 256;
 
-/// The most lines of the log about reports that were not read.
+/// Maximum number of log lines about unreadable reports.
 const REMARKS_MAX: usize = 5;
 
-/// Time to find and read all reports. The build chose the globs and the names, and none of its
-/// limits holds for this work.
+/// Timeout for finding and reading all reports. The build controls the globs and the file names,
+/// and its own limits do not apply to this work.
 const COLLECT_WITHIN: Duration = Duration::from_secs(2 * 60);
 
 const STORE_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 impl Run {
-    /// Reads the reports that match `globs` and records their results, unless that was done before.
-    /// No process of the build may live: it could put a link in the place of a file.
+    /// Reads the reports that match `globs` and records their results, unless that is already done.
+    /// No process of the build may still be running, because it could replace a file with a
+    /// symlink.
     pub(super) async fn read_test_reports(&mut self, globs: &[String]) -> Result<(), Stop> {
         if globs.is_empty() || self.record.facts.tests.is_some() {
             return Ok(());
@@ -93,7 +94,8 @@ impl Run {
     }
 }
 
-/// The results of all reports, and lines for the log. Follows no link and opens only plain files.
+/// Returns the results of all reports, and remarks for the log. Follows no symlinks and opens only
+/// regular files.
 fn collect(
     workspace: &Path,
     globs: &[String],
@@ -114,7 +116,7 @@ fn collect(
     let relative = |entry: &DirEntry| {
         entry.path().strip_prefix(workspace).unwrap_or(entry.path()).to_string_lossy().into_owned()
     };
-    // Keeps the search out of folders such as `node_modules`.
+    // The literal prefixes of the globs keep the search out of directories such as `node_modules`.
     let beginnings: Vec<&str> =
         globs.iter().filter_map(|glob| glob.split(['*', '?', '[', '{', '\\']).next()).collect();
     let may_match = |path: String| {
@@ -172,7 +174,7 @@ fn compile(globs: &[&str]) -> Result<GlobSet, String> {
     set.build().map_err(|error| error.to_string())
 }
 
-/// Reads a report and takes its size from `left`.
+/// Reads a report and subtracts its size from the budget `left`.
 fn read_file(entry: &DirEntry, left: &mut u64) -> Result<Vec<u8>, String> {
     let metadata = entry
         .metadata()

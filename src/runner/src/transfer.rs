@@ -1,5 +1,5 @@
-//! Bytes between an attempt and the cluster or a forge, repeated while nobody answers: a server
-//! that restarts costs no attempt. Knows nothing of what the bytes are.
+//! Transfers between an attempt and the cluster or a forge. They are retried while the other side
+//! is unavailable, so that a server restart does not lose an attempt.
 
 use std::{
     fs::File,
@@ -24,15 +24,15 @@ use swell_model::{
 /// Bytes of a file that are read at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// First and longest pause before a transfer is repeated.
+/// The initial and the maximum delay before a transfer is retried.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// How long a runner repeats a fetch from a server or a forge. Little is lost with an attempt that
-/// has not begun.
+/// How long a runner retries a fetch from a server or a forge. This is short, because little is
+/// lost with an attempt that has not begun.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Uploads what `open` yields from a given byte on, until it is stored or refused. The caller
-/// bounds the time.
+/// Uploads an object, and retries until it is stored or refused. `open` returns the object's bytes
+/// from a given offset on. The caller applies the timeout.
 pub(super) async fn upload(
     cluster: &dyn Cluster,
     attempt: AttemptKey,
@@ -56,7 +56,7 @@ pub(super) async fn upload(
     }
 }
 
-/// Runs `fetch`, again for `max_wait` while its source is away or busy.
+/// Runs `fetch`, and retries for up to `max_wait` while its source is unreachable or busy.
 pub(super) async fn fetch_source<F>(
     max_wait: Duration,
     fetch: impl Fn() -> F,
@@ -76,7 +76,8 @@ where
     }
 }
 
-/// Asks for the logins of an attempt, again for `max_wait` while the server is away or busy.
+/// Fetches the logins of an attempt, and retries for up to `max_wait` while the server is
+/// unreachable or busy.
 pub(super) async fn fetch_logins(
     cluster: &dyn Cluster,
     attempt: AttemptKey,

@@ -1,5 +1,5 @@
-//! The last phase: what is under `$OUT` becomes an artifact in the content store, with its
-//! manifest. Repeating it changes nothing: content has one name.
+//! The last phase of an attempt: packs `$OUT` into an artifact and uploads it with its manifest.
+//! Repeating the phase is harmless, because the store is content-addressed.
 
 use std::{
     fs::File,
@@ -37,16 +37,15 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// Packing and storing may take so long even where the phases before left less of the attempt's
-/// time.
+/// Minimum time allowed for packing and uploading, even if less of the attempt's timeout is left.
 const UPLOAD_WITHIN_MIN: Duration = Duration::from_secs(5 * 60);
 
-/// Names of a bill of materials under `$OUT`; the first that exists counts.
+/// The file names of a software bill of materials under `$OUT`. The first that exists is used.
 const SBOM_NAMES: [&str; 2] = ["sbom.cdx.json", "sbom.spdx.json"];
 
 impl Run {
-    /// Packs and stores, unless that was done before. The server checks that it is still there when
-    /// the attempt ends.
+    /// Packs and uploads the artifact, unless that is already done. When the attempt ends, the
+    /// server checks that the artifact is still stored.
     pub(super) async fn upload(&mut self, committed_at_s: u64) -> Result<StoredArtifact, Stop> {
         if let Some(stored) = self.record.artifact.clone() {
             return Ok(stored);
@@ -75,7 +74,7 @@ impl Run {
         digest: Digest,
         open: impl Fn(u64) -> io::Result<ByteStream>,
     ) -> Result<(), Stop> {
-        // It makes no release, and strangers are not to fill the content store.
+        // A fork's build creates no release, and untrusted authors must not fill the content store.
         if self.job.build.is_of_fork() {
             return Ok(());
         }
@@ -93,16 +92,16 @@ impl Run {
         committed_at_s: u64,
     ) -> Result<StoredArtifact, Stop> {
         if file.package.is_none() {
-            // An artifact is never empty. An earlier phase may have put a link there, which is not
-            // followed.
+            // Add a marker file, because an artifact is never empty. A symlink that an earlier
+            // phase left there is not followed.
             let path = self.folder.out().join(IMAGES_ONLY_FILE);
             self.run_blocking(move || drop(std::fs::File::create_new(path))).await?;
         }
         self.acknowledged().await?;
         let mut begun =
             self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
-        // Before state is told that the phase began: an artifact that cannot be is the fault of
-        // [package].
+        // Pack before reporting that this phase began, because output that cannot be packed is the
+        // fault of [package].
         let packed = self.pack(committed_at_s, self.inner.options.caps.grant(file).disk).await?;
         let out = self.folder.out();
         self.record.facts.sbom = self
@@ -152,7 +151,7 @@ impl Run {
 
     async fn pack(&self, committed_at_s: u64, disk: ByteSize) -> Result<Packed, Stop> {
         let (out, archive) = (self.folder.out(), self.folder.part("artifact"));
-        // So that nothing goes on packing after the attempt was stopped.
+        // The flag stops the packing thread when the attempt is stopped.
         let canceled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(canceled.clone());
         let work = self.run_blocking(move || pack(&out, &archive, committed_at_s, disk, canceled));
@@ -197,12 +196,13 @@ fn pack(
 ) -> Result<Packed, PackError> {
     let file = File::create(archive).map_err(PackError::Write)?;
     let writer = CancelableWrite { out: BufWriter::with_capacity(1 << 20, file), canceled };
-    // Holes take no space here, but time to pack, and space on every target.
+    // Limit the total size: holes in sparse files take no space here, but they take time to pack
+    // and space on every target.
     pack::pack_at_most(out, writer, PackOptions { mtime_secs: committed_at_s }, disk.0)
 }
 
-/// Hashes the bill of materials under `$OUT`. A link is none: it could lead to a file of this
-/// machine.
+/// Hashes the bill of materials under `$OUT`. A symlink is ignored, because it could point to a
+/// file of this machine.
 fn sbom(out: &Path) -> io::Result<Option<Digest>> {
     let mut paths = SBOM_NAMES.iter().map(|name| out.join(name));
     paths
@@ -237,8 +237,8 @@ impl<W: Write> Write for CancelableWrite<W> {
     }
 }
 
-/// What lies under `$OUT` is the package phase's; that it cannot be read or written is the
-/// runner's.
+/// Classifies a packing error. Bad contents of `$OUT` fail the package phase. An I/O error is the
+/// runner's fault, so the attempt is lost.
 fn not_packed(error: PackError) -> Stop {
     let hint = match &error {
         PackError::Read { .. } | PackError::Write(_) => {

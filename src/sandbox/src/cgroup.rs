@@ -1,6 +1,6 @@
-//! Control groups: a named group in every hierarchy this machine has, its limits, its figures, and
-//! killing all that is in it. Version 1, hybrid (version 1 controllers beside an empty version 2
-//! tree) and pure version 2. Must not know what runs inside.
+//! Control groups: creates a named group in every hierarchy of this machine, sets its limits, reads
+//! its usage, and kills its processes. Supports version 1, hybrid (version 1 controllers beside an
+//! empty version 2 tree) and pure version 2.
 //!
 //! Source of the file formats: the kernel's Documentation/admin-guide/cgroup-v1 and cgroup-v2.rst.
 
@@ -31,12 +31,12 @@ pub enum CgroupError {
     /// The mount table could not be read.
     #[error("failed to look for control groups in /proc/self/mountinfo")]
     Mounts(#[source] io::Error),
-    /// Nothing is mounted.
+    /// No control group hierarchy is mounted.
     #[error(
         "no control groups are mounted on this machine; mount /sys/fs/cgroup, or run without isolation in `swell dev`"
     )]
     NotMounted,
-    /// A limit was asked for whose controller is absent.
+    /// A requested limit needs a controller that is not available.
     #[error(
         "the `{0}` controller of control groups is not available here; enable it in the kernel, or leave out that limit"
     )]
@@ -44,14 +44,14 @@ pub enum CgroupError {
     /// A file operation failed.
     #[error("{0}; running as root in a writable control group tree is required")]
     File(#[from] FileError),
-    /// A group that should be ours alone has processes already.
+    /// A group that should be used exclusively already contains processes.
     #[error(
         "control group {path} is in use by {count} processes; reap what ran in it, or name another"
     )]
     InUse {
         /// Path of the group below the control group tree.
         path: String,
-        /// How many are in it.
+        /// Number of processes in the group.
         count: usize,
     },
     /// Processes remain although they were killed.
@@ -66,7 +66,7 @@ pub enum CgroupError {
     },
 }
 
-/// Limits of a group; what is `None` is not limited.
+/// The limits of a group. A field that is `None` is unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
@@ -76,7 +76,7 @@ pub struct Limits {
     pub cpu_cores: Option<f64>,
     /// Processes and threads at once.
     pub pids: Option<u64>,
-    /// Open files of each process (a resource limit, not a group's).
+    /// Open files of each process. This is an rlimit, not a control group limit.
     pub nofile: Option<u64>,
 }
 
@@ -92,10 +92,10 @@ impl Limits {
     }
 }
 
-/// What a group used; `None` where its controller is absent.
+/// The resource usage of a group. A field is `None` if its controller is not available.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Most memory at once, in bytes.
+    /// Peak memory usage, in bytes.
     pub memory_peak_bytes: Option<u64>,
     /// Processor time, user and system, in milliseconds.
     pub cpu_ms: Option<u64>,
@@ -105,11 +105,12 @@ pub struct Usage {
     pub refused_forks: u64,
 }
 
-/// Version 1 controllers that a group of ours joins. The list is that of libcontainer, so that both
-/// name the same folders.
+/// The version 1 controllers that our groups join. The list matches libcontainer's, so that both
+/// use the same directories.
 const V1_CONTROLLERS: [&str; 7] =
     ["cpu", "cpuacct", "memory", "pids", "freezer", "devices", "blkio"];
-/// Those that only libcontainer joins. Made and removed with the rest.
+/// The version 1 controllers that only libcontainer joins. Their groups are created and removed
+/// with the others.
 const V1_CONTAINERS_ONLY: [&str; 5] = ["cpuset", "hugetlb", "net_cls", "net_prio", "perf_event"];
 const V2_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
@@ -128,7 +129,8 @@ impl Hierarchies {
         Self::parse(&fs::read_to_string("/proc/self/mountinfo").map_err(CgroupError::Mounts)?)
     }
 
-    /// proc(5), *mountinfo*: fields up to ` - `, then type, source and super options.
+    /// Parses *mountinfo* (proc(5)). Each line has the mount's fields, then ` - `, then type,
+    /// source and super options.
     fn parse(mountinfo: &str) -> Result<Self, CgroupError> {
         let mut v1 = Vec::new();
         let mut v2 = None;
@@ -137,8 +139,8 @@ impl Hierarchies {
             let Some(point) = mount.split(' ').nth(4) else { continue };
             let mut fields = filesystem.split(' ');
             match fields.next() {
-                // As libcontainer decides. Some programs mount a controller of version 1 elsewhere,
-                // such as `net_cls`.
+                // Use the same rule as libcontainer. Some programs mount a version 1 controller
+                // such as `net_cls` elsewhere.
                 Some("cgroup2") if point == "/sys/fs/cgroup" => return Ok(Self::V2(point.into())),
                 Some("cgroup2") => v2 = v2.or_else(|| Some(PathBuf::from(point))),
                 Some("cgroup") => {
@@ -162,7 +164,8 @@ impl Hierarchies {
     }
 }
 
-/// One group, by its path below the root of every hierarchy. Holding it keeps nothing alive.
+/// A control group, identified by its path below the root of every hierarchy. This value does not
+/// own the group.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     path: String,
@@ -170,7 +173,8 @@ pub struct Cgroup {
 }
 
 impl Cgroup {
-    /// Names the group `path` (absolute, as `/groundswell/builds/b12-1-build`); creates nothing.
+    /// Refers to the group at the absolute `path`, such as `/groundswell/builds/b12-1-build`,
+    /// without creating it.
     pub fn new(path: &str) -> Result<Self, CgroupError> {
         Self::with_hierarchies(path, Hierarchies::detect()?)
     }
@@ -186,13 +190,13 @@ impl Cgroup {
         Ok(Self { path: relative.to_owned(), hierarchies })
     }
 
-    /// The group that this one is in.
+    /// The parent of this group.
     pub(crate) fn parent(&self) -> Result<Self, CgroupError> {
         let (above, _) = self.path.rsplit_once('/').unwrap_or_default();
         Self::with_hierarchies(&format!("/{above}"), self.hierarchies.clone())
     }
 
-    /// In words, which kind of control groups these are and what they can limit.
+    /// Describes the control group version and the available controllers, for display.
     pub fn describe(&self) -> String {
         match &self.hierarchies {
             Hierarchies::V2(_) => "version 2".to_owned(),
@@ -206,7 +210,7 @@ impl Cgroup {
         }
     }
 
-    /// The folders of this group, each once (controllers may share a mount).
+    /// The directories of this group, without duplicates (controllers may share a mount).
     fn dirs(&self, controllers: &[&str]) -> Vec<PathBuf> {
         match &self.hierarchies {
             Hierarchies::V2(point) => vec![point.join(&self.path)],
@@ -228,10 +232,10 @@ impl Cgroup {
         self.dirs(&[controller]).pop().ok_or(CgroupError::NoController(controller))
     }
 
-    /// Creates the group in every hierarchy. Already there is fine.
+    /// Creates the group in every hierarchy. It is not an error if the group exists.
     pub fn create(&self) -> Result<(), CgroupError> {
-        // All of them: libcontainer would not survive another shim's removing a common parent at
-        // the same moment.
+        // Create libcontainer's directories too, because it would fail if another shim removed a
+        // shared parent at the same moment.
         for dir in self.all_dirs() {
             create_dir_against_removers(&dir).map_err(failed("create", &dir))?;
         }
@@ -274,7 +278,7 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Moves the calling process into the group. Its children follow.
+    /// Moves the calling process into the group. Its future children inherit the group.
     pub fn join(&self) -> Result<(), CgroupError> {
         for dir in self.dirs(&V1_CONTROLLERS) {
             write(&dir.join("cgroup.procs"), 0)?;
@@ -288,8 +292,8 @@ impl Cgroup {
         for dir in self.all_dirs() {
             for dir in tree(&dir) {
                 let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
-                // A process outside our own pid namespace shows as 0, which would mean ourselves to
-                // kill(2).
+                // A process outside our pid namespace is listed as 0, and kill(2) would take that
+                // to mean our own process group.
                 pids.extend(
                     text.lines().filter_map(|line| line.parse().ok()).filter(|pid: &i32| *pid > 0),
                 );
@@ -298,9 +302,9 @@ impl Cgroup {
         pids
     }
 
-    /// Kills everything in the group with SIGKILL and waits until it is empty, at most `max_wait`.
-    /// A group that does not exist is empty. Processes that the caller must reap count as gone once
-    /// they are zombies outside the group.
+    /// Kills all processes in the group with SIGKILL, and waits up to `max_wait` for the group to
+    /// become empty. A missing group counts as empty. Zombies that the caller must still reap have
+    /// left the group, so they count as gone.
     pub fn kill_all(&self, max_wait: Duration) -> Result<(), CgroupError> {
         let started = Instant::now();
         let mut pause = Duration::from_millis(1);
@@ -318,12 +322,12 @@ impl Cgroup {
         }
     }
 
-    /// Kills each process once. On version 1 they are frozen meanwhile, so that none escapes by a
-    /// fork.
+    /// Kills each process once. On version 1 the group is frozen meanwhile, so that no process
+    /// escapes by forking.
     fn kill_once(&self, pids: &BTreeSet<i32>) {
         let signal_all = |pids: &BTreeSet<i32>| {
             for pid in pids {
-                // ESRCH: it died by itself meanwhile, which is what we want.
+                // ESRCH means that the process has already exited, which is fine.
                 kill(Pid::from_raw(*pid), Signal::SIGKILL).ok();
             }
         };
@@ -387,18 +391,18 @@ impl Cgroup {
         }
     }
 
-    /// Whether any of its folders exists.
+    /// Whether any of the group's directories exists.
     pub fn exists(&self) -> bool {
         self.all_dirs().iter().any(|dir| dir.exists())
     }
 
-    /// Removes the (empty) group everywhere, then those of its parents that nobody uses any more.
+    /// Removes the empty group from every hierarchy, and then its parents if they are unused.
     pub fn remove(&self) -> Result<(), CgroupError> {
         for dir in self.all_dirs() {
             for dir in tree(&dir).into_iter().rev() {
                 remove_dir_when_idle(&dir).map_err(failed("remove", &dir))?;
             }
-            // Stops at the first that is in use; the mount point itself is never empty.
+            // Stop at the first parent that is in use. The mount point itself is never empty.
             let levels = Path::new(&self.path).components().count();
             for parent in dir.ancestors().skip(1).take(levels - 1) {
                 if fs::remove_dir(parent).is_err() {
@@ -410,12 +414,13 @@ impl Cgroup {
     }
 }
 
-/// `dir` and all folders below it, parents first. Groups are shallow: ours have no children unless
-/// a service made some.
+/// `dir` and all directories below it, parents first. The tree is shallow, because our groups have
+/// no children unless a service created some.
 fn tree(dir: &Path) -> Vec<PathBuf> {
     let Ok(metadata) = dir.metadata() else { return Vec::new() };
     let mut found = vec![dir.to_owned()];
-    // Each folder in it is one more link to it. That spares listing its thirty files.
+    // Each subdirectory adds one to the link count, so a count of 2 means that there are none. This
+    // avoids listing about thirty files.
     if metadata.nlink() == 2 {
         return found;
     }
@@ -432,8 +437,9 @@ fn tree(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Another shim may remove the common parent between our creating it and our creating the child, or
-/// between `create_dir_all` finding that it exists and finding that it is a folder: try again.
+/// Creates `dir`, and retries if another shim removes a shared parent concurrently. That can happen
+/// between creating the parent and creating the child, or inside `create_dir_all` between finding
+/// that the parent exists and checking that it is a directory.
 fn create_dir_against_removers(dir: &Path) -> io::Result<()> {
     let mut last = Ok(());
     for _ in 0..20 {
@@ -450,7 +456,8 @@ fn create_dir_against_removers(dir: &Path) -> io::Result<()> {
     last
 }
 
-/// The kernel reports a group busy for a moment after its last process died.
+/// Removes a group's directory, and retries on EBUSY. The kernel reports a group as busy for a
+/// moment after its last process exits.
 fn remove_dir_when_idle(dir: &Path) -> io::Result<()> {
     let started = Instant::now();
     loop {
@@ -467,7 +474,8 @@ fn remove_dir_when_idle(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Best effort: a controller that cannot be enabled shows itself when its limit is set.
+/// Enables the controllers for the children of `parent`. Best effort: a missing controller causes
+/// an error later, when its limit is set.
 fn enable_v2_controllers(parent: &Path) {
     for controller in V2_CONTROLLERS {
         if let Err(error) =
@@ -482,8 +490,8 @@ fn write(path: &Path, value: impl ToString) -> Result<(), CgroupError> {
     Ok(fs::write(path, value.to_string()).map_err(failed("write", path))?)
 }
 
-/// For files that exist only where swap accounting is on. Writing a missing one fails with EACCES,
-/// as an attempt to create it.
+/// Writes a file that exists only if swap accounting is on. Writing a missing file would try to
+/// create it and fail with EACCES.
 fn write_if_there(path: &Path, value: u64) -> Result<(), CgroupError> {
     if path.exists() { write(path, value) } else { Ok(()) }
 }

@@ -1,5 +1,6 @@
-//! What this machine and this user allow: whether builds and instances can be isolated, why not,
-//! and what to change. Looks and tries; changes nothing. For `swell doctor` and `swell dev`.
+//! Checks whether this machine and this user can isolate builds and instances. Each failed check
+//! gives the reason and a fix. The checks leave no changes behind. Used by `swell doctor` and
+//! `swell dev`.
 
 use std::{
     fs, io,
@@ -17,18 +18,18 @@ use serde::Serialize;
 
 use super::cgroup::{Cgroup, Limits};
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// What: `user namespaces`.
+    /// The name of the feature, such as `user namespaces`.
     pub name: &'static str,
-    /// Whether it works here.
+    /// Whether the feature works here.
     pub ok: bool,
-    /// Whether isolation needs it.
+    /// Whether isolation requires the feature.
     pub required: bool,
-    /// In one line: what was found.
+    /// The finding, in one line.
     pub reason: String,
-    /// What to change, where it does not work.
+    /// How to fix the problem, if the check failed.
     pub fix: Option<String>,
 }
 
@@ -38,23 +39,23 @@ pub struct Check {
 pub enum Level {
     /// Containers for builds, control groups and users for instances.
     Full,
-    /// Only plain processes, and only `swell dev` and the demo may run those.
+    /// Commands can only run as plain processes, which only `swell dev` and the demo allow.
     None {
         /// The first required check that failed.
         why: String,
     },
 }
 
-/// Everything that was looked at.
+/// The results of all checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct IsolationReport {
-    /// In the order in which they were made.
+    /// The checks, in the order in which they ran.
     pub checks: Vec<Check>,
     /// The level of isolation that the checks allow.
     pub level: Level,
 }
 
-/// Looks at this machine. Takes some ten milliseconds and blocks: not on an async task.
+/// Runs all checks. Blocks for tens of milliseconds, so do not call it from an async task.
 pub fn probe() -> IsolationReport {
     let checks = vec![
         root(),
@@ -118,12 +119,12 @@ fn user_namespaces() -> Check {
     )
 }
 
-/// Which hierarchies there are and whether a group can be made in each.
+/// Checks which hierarchies exist, and whether a group can be created in each.
 fn cgroups() -> Check {
     let group = Cgroup::new(&probe_path());
     let tried = group.and_then(|group| {
         let created = group.create();
-        // What could be made in some hierarchies must not stay.
+        // Remove the group even after a failure, because it may exist in some hierarchies.
         let removed = group.remove();
         created.and(removed).map(|()| group)
     });
@@ -132,7 +133,7 @@ fn cgroups() -> Check {
     check("control groups", true, tried.map(drop), &found, fix)
 }
 
-/// Whether the controllers that limits need are there.
+/// Checks that the controllers needed for limits are available.
 fn limits() -> Check {
     let all = Limits {
         memory_bytes: Some(64 << 20),
@@ -149,7 +150,7 @@ fn limits() -> Check {
     check("resource limits", true, tried, "memory, processor and process limits can be set", fix)
 }
 
-/// A name that no other probe uses, also not one at the same moment in this process.
+/// A unique control group path, even among concurrent probes in this process.
 fn probe_path() -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     format!("/groundswell/probe-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
@@ -217,7 +218,8 @@ fn port_rules() -> Check {
     )
 }
 
-/// Not required here, since targets do without; a runner checks it when it starts.
+/// Checks for volume support. It is optional here, because targets do not need it. A runner checks
+/// it when it starts.
 fn volumes() -> Check {
     let fix = "install e2fsprogs and mount, and load the kernel's module `loop`";
     check(
@@ -233,8 +235,8 @@ fn overlay() -> Check {
     let tried = try_in_child(|| {
         unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS).map_err(io::Error::from)?;
         let text = |bytes: &'static [u8]| bytes.as_ptr().cast::<libc::c_char>();
-        // Two read-only layers need no folder of ours. SAFETY: constant strings that end in a zero
-        // byte.
+        // An overlay of two read-only layers needs no directory of our own. SAFETY: constant
+        // strings that end in a zero byte.
         let mounted = unsafe {
             let options = text(b"lowerdir=/usr:/etc\0").cast::<libc::c_void>();
             libc::mount(
@@ -275,8 +277,8 @@ fn check<E: std::fmt::Display>(
     }
 }
 
-/// Runs `attempt` in a child between fork and exec, so that this process is not changed by it. It
-/// must do system calls only.
+/// Runs `attempt` in a child between fork and exec, so that it cannot affect this process.
+/// `attempt` must only make system calls.
 fn try_in_child(attempt: impl FnMut() -> io::Result<()> + Send + Sync + 'static) -> io::Result<()> {
     let mut command = Command::new("/bin/true");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

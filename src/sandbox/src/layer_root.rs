@@ -1,8 +1,7 @@
-//! Makes a new layer of an image by changing the files of those below. Blocking. Must not know what
-//! is written.
+//! Creates a new image layer by modifying the files of the layers below. Blocking.
 //!
-//! The writer is a thread whose root is an overlay. So no path and no link leads it out of the
-//! image, and the kernel itself records what it removes.
+//! The writer is a thread whose root is an overlay mount. No path or symlink can lead it out of the
+//! image, and the kernel itself records deletions.
 
 use std::{
     fs::{self, File},
@@ -20,9 +19,9 @@ use nix::{
 
 use crate::volume::keep_mounts_to_this_process;
 
-/// Runs `write` with `lower`, the topmost first, as `/`. All that it changes is then on disk in the
-/// new folder `layer`. `scratch` is an existing folder on the same file system, for the caller to
-/// remove.
+/// Runs `write` with the layers `lower` (topmost first) as `/`. Afterward, all its changes are on
+/// disk in the new directory `layer`. `scratch` is an existing directory on the same file system,
+/// which the caller must remove.
 pub fn write_layer<T: Send>(
     lower: &[PathBuf],
     layer: &Path,
@@ -43,11 +42,11 @@ pub fn write_layer<T: Send>(
 }
 
 fn enter(lower: &[PathBuf], layer: &Path, scratch: &Path) -> io::Result<()> {
-    // This gives the calling thread alone its own mounts, root, working folder and umask. They end
-    // with it.
+    // This gives only the calling thread its own mounts, root, working directory and umask. They
+    // disappear with the thread.
     keep_mounts_to_this_process()?;
     umask(Mode::from_bits_truncate(0o022));
-    // An overlay needs a lower folder, also for the first layer.
+    // An overlay needs a lower directory even for the first layer, so add an empty one.
     let [work, empty, root] = ["work", "empty", "root"].map(|name| scratch.join(name));
     [layer, work.as_path(), empty.as_path(), root.as_path()]
         .into_iter()

@@ -1,16 +1,15 @@
-//! Confining and supervising a process: a phase of a build, or an instance of a service. Must not
-//! know of builds, targets or Raft.
+//! Confines and supervises a process, such as a phase of a build or an instance of a service. This
+//! crate does not depend on the logic of builds, targets or Raft.
 //!
-//! - `shim`: the single-threaded process that owns one container or one process, and what it leaves
-//!   on disk
-//! - `runtime`: the asynchronous side: start a shim, adopt it after a restart, stop it, wait for it
-//! - `spool`: the file in which output is kept, as frames
+//! - `shim`: the single-threaded supervisor of one container or process, and its files on disk
+//! - `runtime`: the async API to start a shim, adopt it after a restart, stop it and wait for it
+//! - `spool`: the file that stores a command's output as frames
 //! - `cgroup`: control groups, version 1, hybrid and 2
 //! - `egress`: the hosts that a container may reach, and the relay to them
-//! - `volume`: a file system of bounded bytes and inodes
+//! - `volume`: a file system with limits on bytes and inodes
 //! - `overlay`: read-only layers that containers with different ids share
 //! - `layer_root`: a thread that writes a layer of an image, and can reach nothing else
-//! - `isolation`: what this machine and user allow
+//! - `isolation`: checks which isolation features this machine and user support
 //! - `syscalls`: the system calls that a confined process may make
 
 pub mod cgroup;

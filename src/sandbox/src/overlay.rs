@@ -1,8 +1,8 @@
-//! Read-only layers under a folder that takes all writes, mounted in constant time. Blocking. Must
-//! not know what the layers hold.
+//! Overlay mounts: read-only layers below a directory that receives all writes. Mounting takes
+//! constant time. Blocking.
 //!
-//! Layers are kept once, with ids from 0, although each container has ids of its own: an idmapped
-//! mount shifts them (Linux 5.19).
+//! Each layer is stored once, with ids from 0. Each container has its own id range, so an idmapped
+//! mount shifts the layer's ids (Linux 5.19).
 
 use std::{
     fs::{self, File},
@@ -27,11 +27,11 @@ use nix::{
 
 use swell_system::files::{FileError, failed};
 
-/// The user and group ids of one container.
+/// Number of user and group ids in one container.
 pub const ID_COUNT: u32 = 65_536;
 
-/// Folders of layers can be renamed, and nothing is synced: an upper folder is not used after a
-/// power cut.
+/// The overlay's mount options. Directories from layers can be renamed. Nothing is synced, because
+/// an upper directory is never used after a power loss.
 const OPTIONS: &str = "redirect_dir=on,index=off,metacopy=off,volatile";
 
 /// Flags of linux/mount.h.
@@ -39,33 +39,35 @@ const OPEN_TREE_CLONE: libc::c_int = 1;
 const MOVE_MOUNT_EMPTY_PATHS: libc::c_int = 0x4 | 0x40;
 const MOUNT_ATTR_RDONLY_IDMAP: u64 = 0x1 | 0x10_0000;
 
-/// The parts of an overlay. All folders must exist.
+/// The parts of an overlay. All directories must exist.
 #[derive(Debug, Clone, Copy)]
 pub struct Overlay<'a> {
     /// From 1 to 150 layers, the topmost first. They must not change while they are mounted.
     pub lower: &'a [PathBuf],
-    /// Takes the writes. It is handed to the container's root, with all that it holds.
+    /// The directory that receives the writes. The container's root becomes the owner of it and of
+    /// its contents.
     pub upper: &'a Path,
-    /// A folder outside `upper`, on the same mount, in which each mount leaves a folder of its own.
+    /// A directory outside `upper`, on the same mount. Each overlay mount leaves a subdirectory in
+    /// it.
     pub scratch: &'a Path,
-    /// The id on this machine that the layers' id 0 appears as.
+    /// The host id to which id 0 of the layers is mapped.
     pub id_base: u32,
 }
 
 impl Overlay<'_> {
-    /// Mounts it on `target`, which may be the upper folder itself.
+    /// Mounts the overlay on `target`, which may be the upper directory itself.
     pub fn mount(&self, target: &Path) -> Result<(), FileError> {
         let map = format!("0 {} {ID_COUNT}", self.id_base);
         self.mount_mapped(target, [&map, &map])
     }
 
-    /// The same, but the ids of users and of groups in the layers appear as `maps` say, in the form
-    /// of user_namespaces(7).
+    /// Mounts the overlay with explicit user and group id `maps`, in the format of
+    /// user_namespaces(7).
     pub(crate) fn mount_mapped(&self, target: &Path, maps: [&str; 2]) -> Result<(), FileError> {
         hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
         let ids = user_namespace(maps).map_err(failed("map user ids for", target))?;
-        // A new one: mounting empties a work folder, which a mount from before a restart may still
-        // use.
+        // Use a new work directory: mounting empties it, and a mount from before a restart may
+        // still use the old one.
         let own = mkdtemp(&self.scratch.join("overlay-XXXXXX"))
             .map_err(io::Error::from)
             .map_err(failed("write", self.scratch))?;
@@ -81,7 +83,8 @@ impl Overlay<'_> {
     fn stack(&self, layers: &[ShiftedLayer], work: &Path, target: &Path) -> io::Result<()> {
         fs::create_dir(work)?;
         let (upper, work) = (File::open(self.upper)?, File::open(work)?);
-        // Short, free of separators, and the container learns no path of this machine from them.
+        // Descriptor paths are short, contain no separators, and reveal no host path to the
+        // container.
         let path = |fd: &dyn AsRawFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
         let lower = layers.iter().map(|layer| path(&layer.tree)).collect::<Vec<_>>().join(":");
         let options =
@@ -91,7 +94,8 @@ impl Overlay<'_> {
     }
 }
 
-/// An idmapped mount of a layer, until it is dropped. An overlay keeps a copy of its own.
+/// An idmapped mount of a layer, which is unmounted on drop. An overlay keeps its own copy of the
+/// mount.
 struct ShiftedLayer {
     tree: OwnedFd,
     point: PathBuf,
@@ -101,7 +105,8 @@ impl ShiftedLayer {
     fn mount(layer: &Path, point: PathBuf, ids: &File) -> io::Result<Self> {
         fs::create_dir(&point)?;
         let (layer, onto, empty) = (File::open(layer)?, File::open(&point)?, c"".as_ptr());
-        // The fields of `struct mount_attr`: to set, to clear, propagation, user namespace.
+        // The fields of `struct mount_attr`: flags to set, flags to clear, propagation, user
+        // namespace.
         let attributes = [MOUNT_ATTR_RDONLY_IDMAP, 0, 0, ids.as_raw_fd() as u64];
         let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_EMPTY_PATH;
         // SAFETY: descriptors and pointers outlive the calls, and nothing else owns the descriptor
@@ -140,7 +145,8 @@ impl Drop for ShiftedLayer {
     }
 }
 
-/// A user namespace with these ids. Only a process can make one; this one ends with its input.
+/// Creates a user namespace with these id maps. That requires a process, so this starts a shell,
+/// which exits when its input is closed.
 fn user_namespace(maps: [&str; 2]) -> io::Result<File> {
     let mut command = Command::new("/bin/sh");
     command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -157,11 +163,11 @@ fn user_namespace(maps: [&str; 2]) -> io::Result<File> {
     namespace
 }
 
-/// Gives a folder that is not the container's yet to its root: links are changed themselves, never
-/// followed; other file systems below it are left alone.
+/// Recursively makes the container's root the owner of a directory, unless it already is. Symlinks
+/// are not followed, and other file systems below the directory are skipped.
 pub(crate) fn hand_over(path: &Path, id_base: u32) -> io::Result<()> {
-    // The folder itself comes last, so it tells that all was handed over: a tree that a container
-    // made is not walked.
+    // The top directory is changed last, so its owner shows that the whole tree is done. A tree
+    // that a container created is therefore not walked.
     if fs::metadata(path)?.uid() == id_base {
         return Ok(());
     }

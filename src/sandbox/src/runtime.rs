@@ -1,6 +1,5 @@
-//! The asynchronous side of the shim, for runner and agent: start one, find it again after a
-//! restart, stop it, wait for it. Knows a shim only by its folder; must not know what is run or
-//! why.
+//! The async API through which the runner and the agent control a shim: start it, adopt it after a
+//! restart, stop it and wait for it. A shim is identified only by its directory.
 
 use std::{
     fs, io,
@@ -33,73 +32,73 @@ use super::shim::{
 use swell_model::units::ByteSize;
 use swell_system::disk_space::{self, DiskSpace};
 
-/// How long a shim may take until it has recorded itself.
+/// Timeout for a new shim to write its pid file and report that it is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Where the kernel has no pidfd: how often to look.
+/// The polling interval on kernels without pidfd.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a shim could not be started, found or ended.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
-    /// The spec is not one that can be run.
+    /// The spec is invalid.
     #[error("failed to start a shim from its spec")]
     Spec(#[from] SpecError),
     /// A record could not be written or read.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// The folder could not be made.
-    #[error("failed to create the shim folder {}", .0.display())]
+    /// The shim's directory could not be created.
+    #[error("failed to create the shim directory {}", .0.display())]
     Folder(PathBuf, #[source] io::Error),
-    /// Something runs or ran in the folder.
-    #[error("{} was used before; adopt what runs there, or clear it and start in a fresh folder", .0.display())]
+    /// A shim is running or has run in the directory.
+    #[error("{} was used before; adopt what runs there, or clear it and start in a fresh directory", .0.display())]
     Used(PathBuf),
     /// The program could not be executed.
     #[error("failed to start {} as a shim", .0.display())]
     Spawn(PathBuf, #[source] io::Error),
-    /// It gave up, or hung, before it had recorded itself. Nothing was run.
+    /// The shim gave up or hung before it was ready. No command was run.
     #[error("the shim in {} did not begin: {why}", dir.display())]
     NotReady {
-        /// The shim's folder.
+        /// The shim's directory.
         dir: PathBuf,
-        /// The shim's message, or that it hung.
+        /// The shim's error message, or a note that it hung.
         why: String,
     },
-    /// It was killed before it had recorded itself. Nothing was run.
+    /// The shim was killed before it was ready. No command was run.
     #[error("the shim in {} was killed before it began", .0.display())]
     Killed(PathBuf),
-    /// It could not be signaled.
+    /// The shim could not be signaled.
     #[error("failed to signal the shim with process id {0}")]
     Signal(i32, #[source] io::Error),
-    /// It could not be waited for.
+    /// Waiting for the shim failed.
     #[error("failed to wait for the shim with process id {0}")]
     Wait(i32, #[source] io::Error),
-    /// What a killed shim left could not be removed.
+    /// The remains of a killed shim could not be removed.
     #[error(transparent)]
     Reap(#[from] ReapError),
-    /// The process is ending.
+    /// The calling process is shutting down.
     #[error("the program is shutting down")]
     ShuttingDown,
 }
 
-/// What is known of a shim's folder.
+/// The state of a shim, as read from its directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShimStatus {
-    /// No shim has recorded itself here: nothing was run.
+    /// No shim has written its pid file here, so no command was run.
     NotStarted,
-    /// The shim lives; the process is its own, not the command's.
+    /// The shim is running. The reference is to the shim's process, not the command's.
     Running(ProcessRef),
-    /// It ended and said how. It may still be removing what it made.
+    /// The command has exited and the shim has recorded how. The shim may still be cleaning up.
     Exited(ExitRecord),
-    /// It was killed, or the machine restarted, before it could say. What ran may have had effects;
-    /// `reap` it.
+    /// The shim was killed, or the machine rebooted, before an exit record was written. The command
+    /// may have had effects. Call `reap` to clean up.
     Vanished,
 }
 
-/// With less than this free, whatever goes wrong is put down to the disk.
+/// Free bytes below which any failure is attributed to a full disk.
 const DISK_FULL_BELOW: u64 = ByteSize(16 << 20).0;
 
-/// Whether the disk of `folder` is full: then a command may have failed, and its shim vanished, for
-/// that alone. What is kept free for others counts as free: a command writes there too. Blocking.
+/// Whether the disk of `folder` is full, which alone can make a command fail and its shim vanish.
+/// The reserve counts as free space, because a command can write there too. Blocking.
 pub fn is_disk_full(folder: &Path) -> bool {
     disk_space::of(folder).is_ok_and(is_full)
 }
@@ -108,7 +107,7 @@ fn is_full(space: DiskSpace) -> bool {
     space.free < DISK_FULL_BELOW
 }
 
-/// Reads what is known of the shim in `dir`.
+/// Reads the state of the shim in `dir`.
 pub async fn status(dir: &Path) -> Result<ShimStatus, RuntimeError> {
     let dir = dir.to_owned();
     blocking(move || status_now(&dir)).await
@@ -122,12 +121,12 @@ fn status_now(dir: &Path) -> Result<ShimStatus, RuntimeError> {
     if shim.is_alive() {
         return Ok(ShimStatus::Running(shim));
     }
-    // It may have ended properly since the first look.
+    // The shim may have exited normally since the first check.
     Ok(read_exit(dir)?.map_or(ShimStatus::Vanished, ShimStatus::Exited))
 }
 
-/// Finds a shim that still runs in `dir`, whoever started it; `None` where none does ([`status`]
-/// says why).
+/// Returns a handle to the shim that runs in `dir`, whichever process started it. `None` if no shim
+/// runs there ([`status`] says why).
 pub async fn adopt(dir: &Path) -> Result<Option<ShimHandle>, RuntimeError> {
     Ok(match status(dir).await? {
         ShimStatus::Running(shim) => Some(ShimHandle { dir: dir.to_owned(), shim }),
@@ -135,7 +134,7 @@ pub async fn adopt(dir: &Path) -> Result<Option<ShimHandle>, RuntimeError> {
     })
 }
 
-/// Ends whatever runs in `dir` at once and removes what it made. Afterwards the folder may be
+/// Kills everything that runs in `dir` and cleans up after it. Afterward the directory may be
 /// removed.
 pub async fn clear(dir: &Path) -> Result<(), RuntimeError> {
     let dir = dir.to_owned();
@@ -149,36 +148,38 @@ pub struct ShimRuntime {
 }
 
 impl Default for ShimRuntime {
-    /// The running program itself, also when its file has been replaced meanwhile.
+    /// Uses the running executable, even if its file has been replaced since.
     fn default() -> Self {
         Self { executable: "/proc/self/exe".into() }
     }
 }
 
 impl ShimRuntime {
-    /// Another program that knows `shim DIR`: for tests, whose own executable does not.
+    /// Uses another program that implements `shim DIR`. This is for tests, whose own executable
+    /// does not.
     pub fn with_executable(executable: impl Into<PathBuf>) -> Self {
         Self { executable: executable.into() }
     }
 
-    /// Prepares `command`, which is not empty, to run beside the instance in `dir`, with its
-    /// environment and within its bounds.
+    /// Prepares the non-empty `command` to run beside the instance in `dir`, with the same
+    /// environment and confinement.
     pub fn command_beside(&self, dir: &Path, command: &[String]) -> Command {
         let mut beside = Command::new(&self.executable);
-        // It begins as root, so the instance's variables, such as LD_PRELOAD, must come later.
+        // The process starts as root, so the instance's variables, such as LD_PRELOAD, must only be
+        // set later.
         beside.arg0("swell").arg("shim").arg(dir).args(command).env_clear().envs(ENVIRONMENT);
         beside.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         beside
     }
 
-    /// Runs `spec` under a new shim in `dir`, which is created, and must not have been used before.
-    /// Returns once the shim has recorded itself; from then on it outlives this process. A command
-    /// that cannot be started is told by its exit record.
+    /// Runs `spec` under a new shim in `dir`. The directory is created if needed, and must not have
+    /// been used before. Returns once the shim is ready, after which the shim outlives this
+    /// process. If the command cannot be started, the exit record says so.
     pub async fn start(&self, dir: &Path, spec: &ShimSpec) -> Result<ShimHandle, RuntimeError> {
         self.start_with_secrets(dir, spec, &ShimSecrets::default()).await
     }
 
-    /// The same for a command with secrets, which are masked in its output and never written to
+    /// Like `start`, for a command with secrets. They are masked in its output and never written to
     /// `dir`.
     pub async fn start_with_secrets(
         &self,
@@ -189,13 +190,13 @@ impl ShimRuntime {
         spec.check()?;
         let (folder, written) = (dir.to_owned(), spec.clone());
         blocking(move || {
-            // The task that a dropped caller began goes on, and must not write the same file as its
-            // successor's.
+            // The blocking task of a canceled caller keeps running, and must not write the file at
+            // the same time as its successor.
             static WRITING: Mutex<()> = Mutex::new(());
             let _one_at_a_time = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
             let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
             made.map_err(|source| RuntimeError::Folder(folder.clone(), source))?;
-            // Not after its spec was replaced, from which it is to be reaped.
+            // Never replace the spec of a used directory, because reaping depends on it.
             match status_now(&folder)? {
                 ShimStatus::NotStarted => Ok(write_spec(&folder, &written)?),
                 _ => Err(RuntimeError::Used(folder)),
@@ -221,15 +222,15 @@ impl ShimRuntime {
             .map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?;
         let mut said = String::new();
         if let Some(stdout) = child.stdout.take() {
-            // It closes its end as soon as it is ready; were it stuck instead, its lock would still
-            // keep others out.
+            // The shim closes its stdout as soon as it is ready. If it is stuck instead, its lock
+            // still keeps other shims out.
             match timeout(READY_TIMEOUT, stdout.take(4096).read_to_string(&mut said)).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => said = error.to_string(),
                 Err(_) => said = format!("no answer within {READY_TIMEOUT:?}"),
             }
         }
-        // So that it does not stay a zombie.
+        // Wait for the shim in the background, so that it does not remain a zombie.
         tokio::spawn(async move {
             if let Err(error) = child.wait().await {
                 tracing::warn!(%error, "failed to wait for a shim");
@@ -239,7 +240,7 @@ impl ShimRuntime {
         let not_ready =
             |why: &str| RuntimeError::NotReady { dir: dir.to_owned(), why: why.trim().to_owned() };
         if said.is_empty() {
-            // One that cannot begin says why.
+            // A shim that fails to start prints the reason, so silence means that it was killed.
             return Err(RuntimeError::Killed(dir.to_owned()));
         }
         if said != READY_LINE {
@@ -248,12 +249,13 @@ impl ShimRuntime {
         let folder = dir.to_owned();
         match blocking(move || Ok(read_process(&folder, SHIM_PID_FILE)?)).await? {
             Some(shim) => Ok(ShimHandle { dir: dir.to_owned(), shim }),
-            None => Err(not_ready("its folder was removed")),
+            None => Err(not_ready("its directory was removed")),
         }
     }
 }
 
-/// A shim that was running when this was made. Dropping it changes nothing.
+/// A handle to a shim that was running when the handle was created. Dropping it does not affect the
+/// shim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShimHandle {
     dir: PathBuf,
@@ -261,12 +263,13 @@ pub struct ShimHandle {
 }
 
 impl ShimHandle {
-    /// Returns the shim's folder.
+    /// Returns the shim's directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Whether the command was recorded and has ended, though its shim may not have said so yet.
+    /// Whether the command was started and has exited. The shim may not have written the exit
+    /// record yet.
     pub fn has_command_ended(&self) -> bool {
         matches!(read_process(&self.dir, CHILD_PID_FILE), Ok(Some(command)) if !command.is_alive())
     }
@@ -276,8 +279,8 @@ impl ShimHandle {
         self.shim.stopped_descendant()
     }
 
-    /// Asks the command to end as its spec says; [`ShimHandle::wait`] for it. A shim that ended
-    /// already is fine.
+    /// Asks the command to stop as its spec describes. Use [`ShimHandle::wait`] to wait for the
+    /// exit. It is not an error if the shim has already exited.
     pub fn stop(&self) -> Result<(), RuntimeError> {
         self.signal(Signal::SIGTERM)
     }
@@ -314,7 +317,7 @@ impl ShimHandle {
         }
     }
 
-    /// A descriptor of exactly this process; `None` when it is gone.
+    /// Opens a pidfd for exactly this shim process. `None` if the process is gone.
     fn pidfd(&self) -> io::Result<Option<OwnedFd>> {
         // SAFETY: plain numbers, as pidfd_open(2) documents.
         let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, self.shim.pid, 0) };
@@ -324,13 +327,12 @@ impl ShimHandle {
         }
         // SAFETY: the kernel just gave us this descriptor, and nobody else has it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd as i32) };
-        // Looked at after opening: from here on the descriptor and the record name the same
-        // process.
+        // Check after opening, which proves that the descriptor refers to the recorded process.
         Ok(self.shim.is_alive().then_some(fd))
     }
 
-    /// Until the shim has ended; then removes what it left if it was killed. `None`: it vanished
-    /// without a record.
+    /// Waits until the shim has exited, and cleans up if it was killed. Returns `None` if it
+    /// vanished without an exit record.
     pub async fn wait(&self) -> Result<Option<ExitRecord>, RuntimeError> {
         let failed = |error| RuntimeError::Wait(self.shim.pid, error);
         match self.pidfd() {
@@ -359,8 +361,8 @@ impl ShimHandle {
     }
 }
 
-/// Where the kernel has no pidfd (before Linux 5.3). The id could pass to another process between
-/// the look and the signal, but ids are given out in turn: all others come first.
+/// The fallback for kernels without pidfd (before Linux 5.3). The pid could be reused between the
+/// check and the signal. That is unlikely, because the kernel cycles through all other pids first.
 fn signal_by_id(process: &ProcessRef, signal: Signal) -> io::Result<()> {
     if !process.is_alive() {
         return Ok(());

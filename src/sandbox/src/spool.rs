@@ -1,13 +1,14 @@
-//! The file in which a shim keeps what its command printed, as frames, and reading it. Must not
-//! know who prints or reads.
+//! Writes and reads the spool, the file in which a shim stores its command's output as frames.
 //!
-//! Format, all integers little-endian. A file starts with a header of 16 bytes: the magic
-//! `SWSPOOL1`, then `base` (u64), the logical offset of its first frame. A frame is: length of its
-//! bytes (u32, at most 65,536), Unix time in milliseconds (u64), stream (u8: 1 stdout, 2 stderr, 3
-//! a note of the shim), the bytes. A *logical offset* counts frames as if rotation had never
-//! happened, so a reader's place stays valid while `spool` becomes `spool.1` and is replaced. A
-//! frame cut short at the end of the file is not yet written, or never will be: readers stop before
-//! it.
+//! In the format, all integers are little-endian. A file starts with a header of 16 bytes: the
+//! magic `SWSPOOL1`, then `base` (u64), the logical offset of its first frame. A frame consists of
+//! the payload length (u32, at most 65,536), the Unix time in milliseconds (u64), the stream (u8: 1
+//! stdout, 2 stderr, 3 a note of the shim), and the payload.
+//!
+//! A *logical offset* counts the bytes of frames as if rotation had never happened. A reader's
+//! position therefore stays valid when `spool` becomes `spool.1` and is replaced. Readers stop
+//! before a truncated frame at the end of the file, which is either still being written or will
+//! never be completed.
 
 use std::{
     collections::VecDeque,
@@ -24,9 +25,9 @@ use swell_model::units::Timestamp;
 const MAGIC: &[u8; 8] = b"SWSPOOL1";
 const HEADER_LEN: u64 = 16;
 const FRAME_HEAD_LEN: usize = 13;
-/// Most bytes in one frame.
+/// Maximum payload bytes in one frame.
 pub const FRAME_BYTES_MAX: usize = 65_536;
-/// The current file's name in a shim's folder.
+/// The name of the current file in a shim's directory.
 pub const SPOOL_FILE: &str = "spool";
 /// The rotated file's name.
 pub const ROTATED_FILE: &str = "spool.1";
@@ -43,14 +44,14 @@ pub enum Stream {
     Note,
 }
 
-/// Some output, with when it was read from the command.
+/// A piece of output, with the time at which it was read from the command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     /// Logical offset of this frame.
     pub offset: u64,
-    /// Logical offset of the next: hand it to [`SpoolReader::open`] to go on.
+    /// Logical offset of the next frame. Pass it to [`SpoolReader::open`] to resume.
     pub next_offset: u64,
-    /// When the shim read it.
+    /// The time at which the shim read the output.
     pub at: Timestamp,
     pub stream: Stream,
     /// The bytes, in no particular encoding.
@@ -61,40 +62,40 @@ pub struct Frame {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutputPolicy {
-    /// The first so many bytes (of the spool file); then a note, and what follows is counted but
-    /// not kept. For builds.
+    /// Keeps the beginning of the output. At the limit, a note is written, and further output is
+    /// only counted. For builds.
     Head {
-        /// Bound of the file in bytes.
+        /// Maximum size of the file, in bytes.
         limit_bytes: u64,
     },
-    /// The last: two files, each up to so many bytes. For instances, which may run for years.
+    /// Keeps the most recent output in two rotating files. For instances, which may run for years.
     Rotate {
-        /// Bound of each file in bytes.
+        /// Maximum size of each file, in bytes.
         file_bytes: u64,
     },
 }
 
 impl OutputPolicy {
-    /// The bound of a build's log: 256 MiB.
+    /// The policy for a build's log, with a limit of 256 MiB.
     pub const BUILD: Self = Self::Head { limit_bytes: 256 << 20 };
 }
 
 /// Why a spool could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SpoolError {
-    /// The file system said no.
+    /// A file system call failed.
     #[error("failed to read output from {}", path.display())]
     Io { path: PathBuf, source: io::Error },
-    /// Not a frame: the file was damaged.
+    /// The file is damaged and contains an invalid header or frame.
     #[error("{} is damaged at byte {position}: not a frame of output; what comes before it is intact", path.display())]
     Damaged {
         path: PathBuf,
-        /// Place in the file.
+        /// The byte position in the file.
         position: u64,
     },
 }
 
-/// The writing side; one for each spool, in the shim.
+/// The writer of a spool. Each spool has exactly one, in the shim.
 #[derive(Debug)]
 pub struct SpoolWriter {
     dir: PathBuf,
@@ -105,7 +106,7 @@ pub struct SpoolWriter {
     full: bool,
     /// Bytes that the command printed.
     pub output_bytes: u64,
-    /// Those of them that were not kept (or, rotating, are no longer: not counted here).
+    /// Bytes of output that were discarded. Output that rotation removed later is not counted.
     pub truncated_bytes: u64,
 }
 
@@ -126,8 +127,8 @@ impl SpoolWriter {
         })
     }
 
-    /// Keeps `bytes`, or counts them where the limit is reached or the disk is full. Never fails:
-    /// output must not end a build.
+    /// Stores `bytes`, or only counts them if the limit is reached or the disk is full. Never
+    /// fails, because output must not end a build.
     pub fn append(&mut self, at: Timestamp, stream: Stream, bytes: &[u8]) {
         self.output_bytes += bytes.len() as u64;
         for chunk in bytes.chunks(FRAME_BYTES_MAX) {
@@ -166,7 +167,8 @@ impl SpoolWriter {
         self.full
     }
 
-    /// A remark of the shim itself; kept also where the limit was reached, so there must be few.
+    /// Writes a note from the shim itself. Notes ignore the size limit, so there must be few of
+    /// them.
     pub fn note(&mut self, at: Timestamp, text: &str) {
         if let Err(error) = self.write_frame(at, Stream::Note, text.as_bytes()) {
             tracing::warn!(%error, text, "failed to write a note to the output");
@@ -180,7 +182,7 @@ impl SpoolWriter {
         frame.push(stream as u8 + 1);
         frame.extend(bytes);
         if let Err(error) = self.file.write_all(&frame) {
-            // A half frame would hide every later one.
+            // Remove the partial frame, which would make all later frames unreadable.
             self.file.set_len(self.len)?;
             self.file.seek(SeekFrom::Start(self.len))?;
             return Err(error);
@@ -189,8 +191,8 @@ impl SpoolWriter {
         Ok(())
     }
 
-    /// The new file is complete before it gets its name, so that a reader never sees it without its
-    /// header.
+    /// Rotates the files. The new file gets its name only after its header is written, so that a
+    /// reader never sees it without one.
     fn rotate(&mut self) -> io::Result<()> {
         let base = self.base + self.len - HEADER_LEN;
         let fresh = self.dir.join("spool.new");
@@ -211,7 +213,7 @@ fn new_file(path: &Path, base: u64) -> io::Result<File> {
     Ok(file)
 }
 
-/// The reading side: frames from a logical offset on, across rotation. Blocking.
+/// Reads frames from a logical offset on, across rotations. Blocking.
 #[derive(Debug)]
 pub struct SpoolReader {
     dir: PathBuf,
@@ -235,13 +237,13 @@ impl SpoolReader {
         Self { dir: dir.to_owned(), offset, open: None, lost_bytes: 0 }
     }
 
-    /// A reader of what remains of the last `bytes` bytes. It begins at a frame, that in which they
-    /// begin, so the caller cuts what is too much. For the last words of a failed phase or
-    /// instance.
+    /// Opens a reader for the last `bytes` bytes of output, as far as they still exist. It starts
+    /// at the frame that contains the first of them, so the caller must trim the excess. Used for
+    /// the final output of a failed phase or instance.
     pub fn open_tail(dir: &Path, bytes: u64) -> Result<Self, SpoolError> {
         let mut reader = Self::open(dir, 0);
-        // The fewest frames at the end that hold `bytes`. Each counts one byte at least, so there
-        // are no more of them than that.
+        // Track the fewest trailing frames that hold `bytes`. Each frame counts as at least one
+        // byte, which bounds their number.
         let mut tail = VecDeque::new();
         let mut kept = 0;
         while let Some(frame) = reader.next_frame()? {
@@ -273,8 +275,8 @@ impl SpoolReader {
                 self.offset = frame.next_offset;
                 return Ok(Some(frame));
             }
-            // At the end of this file. Only once it has been replaced is this its real end: frames
-            // may have come between.
+            // This is the end of the file so far. It is final only once the file has been replaced,
+            // and frames may have been added before that, so read once more.
             match fs::metadata(self.dir.join(SPOOL_FILE)) {
                 Ok(now) if now.ino() != open.inode => {}
                 _ => return Ok(None),
@@ -288,8 +290,8 @@ impl SpoolReader {
             if !self.open_file()? {
                 return Ok(None);
             }
-            // A rotated file that ends within a frame: what it still held is lost, go on with the
-            // current one.
+            // The rotated file ends within a frame. Its remainder is lost, so continue with the
+            // current file.
             if self.open.as_ref().is_some_and(|open| open.inode == ended) {
                 self.open = OpenFile::open(&self.dir.join(SPOOL_FILE))?;
                 self.count_lost();
@@ -297,15 +299,15 @@ impl SpoolReader {
         }
     }
 
-    /// Opens the file that holds `self.offset`, or the oldest there is. False where there is none
-    /// yet.
+    /// Opens the file that holds `self.offset`, or else the oldest file. Returns false if there is
+    /// no file yet.
     fn open_file(&mut self) -> Result<bool, SpoolError> {
         let current = OpenFile::open(&self.dir.join(SPOOL_FILE))?;
         self.open = match current {
             Some(current) if self.offset >= current.base => Some(current),
             current => match (OpenFile::open(&self.dir.join(ROTATED_FILE))?, current) {
-                // Rotated again between the two opens: what `current` holds is then what `spool.1`
-                // holds.
+                // The spool was rotated between the two opens, so `current` already refers to the
+                // older data.
                 (Some(rotated), Some(current)) if rotated.base >= current.base => Some(current),
                 (Some(rotated), _) => Some(rotated),
                 (None, current) => current,
@@ -430,10 +432,10 @@ mod tests {
         assert_eq!(tail(100), ["one\n", "two\n", "three\n"]);
         assert_eq!(tail(11), ["one\n", "two\n", "three\n"]);
         assert_eq!(tail(10), ["two\n", "three\n"]);
-        // One burst that is larger than what is asked for is still there.
+        // A frame that is larger than the requested tail is still returned.
         assert_eq!(tail(3), ["three\n"]);
-        // However small the frames, what is remembered of them is bounded: the last four of a
-        // thousand are found.
+        // Memory stays bounded however small the frames are: only the last four of a thousand are
+        // kept.
         for _ in 0..1000 {
             writer.append(Timestamp(1), Stream::Stdout, b"x");
         }

@@ -1,28 +1,29 @@
-//! The system calls that a confined process may make, and the filter of them. The build script
-//! includes this file, so it must not import from this crate.
+//! The system calls that a confined process may make, and the seccomp filter that enforces the
+//! list. The build script includes this file, so it must not import from this crate.
 //!
-//! Every other call fails with ENOSYS, as on an older kernel, so that programs fall back: from
-//! `clone3`, whose flags a filter cannot see, to `clone`; from `io_uring` to `epoll`. Left out on
-//! purpose: mounts, modules, keyrings, `bpf`, `perf_event_open`, `userfaultfd`, file handles,
-//! memory policies, setting clocks, and the memory and descriptors of other processes.
+//! Every other call fails with ENOSYS, as on an older kernel, so that programs fall back. For
+//! example, they fall back from `io_uring` to `epoll`, and from `clone3`, whose flags a filter
+//! cannot see, to `clone`. These are left out on purpose: mounts, modules, keyrings, `bpf`,
+//! `perf_event_open`, `userfaultfd`, file handles, memory policies, setting clocks, and the memory
+//! and descriptors of other processes.
 
 use libseccomp::{
     ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError,
 };
 
-/// Calls that are allowed with all arguments. libseccomp knows each since 2.5.2, also where an
-/// architecture lacks it.
+/// Calls that are allowed with any arguments. libseccomp 2.5.2 and later know all these names, even
+/// on architectures that lack the call.
 #[rustfmt::skip]
 const ALLOWED: &[&str] = &[
     // Reading and writing.
     "read", "readv", "pread64", "preadv", "preadv2", "write", "writev", "pwrite64", "pwritev", "pwritev2", "lseek", "sendfile",
     "splice", "tee", "vmsplice", "copy_file_range", "readahead", "fadvise64", "fallocate", "truncate", "ftruncate", "fsync",
     "fdatasync", "sync", "syncfs", "sync_file_range",
-    // Descriptors. No confined process has the terminal of whoever started it, so `ioctl` cannot
-    // type into that.
+    // Descriptors. No confined process has its parent's terminal, so `ioctl` cannot inject input
+    // there.
     "open", "openat", "openat2", "creat", "close", "close_range", "dup", "dup2", "dup3", "pipe", "pipe2", "fcntl", "flock",
     "ioctl", "memfd_create",
-    // Names and folders. Without capabilities `mknod` makes only pipes and sockets.
+    // Names and directories. Without capabilities, `mknod` creates only pipes and sockets.
     "getcwd", "chdir", "fchdir", "getdents", "getdents64", "mkdir", "mkdirat", "rmdir", "mknod", "mknodat", "link", "linkat",
     "symlink", "symlinkat", "readlink", "readlinkat", "unlink", "unlinkat", "rename", "renameat", "renameat2",
     // Attributes of files.
@@ -41,7 +42,7 @@ const ALLOWED: &[&str] = &[
     "fork", "vfork", "execve", "execveat", "exit", "exit_group", "wait4", "waitid", "getpid", "getppid", "gettid", "getpgid",
     "getpgrp", "setpgid", "getsid", "setsid", "pidfd_open", "prctl", "arch_prctl", "set_tid_address", "set_robust_list",
     "get_robust_list", "rseq", "futex", "restart_syscall", "ptrace",
-    // Scheduling and accounts.
+    // Scheduling and resource accounting.
     "sched_yield", "sched_getaffinity", "sched_setaffinity", "sched_getattr", "sched_setattr", "sched_getparam",
     "sched_setparam", "sched_getscheduler", "sched_setscheduler", "sched_get_priority_max", "sched_get_priority_min",
     "sched_rr_get_interval", "getpriority", "setpriority", "ioprio_get", "ioprio_set", "getcpu", "getrlimit", "getrusage",
@@ -69,8 +70,9 @@ const ALLOWED: &[&str] = &[
     "uname", "sysinfo", "getrandom",
 ];
 
-/// Flags of clone(2) and unshare(2) that make a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC,
-/// NEWUSER, NEWPID, NEWNET, and NEWTIME, which in clone(2) is a bit that no exit signal has.
+/// The flags of clone(2) and unshare(2) that create a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC,
+/// NEWUSER, NEWPID, NEWNET and NEWTIME. In clone(2), the NEWTIME bit is part of the exit signal,
+/// but no valid signal sets it.
 const NAMESPACE_FLAGS: [u64; 8] = [
     0x0002_0000,
     0x0200_0000,
@@ -81,19 +83,20 @@ const NAMESPACE_FLAGS: [u64; 8] = [
     0x4000_0000,
     0x80,
 ];
-/// Arguments of personality(2) that weaken nothing: Linux, 32-bit Linux, and the question for the
-/// current one.
+/// The harmless arguments of personality(2): Linux, 32-bit Linux, and the query for the current
+/// personality.
 const PERSONALITIES: [u64; 3] = [0, 8, 0xffff_ffff];
-/// Each other address family is a protocol of the kernel that few have read, loaded on demand.
+/// The allowed address families. All others are rarely audited kernel protocols that are loaded on
+/// demand.
 const SOCKET_FAMILIES: [i32; 4] = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
 /// The number of resources that setrlimit(2) knows.
 const RESOURCES: u64 = 16;
 
-/// What happens to a call whose arguments meet all conditions.
+/// The action for a system call whose arguments meet all conditions.
 #[derive(Debug, Clone)]
 pub struct Rule {
     pub name: &'static str,
-    /// The call is not made, and ends with this error; 0 is success. With `None` it is allowed.
+    /// Skips the call and returns this error, where 0 means success. `None` allows the call.
     pub errno: Option<i32>,
     pub conditions: Vec<Condition>,
 }
@@ -106,8 +109,8 @@ pub enum Condition {
     MaskedEqual { index: u32, mask: u64, value: u64 },
 }
 
-/// All rules. Those with conditions list what is allowed: the kernel ignores the upper half of many
-/// arguments, so a rule that allowed all but one value could be passed.
+/// All rules. Conditional rules list the allowed values, not the forbidden ones. The kernel ignores
+/// the upper half of many arguments, so a rule that forbids a single value could be bypassed.
 pub fn rules() -> Vec<Rule> {
     let allow = |name, conditions: &[Condition]| Rule {
         name,
@@ -135,8 +138,8 @@ pub fn rules() -> Vec<Rule> {
             allow("prlimit64", &[equal(1, resource)]),
         ]);
     }
-    // Lowering the size of core dumps to 0 would turn piped handlers on again. gpg and ssh-agent do
-    // that and stop if it fails, so it succeeds without effect.
+    // Lowering the core dump limit to 0 would turn piped handlers back on. gpg and ssh-agent do
+    // that and exit if it fails, so the call succeeds without effect.
     rules.push(allow("prlimit64", &[equal(1, core), equal(2, 0)]));
     rules.push(answer(
         "prlimit64",
@@ -148,8 +151,8 @@ pub fn rules() -> Vec<Rule> {
     rules
 }
 
-/// Adds the rules to `filter`, which [`empty_filter`] made. The `granted` calls are allowed
-/// besides, with all arguments.
+/// Adds the rules to `filter`, which must come from [`empty_filter`]. The `granted` calls are
+/// allowed in addition, with any arguments.
 pub(crate) fn add_rules(
     filter: &mut ScmpFilterContext,
     granted: &[String],
@@ -175,8 +178,8 @@ pub(crate) fn add_rules(
     })
 }
 
-/// A filter that allows nothing. It is for one architecture, so a call by the 32-bit conventions
-/// kills its thread: they are a second way into the kernel.
+/// A filter that allows nothing. It covers one architecture, so a call through the 32-bit ABI kills
+/// its thread. That ABI would be a second way into the kernel.
 pub(crate) fn empty_filter() -> Result<ScmpFilterContext, SeccompError> {
     ScmpFilterContext::new(ScmpAction::Errno(libc::ENOSYS))
 }

@@ -1,9 +1,9 @@
-//! A file system of bounded bytes and inodes, in a sparse file on a loop device. Blocking. Must not
-//! know what is written there.
+//! Volumes: file systems with limits on bytes and inodes, each in a sparse file on a loop device.
+//! Blocking.
 //!
-//! mount(8) attaches the file so that the kernel frees the device with its last mount, and finds
-//! the device again where the file is still mounted in another namespace. Removing a volume deletes
-//! one file, whatever tree is in it.
+//! mount(8) attaches the file so that the kernel frees the loop device with its last mount. It also
+//! reuses the device if the file is still mounted in another namespace. Removing a volume deletes a
+//! single file, however large the tree inside is.
 
 use std::{
     fs::{self, File},
@@ -22,38 +22,38 @@ use nix::{
 use crate::shim::{ContainerSpec, DEFAULT_PATH};
 use swell_system::files::{FileError, failed};
 
-/// Bytes of a block. A volume has one inode for each at most.
+/// The block size in bytes. A volume has at most one inode for each block.
 const BLOCK_BYTES: u64 = 4096;
-/// ext4 without journal, backups and room to grow, and with tables that are written when they are
-/// used: 120 KiB to make.
+/// The ext4 features: no journal, no backup superblocks, no room to grow, and lazily initialized
+/// tables. Creating the file system writes 120 KiB.
 const FEATURES: &str = "none,extent,flex_bg,sparse_super,sparse_super2,uninit_bg,dir_index,dir_nlink,filetype,large_file,huge_file,extra_isize,ext_attr";
-/// Without barriers: nothing in a volume is used after a power cut.
+/// The mount options. Barriers are off, because a volume is never used after a power loss.
 const MOUNT_OPTIONS: &str = "loop,nosuid,nodev,noatime,nobarrier,noinit_itable,errors=remount-ro";
 /// The kernel reserves space for 2 MiB at a time, so a write may fail while that much is free.
 const FULL_BELOW_BYTES: u64 = 3 << 20;
-/// The first id of all volumes, and how many ranges follow: above what useradd and systemd hand
-/// out, and below 2^31.
+/// The first user id that is used for volumes. The id ranges from here on are above those that
+/// useradd and systemd assign, and below 2^31.
 const FIRST_ID: u32 = 0x7800_0000;
 const ID_RANGES: u64 = 2000;
 
-/// A volume, by the folder at which it is mounted. Its file lies beside that folder. Holding it
-/// keeps nothing alive.
+/// A volume, identified by its mount point. Its image file is next to that directory. This value
+/// does not own the volume.
 #[derive(Debug, Clone)]
 pub struct Volume {
     folder: PathBuf,
 }
 
-/// The bound of a volume that was reached.
+/// The limit that a volume has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exhausted {
-    /// Its size, of so many bytes.
+    /// The size limit, in bytes.
     Bytes(u64),
-    /// Its inodes, of which it has so many.
+    /// The limit on the number of inodes.
     Inodes(u64),
 }
 
 impl Volume {
-    /// Names the volume at `folder`; creates nothing.
+    /// Refers to the volume at `folder`, without creating it.
     pub fn at(folder: PathBuf) -> Self {
         Self { folder }
     }
@@ -62,9 +62,9 @@ impl Volume {
         self.folder.with_extension("img")
     }
 
-    /// Makes it empty and mounts it on its folder, which must exist. It takes at most `bytes` of
-    /// the disk below, its own tables included, and has about `inodes`: fewer where it is too small
-    /// for them.
+    /// Creates an empty volume and mounts it on its directory, which must exist. It uses at most
+    /// `bytes` of the underlying disk, including metadata. It has about `inodes` inodes, or fewer
+    /// if it is too small for that many.
     pub fn create(&self, bytes: u64, inodes: u64) -> Result<(), FileError> {
         let image = self.image();
         let file = File::options().write(true).create_new(true).mode(0o600).open(&image);
@@ -80,7 +80,7 @@ impl Volume {
         self.mount()
     }
 
-    /// Mounts it, unless it is mounted here already.
+    /// Mounts the volume, unless it is already mounted here.
     pub fn mount(&self) -> Result<(), FileError> {
         if self.device().is_some() {
             return Ok(());
@@ -92,16 +92,16 @@ impl Volume {
         .map_err(failed("mount", &image))
     }
 
-    /// The device that is mounted on its folder, if one is.
+    /// The device that is mounted on the volume's directory, if any.
     fn device(&self) -> Option<u64> {
         let device_of = |path: &Path| fs::symlink_metadata(path).ok().map(|found| found.dev());
         let (own, above) = (device_of(&self.folder)?, device_of(self.folder.parent()?)?);
         (own != above).then_some(own)
     }
 
-    /// A [`ContainerSpec::id_base`], whose user and group ids no other volume of this machine has
-    /// while this one is mounted. They follow from the number of its loop device, so runners need
-    /// not know of each other.
+    /// A [`ContainerSpec::id_base`] whose user and group ids no other volume on this machine uses
+    /// while this one is mounted. It is derived from the number of the loop device, so runners need
+    /// not coordinate.
     pub fn id_base(&self) -> Result<u32, FileError> {
         let number = self.device().map(minor).filter(|number| *number < ID_RANGES);
         let error =
@@ -112,9 +112,9 @@ impl Volume {
             + number as u32 * (ContainerSpec::HOST_USER + ContainerSpec::ID_COUNT))
     }
 
-    /// The bound that made a writer fail, whose last words were `output`. Those count too, because
-    /// the space of a file that was deleted or never had a name is free again by now. `None` also
-    /// where the volume is not mounted.
+    /// The limit that made a writer fail, if any. The writer's final `output` is checked too,
+    /// because the space of deleted or unnamed files has been freed by now. Returns `None` if the
+    /// volume is not mounted.
     pub fn exhausted(&self, output: &str) -> Option<Exhausted> {
         self.device()?;
         let space = statvfs(&self.folder).ok()?;
@@ -126,8 +126,8 @@ impl Volume {
         (is_full || was_full).then_some(Exhausted::Bytes(self.image().metadata().ok()?.len()))
     }
 
-    /// Fails if something that was written to it is lost, as when the disk below was full. Writers
-    /// are not told of that.
+    /// Fails if writes to the volume were lost, for example because the underlying disk was full.
+    /// The writers themselves get no error in that case.
     pub fn check_writes(&self) -> Result<(), FileError> {
         if self.device().is_none() {
             return Ok(());
@@ -137,8 +137,8 @@ impl Volume {
             .map_err(failed("write", &self.image()))
     }
 
-    /// Unmounts it and deletes its file. The caller removes its folder, which ends the mounts that
-    /// other namespaces copied.
+    /// Unmounts the volume and deletes its image file. The caller removes the directory, which also
+    /// detaches copies of the mount in other namespaces.
     pub fn remove(&self) -> Result<(), FileError> {
         if self.device().is_some() {
             let flags = MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW;
@@ -151,7 +151,7 @@ impl Volume {
     }
 }
 
-/// Checks that this machine has what volumes are made with. The error says what is missing.
+/// Checks that this machine has the tools to create volumes. The error says what is missing.
 pub fn probe() -> Result<(), String> {
     File::open("/dev/loop-control").map_err(|error| format!("/dev/loop-control: {error}"))?;
     let is_installed =
@@ -162,8 +162,8 @@ pub fn probe() -> Result<(), String> {
         .map_or(Ok(()), |name| Err(format!("{name} is not installed")))
 }
 
-/// Gives this process mounts of its own: its volumes are then unmounted when it and its shims have
-/// ended, however they end. Call it before any thread exists.
+/// Gives this process its own mount namespace. Its volumes are then unmounted once it and its shims
+/// have exited, even after a crash. Call it before any thread exists.
 pub fn keep_mounts_to_this_process() -> nix::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     let none: Option<&str> = None;

@@ -1,5 +1,5 @@
-//! The cluster's CA: makes it, replaces it, and signs with it. Knows nothing of who deserves a
-//! certificate.
+//! The cluster's CA: creates it, replaces it, and signs certificates with it. The caller decides
+//! who may have a certificate.
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -20,15 +20,16 @@ use crate::{certificate::PublicKey, error::IdentityError, seal::SealKey, tokens:
 
 const SEALED_AS: &str = "key of the certificate authority";
 
-/// Time by which the clock of a client that compares dates may be behind.
+/// Allowed clock lag of a client that checks certificate dates.
 const CLOCK_SKEW: Duration = Duration::hours(1);
 
-/// The dates of certificates lie between 2001 and 3870 whatever the clock says, and so within those
-/// of the CA. In seconds since 1970.
+/// The lower bound for a certificate's issue time, in seconds since 1970. Whatever the clock says,
+/// the time is clamped to the years 2001 to 3870, so that it lies within the CA's validity.
 const EARLIEST: u64 = 1_000_000_000;
 const LATEST: u64 = 60_000_000_000;
 
-/// Makes a CA. The one `before` signs it, so that whoever trusts that one can verify it.
+/// Creates a CA. The previous CA `before` signs it, so that clients that trust the previous one can
+/// verify the new one.
 pub(crate) fn create(
     seal_key: &SealKey,
     before: Option<&Authority>,
@@ -63,8 +64,8 @@ pub(crate) fn create(
     })
 }
 
-/// Certifies `key`, without addresses of servers. `hosts`: the names and addresses by which a
-/// server is reached.
+/// Issues a certificate for `key`. The returned credentials list no server addresses. `hosts` are
+/// the names and addresses at which a server is reached.
 pub(crate) fn certify(
     authority: &Authority,
     seal_key: &SealKey,

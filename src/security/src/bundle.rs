@@ -1,5 +1,5 @@
-//! An unpacked bundle of `cargo xtask dist`: files, their hashes in `SHA256SUMS`, and a signature
-//! of that list by Ed25519. Blocking. Knows nothing of what the files are.
+//! Verifies an unpacked bundle from `cargo xtask dist`. A bundle consists of files, their hashes in
+//! `SHA256SUMS`, and an Ed25519 signature of that list. Blocking.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ use rustls::pki_types::{SubjectPublicKeyInfoDer, pem::PemObject as _};
 use swell_model::digest::Digest;
 use swell_system::files::{FileError, failed};
 
-/// The bytes before the key in the DER of every public key of Ed25519 (RFC 8410).
+/// The bytes that precede the key in the DER encoding of every Ed25519 public key (RFC 8410).
 pub(crate) const ED25519_PREFIX: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -65,7 +65,7 @@ impl SignedFiles {
     }
 }
 
-/// The bytes of a public key of Ed25519.
+/// Extracts the raw bytes of an Ed25519 public key from PEM.
 pub(crate) fn key_in_pem(pem: &[u8]) -> Option<Vec<u8>> {
     SubjectPublicKeyInfoDer::from_pem_slice(pem)
         .ok()?
@@ -73,7 +73,7 @@ pub(crate) fn key_in_pem(pem: &[u8]) -> Option<Vec<u8>> {
         .map(<[u8]>::to_vec)
 }
 
-/// A pipe or a device would never end.
+/// Opens only a regular file, because reading a pipe or a device might never end.
 fn open(path: &Path) -> io::Result<File> {
     if fs::metadata(path)?.is_file() {
         File::open(path)

@@ -1,5 +1,4 @@
-//! Reads certificates, which anybody may have written, and checks those of servers. Knows nothing
-//! of state.
+//! Parses untrusted certificates, and verifies the certificates of servers.
 
 use std::time::Duration;
 
@@ -24,13 +23,13 @@ use crate::error::IdentityError;
 pub struct PublicKey {
     /// The encoded `SubjectPublicKeyInfo` in DER.
     pub(crate) der: Vec<u8>,
-    /// The hash by which state knows it.
+    /// The hash that identifies the key in the replicated state.
     pub hash: Digest,
 }
 
 impl PublicKey {
-    /// Reads the key with the parser that the handshake used, so that no certificate shows another
-    /// key to each.
+    /// Reads the key with the same parser that the handshake used, so that a certificate cannot
+    /// show different keys to different parsers.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         Ok(Self::new(ParsedCertificate::try_from(certificate)?.subject_public_key_info().to_vec()))
     }
@@ -46,8 +45,8 @@ impl PublicKey {
         Self { hash: Digest::of(&der), der }
     }
 
-    /// Whether the CA certifies keys of this kind: P-256 only, so that no joiner chooses a weak or
-    /// a costly one.
+    /// Whether the CA certifies keys of this kind. Only P-256 is accepted, so that a joining
+    /// machine cannot choose a weak or an expensive key.
     pub fn is_certifiable(&self) -> bool {
         use rcgen::PublicKeyData as _;
         rcgen::SubjectPublicKeyInfo::from_der(&self.der)
@@ -55,7 +54,8 @@ impl PublicKey {
     }
 }
 
-/// The subject of a certificate, whoever signed it. None if it is not in the form of ours.
+/// Reads a certificate's subject without checking its signature. `None` if the subject is not in
+/// Groundswell's format.
 pub fn claims(certificate: &CertificateDer<'_>) -> Option<Claims> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     let subject = parsed.subject();
@@ -91,7 +91,7 @@ pub(crate) fn verify_server(
         parsed.validity().not_before.timestamp().unsigned_abs(),
     ));
     let algorithms = default_provider().signature_verification_algorithms.all;
-    // Demands the usage `serverAuth`, which the CA gives to servers only.
+    // This requires the usage `serverAuth`, which the CA gives only to servers.
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(leaf)?,
         &roots,

@@ -16,7 +16,7 @@ pub enum IdentityError {
     File(#[from] FileError),
     #[error(transparent)]
     Secret(#[from] TokensError),
-    #[error("`{}` is missing or damaged; remove its folder and join again with a token from `swell cluster token`", .0.display())]
+    #[error("`{}` is missing or damaged; remove its directory and join again with a token from `swell cluster token`", .0.display())]
     Damaged(PathBuf),
     #[error("failed to make a key or a certificate: {0}")]
     Certify(#[from] rcgen::Error),
@@ -25,7 +25,7 @@ pub enum IdentityError {
     #[error("the certificate is not one of Groundswell")]
     Foreign,
     #[error(
-        "the data folder has an identity of the role {0}; give the server a folder of its own with --data"
+        "the data directory has an identity of the role {0}; give the server a directory of its own with --data"
     )]
     NoServer(Role),
     #[error(

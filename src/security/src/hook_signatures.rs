@@ -1,12 +1,13 @@
-//! Verifies the deliveries of forges, in constant time. SHA-1 is never accepted. Knows nothing of
-//! what they say.
+//! Verifies the signatures of webhook deliveries from forges, in constant time. SHA-1 is never
+//! accepted.
 
 use aws_lc_rs::{constant_time, hmac};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use swell_model::{digest::Digest, trigger::Provider, units::Timestamp};
 
-/// The most by which a signed time may differ from this server's, as Standard Webhooks suggests.
+/// Maximum difference between a signed timestamp and this server's clock, as Standard Webhooks
+/// suggests.
 const TOLERANCE_SECS: u64 = 300;
 
 /// Whether the sender of `body` knows `secret`. `header` returns the value of a header by its name
@@ -18,7 +19,7 @@ pub fn verify<'h>(
     secret: &[u8],
     now: Timestamp,
 ) -> bool {
-    // A file ends with a line break, the field of a form does not.
+    // Trim the secret: a file usually ends with a line break, but the forge's form field does not.
     let secret = secret.trim_ascii_end();
     let prefixed = |name: &str| header(name)?.strip_prefix("sha256=");
     let signature = match provider {
@@ -28,7 +29,7 @@ pub fn verify<'h>(
         {
             return verify_standard(&header, body, secret, now) == Some(true);
         }
-        // By digests, so that the time does not tell the length.
+        // Compare digests, so that the timing does not reveal the secret's length.
         Provider::Gitlab => {
             return header("x-gitlab-token").is_some_and(|token| {
                 are_equal(&Digest::of(token.as_bytes()).0, &Digest::of(secret).0)
@@ -48,7 +49,8 @@ pub fn verify<'h>(
         .is_some_and(|given| are_equal(&given, hmac_sha256(secret, &[body]).as_ref()))
 }
 
-/// Standard Webhooks. The header has several signatures while a secret is replaced.
+/// Verifies a Standard Webhooks signature. The header holds several signatures while a secret is
+/// being rotated.
 fn verify_standard<'h>(
     header: impl Fn(&str) -> Option<&'h str>,
     body: &[u8],
@@ -66,7 +68,7 @@ fn verify_standard<'h>(
     Some(is_fresh && given.any(|given| are_equal(&given, expected.as_ref())))
 }
 
-/// Signs the message that `parts` make together.
+/// Computes the HMAC-SHA256 of the concatenated `parts`.
 pub fn hmac_sha256(key: &[u8], parts: &[&[u8]]) -> impl AsRef<[u8]> + use<> {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     parts.iter().for_each(|part| context.update(part));

@@ -1,5 +1,5 @@
-//! A machine's key and certificate, in `DATA/identity/`. The key never changes; a new certificate
-//! holds from the next handshake on. Knows nothing of how one is asked for.
+//! A machine's key and certificate, stored in `DATA/identity/`. The key never changes. A renewed
+//! certificate takes effect with the next handshake.
 
 use std::{
     fmt,
@@ -44,13 +44,13 @@ const AUTHORITY_FILE: &str = "ca.pem";
 /// The key of a machine, with which it joins.
 pub struct MachineKey {
     pair: KeyPair,
-    /// The data folder. None if nothing is saved.
+    /// The data directory. `None` if nothing is saved.
     data: Option<PathBuf>,
 }
 
 impl MachineKey {
-    /// Reads the key in the data folder, or makes and saves one: a join whose answer was lost is
-    /// repeated with the same key. Blocking.
+    /// Reads the key from the data directory, or creates and saves one. Saving it first lets a join
+    /// whose answer was lost be retried with the same key. Blocking.
     pub fn open(data: &Path) -> Result<Self, IdentityError> {
         if let Some(key) = Self::load(data)? {
             return Ok(key);
@@ -60,7 +60,8 @@ impl MachineKey {
         Ok(key)
     }
 
-    /// Makes a key that ends with the process, as does its identity.
+    /// Creates a key that is never saved, so that it and its identity last only as long as the
+    /// process.
     pub fn in_memory() -> Result<Self, IdentityError> {
         Ok(Self { pair: KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?, data: None })
     }
@@ -76,7 +77,7 @@ impl MachineKey {
         }))
     }
 
-    /// Saves the answer to the join, a server's seal key included. Blocking.
+    /// Saves the answer to the join, including the seal key if this machine is a server. Blocking.
     pub fn joined(self, answer: JoinAnswer) -> Result<Identity, IdentityError> {
         if let Some((seal_key, data)) = answer.seal_key.map(Zeroizing::new).zip(self.data.as_ref())
         {
@@ -99,7 +100,7 @@ impl MachineKey {
         }))
     }
 
-    /// Fails if the first certificate is that of another key.
+    /// Pairs this key with `chain`. Fails if the first certificate belongs to another key.
     fn with_chain(
         &self,
         chain: Vec<CertificateDer<'static>>,
@@ -134,7 +135,7 @@ impl MachineKey {
 #[derive(Serialize, Deserialize)]
 struct Saved {
     credentials: Credentials,
-    /// By the clock of this machine.
+    /// The time at which the credentials arrived, by this machine's clock.
     received_at: Timestamp,
 }
 
@@ -151,7 +152,8 @@ struct Current {
     certified: Arc<CertifiedKey>,
 }
 
-/// A machine that has joined. Clones, and the TLS configurations made of them, follow its renewals.
+/// The identity of a machine that has joined. Renewals also apply to its clones, and to TLS
+/// configurations built from them.
 #[derive(Clone)]
 pub struct Identity(Arc<Shared>);
 
@@ -170,7 +172,7 @@ impl Identity {
         }))
     }
 
-    /// Reads the identity in a data folder. None if the machine has not joined. Blocking.
+    /// Reads the identity from a data directory. `None` if the machine has not joined. Blocking.
     pub fn load(data: &Path) -> Result<Option<Self>, IdentityError> {
         let Some(text) = read(data, CREDENTIALS_FILE)? else { return Ok(None) };
         let key = MachineKey::load(data)?.ok_or_else(|| damaged(data, KEY_FILE))?;
@@ -178,33 +180,33 @@ impl Identity {
         Ok(Some(Self::new(key, current.ok_or_else(|| damaged(data, CREDENTIALS_FILE))?)))
     }
 
-    /// The subject of its certificate.
+    /// The subject of the machine's certificate.
     pub fn claims(&self) -> Claims {
         self.0.current.load().claims.clone()
     }
 
-    /// The key by whose hash state knows it.
+    /// The public key, whose hash identifies the machine in the replicated state.
     pub fn public_key(&self) -> PublicKey {
         self.0.key.public()
     }
 
-    /// The hash of the CA that it trusts.
+    /// The hash of the CA that the machine trusts.
     pub fn authority(&self) -> Digest {
         self.0.current.load().authority
     }
 
-    /// Its certificate, its CA and the servers, as it last received them.
+    /// The machine's certificate, its CA and the server addresses, as last received.
     pub fn credentials(&self) -> Credentials {
         self.0.current.load().saved.credentials.clone()
     }
 
-    /// Whether its certificate is a day old.
+    /// Whether the certificate is a day old and should be renewed.
     pub fn is_renewal_due(&self) -> bool {
         is_renewal_due(self.0.current.load().saved.received_at, Timestamp(unix_ms()))
     }
 
-    /// Uses `credentials` from now on, also if they cannot be saved: a full disk locks nobody out.
-    /// Blocking.
+    /// Uses `credentials` from now on, even if they cannot be saved, so that a full disk does not
+    /// lock the machine out. Blocking.
     pub fn renewed(&self, credentials: Credentials) -> Result<(), IdentityError> {
         let current = Arc::new(self.0.key.parse(Saved::now(credentials))?);
         let _saving = self.0.saving.lock().unwrap_or_else(PoisonError::into_inner);
@@ -212,7 +214,8 @@ impl Identity {
         self.0.key.save(&current.saved)
     }
 
-    /// TLS for the API of the cluster's servers, at whatever address.
+    /// The TLS configuration for the API of the cluster's servers. It accepts a server at any
+    /// address.
     pub fn client_config(&self) -> ClientConfig {
         connecting(self.clone(), |builder| {
             builder.with_client_cert_resolver(Arc::new(self.clone()))

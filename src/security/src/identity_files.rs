@@ -1,4 +1,4 @@
-//! The files in `DATA/identity/`, which only their owner reads. Knows nothing of what they hold.
+//! Reads and writes the files in `DATA/identity/`, which only their owner can read.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ pub(crate) fn folder(data: &Path) -> PathBuf {
     data.join("identity")
 }
 
-/// None if there is no such file.
+/// Reads a file. `None` if it does not exist.
 pub(crate) fn read(data: &Path, name: &str) -> Result<Option<Zeroizing<String>>, IdentityError> {
     Ok(tokens::read(&folder(data).join(name))?.map(Zeroizing::new))
 }

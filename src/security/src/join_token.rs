@@ -1,4 +1,4 @@
-//! The text of a join token: `SECRET.HASH@HOST:PORT,HOST:PORT`. Knows nothing of what it allows.
+//! The text format of a join token: `SECRET.HASH@HOST:PORT,HOST:PORT`.
 
 use std::{fmt, str::FromStr};
 
@@ -6,8 +6,8 @@ use swell_model::digest::Digest;
 
 use crate::error::IdentityError;
 
-/// All that a machine needs to find a cluster, to recognize it and to be let in. `Display` writes
-/// the secret, `Debug` does not.
+/// Everything that a machine needs to find a cluster, verify it and be admitted. `Display` writes
+/// the secret, and `Debug` does not.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     pub secret: String,

@@ -1,6 +1,6 @@
-//! Proofs of identity: API tokens, the cluster's CA, the keys and certificates of machines, and TLS
-//! with them; the seal key, and signatures of bundles, provenance and webhooks. Knows nothing of
-//! what they allow.
+//! Authentication and cryptography: API tokens, the cluster's CA, the keys and certificates of
+//! machines, TLS, the seal key, and signatures of bundles, provenance and webhooks. Authorization
+//! is not part of this crate.
 
 mod authority;
 pub mod bundle;

@@ -1,6 +1,6 @@
-//! The key by which agents recognize each other. No authority signs it: an agent names its hash in
-//! its session, and the servers pass that on. It is not the machine's key, so it opens nothing at
-//! the servers. Knows nothing of who may have what.
+//! The key with which agents authenticate each other. No CA signs it. An agent announces the key's
+//! hash in its session, and the servers pass the hash on to other agents. The key is separate from
+//! the machine's key, so it gives no access to the servers.
 
 use std::{path::Path, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::{
 
 const KEY_FILE: &str = "peer-key.pem";
 
-/// An agent's key toward other agents. Cheap to clone.
+/// An agent's key for connections with other agents. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerKey {
     hash: Digest,
@@ -31,9 +31,9 @@ pub struct PeerKey {
 }
 
 impl PeerKey {
-    /// Reads the key in the data folder, or makes a new one. Blocking.
+    /// Reads the key from the data directory, or creates a new one. Blocking.
     ///
-    /// A key that is damaged or cannot be saved is no error, since the next session announces
+    /// A key that is damaged or cannot be saved is not an error, because the next session announces
     /// whichever key the agent has.
     pub fn open(data: &Path) -> Result<Self, IdentityError> {
         let saved =
@@ -62,12 +62,13 @@ impl PeerKey {
         self.hash
     }
 
-    /// TLS of the peer port. Every client must prove a key, which the caller then looks up.
+    /// The TLS configuration of the peer port. Every client must prove a key, which the caller then
+    /// looks up.
     pub fn server_config(&self) -> ServerConfig {
         accepting(self.certificate.clone(), true)
     }
 
-    /// TLS toward the one agent whose key has the hash `peer`.
+    /// The TLS configuration for connecting to the agent whose key has the hash `peer`.
     pub fn client_config(&self, peer: Digest) -> ClientConfig {
         connecting(PinnedKey(peer), |builder| {
             builder.with_client_cert_resolver(self.certificate.clone())

@@ -1,5 +1,4 @@
-//! Signs statements of in-toto in DSSE envelopes with Ed25519, and verifies them. Knows nothing of
-//! what they state.
+//! Signs in-toto statements in DSSE envelopes with Ed25519, and verifies them.
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -18,7 +17,7 @@ const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
 /// The largest envelope, in bytes.
 pub const ENVELOPE_BYTES_MAX: u64 = 1 << 20;
 
-/// Why an envelope proves nothing.
+/// Why an envelope could not be verified.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
     #[error("the key is no public Ed25519 key in PEM")]
@@ -34,7 +33,7 @@ pub enum EnvelopeError {
 struct Envelope {
     payload_type: String,
     payload: String,
-    /// Exactly one, which bounds the work.
+    /// Exactly one signature, which bounds the work of verifying.
     signatures: [Signature; 1],
 }
 
@@ -43,12 +42,12 @@ struct Signature {
     sig: String,
 }
 
-/// The cluster's signing key. It follows from the seal key, so every server and every backup has
+/// The cluster's signing key. It is derived from the seal key, so every server and every backup has
 /// it.
 pub struct SigningKey(Ed25519KeyPair);
 
 impl SigningKey {
-    /// Derives it from the seal key.
+    /// Derives the signing key from the seal key.
     pub fn of(seal_key: &SealKey) -> Result<Self, IdentityError> {
         let seed = seal_key.derive("key that signs provenance");
         Ed25519KeyPair::from_seed_unchecked(&seed).map(Self).map_err(|_| IdentityError::SealKey)

@@ -1,6 +1,6 @@
-//! The server that runs on a data folder. It says there where it listens, and holds a lock that
-//! ends with its process, however that ends: a client on the same machine gives the folder's token
-//! to that server, and never to whoever took over its port.
+//! Finds the server that is running on a data directory. The server writes its address to a file
+//! there, and holds a lock on the file until its process exits. A local client therefore sends the
+//! directory's token only to that server, and never to another process that took over its port.
 
 use std::{fs, io, io::Write as _, net::SocketAddr, os::unix::fs::OpenOptionsExt as _, path::Path};
 
@@ -9,13 +9,14 @@ use nix::{
     fcntl::{FcntlArg, fcntl},
 };
 
-/// The file in a data folder that says where its server listens.
+/// The file in a data directory that holds its server's address.
 const FILE: &str = "addr";
 
-/// Says in `folder` that its server listens at `listen`, for as long as what is returned lives.
+/// Records in `folder` that its server listens at `listen`. The record is valid until the returned
+/// value is dropped.
 ///
 /// # Errors
-/// When the file cannot be written, or another server is using the folder.
+/// When the file cannot be written, or another server is using the directory.
 pub fn announce(folder: &Path, listen: SocketAddr) -> io::Result<impl Send + use<>> {
     let is_any = listen.ip().is_unspecified();
     let here = if is_any { SocketAddr::from(([127, 0, 0, 1], listen.port())) } else { listen };
@@ -27,7 +28,7 @@ pub fn announce(folder: &Path, listen: SocketAddr) -> io::Result<impl Send + use
         .open(folder.join(FILE))?;
     fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())).map_err(|errno| match errno {
         Errno::EAGAIN | Errno::EACCES => io::Error::other(
-            "another server is using this folder; stop it, or name another with --data",
+            "another server is using this directory; stop it, or name another with --data",
         ),
         errno => errno.into(),
     })?;
@@ -36,7 +37,8 @@ pub fn announce(folder: &Path, listen: SocketAddr) -> io::Result<impl Send + use
     Ok(file)
 }
 
-/// The URL of the server that is running on `folder`, if there is one and this user may know.
+/// The URL of the server that is running on `folder`, if there is one and this user can read its
+/// address.
 pub fn url(folder: &Path) -> Option<String> {
     let file = fs::File::open(folder.join(FILE)).ok()?;
     let says = io::read_to_string(&file).ok()?;
@@ -46,8 +48,8 @@ pub fn url(folder: &Path) -> Option<String> {
     is_running.then(|| says.trim().to_owned())
 }
 
-/// A lock of the open file description, as `fcntl(2)` has it: it can be asked about without being
-/// taken, so that a client that looks never stands in the way of a server that starts.
+/// An open file description lock on the whole file (`fcntl(2)`). Such a lock can be tested without
+/// taking it, so a client's check never blocks a starting server.
 fn whole_file() -> libc::flock {
     libc::flock {
         l_type: libc::F_WRLCK as _,

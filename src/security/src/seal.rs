@@ -1,5 +1,5 @@
-//! The seal key, which every server has and state does not: it encrypts the secrets in state. A
-//! target has a key of the same kind for the secrets on its disk. Knows nothing of what they are.
+//! The seal key, which encrypts the secrets in the replicated state. Every server has the key, but
+//! it is not part of that state. A target has a key of the same kind for the secrets on its disk.
 
 use std::{
     path::Path,
@@ -38,18 +38,18 @@ impl SealKey {
         Ok(Self(key))
     }
 
-    /// The key itself, for a server that joins or an encrypted backup.
+    /// The raw key in hexadecimal, for a joining server or an encrypted backup.
     pub fn to_hex(&self) -> String {
         hex::encode(self.0.as_slice())
     }
 
-    /// Reads the key of the server whose data folder is `data`. Blocking.
+    /// Reads the key of the server whose data directory is `data`. Blocking.
     pub fn load(data: &Path) -> Result<Self, IdentityError> {
         Self::from_hex(&identity_files::read(data, FILE)?.ok_or(IdentityError::SealKey)?)
     }
 
-    /// Reads the key of the target whose data folder is `data`. Makes one where it is missing or
-    /// damaged. Blocking.
+    /// Reads the key of the target whose data directory is `data`. Creates a new key if it is
+    /// missing or damaged. Blocking.
     pub fn of_host(data: &Path) -> Result<Self, IdentityError> {
         static MAKING: Mutex<()> = Mutex::new(());
         let _one_at_a_time = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,7 +92,7 @@ impl SealKey {
         Ok(Zeroizing::new(opened.map_err(|_| IdentityError::SealKey)?.to_vec()))
     }
 
-    /// Encrypts `secret` with a new key, and puts that key before it, sealed with this one.
+    /// Encrypts `secret` with a fresh key, and prepends that key sealed with this one.
     pub fn seal_envelope(&self, purpose: &str, secret: &[u8]) -> Result<Vec<u8>, IdentityError> {
         let own = Self::generate()?;
         Ok([self.seal(purpose, own.0.as_slice())?, own.seal(purpose, secret)?].concat())
@@ -111,15 +111,15 @@ impl SealKey {
         Self(Zeroizing::new(own)).open(purpose, sealed)
     }
 
-    /// Turns the digest of a secret into one against which nobody without this key can test
-    /// guesses.
+    /// Turns the digest of a secret into a keyed digest, so that nobody can test guesses against it
+    /// without this key.
     pub fn blind(&self, digest: Digest) -> Digest {
         Digest::of(
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), &digest.0).as_ref(),
         )
     }
 
-    /// Derives 32 bytes for `purpose` alone, from which this key cannot be learned.
+    /// Derives 32 bytes that are specific to `purpose` and do not reveal this key.
     pub(crate) fn derive(&self, purpose: &str) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), purpose.as_bytes())

@@ -1,5 +1,5 @@
-//! The identity of a server, which also has the seal key and so signs for the cluster, its own
-//! certificates included. Knows nothing of consensus.
+//! The identity of a server. A server also has the seal key, so it can sign certificates for the
+//! cluster, including its own.
 
 use std::{
     fmt,
@@ -20,14 +20,16 @@ use crate::{
     tls::{Trust, accepting, connecting},
 };
 
-/// The first CA, from which the first server records it in state.
+/// The file with the cluster's first CA. The first server records the CA in the replicated state
+/// from this file.
 const FOUNDING_FILE: &str = "first-ca.json";
 
-/// A server that was founded, restored or has joined.
+/// The identity of a server that has founded a cluster, was restored, or has joined.
 #[derive(Clone)]
 pub struct ServerIdentity {
     pub id: u64,
-    /// Servers speak only to those with the same. Joiners inherit it.
+    /// The cluster's generation. Servers only talk to servers of the same generation, and joining
+    /// servers inherit it.
     pub generation: u64,
     pub identity: Identity,
     pub seal_key: SealKey,
@@ -43,8 +45,8 @@ impl ServerIdentity {
         Self::certify_offline(data, &first, seal_key, id, 1)
     }
 
-    /// Makes `data` the folder of server `id` in `generation`, after a restore or recovery. Keeps a
-    /// key that is there. Blocking.
+    /// Sets up `data` as the data directory of server `id` in `generation`, after a restore or
+    /// recovery. An existing key is kept. Blocking.
     pub fn certify_offline(
         data: &Path,
         authority: &Authority,
@@ -64,8 +66,8 @@ impl ServerIdentity {
         Ok(Self { id, generation, identity, seal_key, data: data.to_owned() })
     }
 
-    /// Reads the identity in a server's data folder. None if it has neither founded nor joined a
-    /// cluster. Blocking.
+    /// Reads the identity from a server's data directory. `None` if the server has neither founded
+    /// nor joined a cluster. Blocking.
     pub fn load(data: &Path) -> Result<Option<Self>, IdentityError> {
         let Some(identity) = Identity::load(data)? else { return Ok(None) };
         let claims = identity.claims();
@@ -86,7 +88,7 @@ impl ServerIdentity {
             .transpose()
     }
 
-    /// Makes the CA that takes the place of `present`.
+    /// Creates the CA that replaces `present`.
     pub fn next_authority(&self, present: &Authority) -> Result<Authority, IdentityError> {
         authority::create(&self.seal_key, Some(present))
     }
@@ -101,7 +103,7 @@ impl ServerIdentity {
         authority::certify(authority, &self.seal_key, key, claims, &[])
     }
 
-    /// Certifies this server anew, as reached by the names and addresses `hosts`. Needs no other
+    /// Renews this server's own certificate for the names and addresses `hosts`. Needs no other
     /// server. Blocking.
     pub fn renew(&self, authority: &Authority, hosts: &[String]) -> Result<(), IdentityError> {
         let own = authority::certify(
@@ -114,15 +116,17 @@ impl ServerIdentity {
         self.identity.renewed(Credentials { servers: self.identity.credentials().servers, ..own })
     }
 
-    /// Whether `chain` is a server's from the CA that this one trusts, or from a successor.
+    /// Whether `chain` is a server's certificate chain from the CA that this server trusts, or from
+    /// a successor of that CA.
     pub fn is_signed(&self, chain: &[CertificateDer<'_>]) -> bool {
         chain
             .split_first()
             .is_some_and(|(leaf, issuers)| self.identity.check(leaf, issuers).is_ok())
     }
 
-    /// TLS for both sides of the peer port. It proves only that the other side has the key of its
-    /// certificate: the caller must judge that certificate before it sends or reads a byte.
+    /// The TLS configurations for both sides of the peer port. The handshake proves only that the
+    /// other side has its certificate's key. The caller must verify that certificate before it
+    /// sends or reads a byte.
     pub fn peer_configs(&self) -> (ServerConfig, ClientConfig) {
         let own = Arc::new(self.identity.clone());
         (

@@ -1,5 +1,5 @@
-//! The certificates with which gateways serve users' HTTPS. They come from outside the cluster,
-//! unlike those of its machines.
+//! The certificates with which gateways serve HTTPS to users. Unlike the certificates of machines,
+//! they come from outside the cluster.
 
 use std::sync::Arc;
 
@@ -34,14 +34,15 @@ pub enum SiteError {
 #[derive(Debug, Clone)]
 pub struct SiteCertificate {
     pub key: Arc<CertifiedKey>,
-    /// The host names that it is for, in lower case. A wildcard begins with `*.`.
+    /// The host names that the certificate covers, in lower case. A wildcard begins with `*.`.
     pub names: Vec<String>,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
 }
 
 impl SiteCertificate {
-    /// Reads two texts in PEM, which may be the same one. Dates and issuers are not checked.
+    /// Parses a chain and a key from PEM. Both may be the same text. Dates and issuers are not
+    /// checked.
     pub fn parse(chain: &str, key: &str) -> Result<Self, SiteError> {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes())
             .collect::<Result<Vec<_>, _>>()

@@ -1,4 +1,4 @@
-//! Real handshakes between identities, in memory.
+//! Tests that run real TLS handshakes between identities, in memory.
 
 use std::{fs, sync::Arc};
 
@@ -38,7 +38,7 @@ fn agent(server: &ServerIdentity, authority: &Authority, key: MachineKey) -> Ide
     key.joined(JoinAnswer { credentials, seal_key: None }).unwrap()
 }
 
-/// The key that the client proved.
+/// Runs a handshake, and returns the key that the client proved.
 fn handshake(
     client: &ClientConfig,
     server: impl ResolvesServerCert + 'static,

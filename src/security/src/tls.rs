@@ -1,6 +1,5 @@
-//! TLS 1.3 for both ports and their clients. A handshake proves the key of a client and no more, so
-//! that one that is refused can be told why. Knows nothing of where certificates are kept, nor of
-//! ALPN.
+//! TLS 1.3 for the API port, the peer port and their clients. A handshake only proves a client's
+//! key. The client is authorized afterward, so that a refused client can be told why.
 
 use std::{fmt::Debug, sync::Arc};
 
@@ -23,13 +22,14 @@ use swell_model::digest::Digest;
 
 use crate::certificate::verify_server;
 
-/// TLS of the API port. A client may show any certificate whose key it has, or none.
+/// The TLS configuration of the API port. A client may present any certificate whose key it has, or
+/// none.
 pub fn server_config(certificates: Arc<dyn ResolvesServerCert>) -> ServerConfig {
     accepting(certificates, false)
 }
 
-/// TLS of a client without a certificate, which trusts the servers of the CA with this hash at
-/// whatever address.
+/// The TLS configuration of a client without a certificate. It trusts servers of the CA with this
+/// hash, at any address.
 pub fn pinned_client_config(authority: Digest) -> ClientConfig {
     connecting(authority, |builder| builder.with_no_client_auth())
 }
@@ -58,13 +58,13 @@ pub(crate) fn connecting(
     let builder = ClientConfig::builder_with_protocol_versions(&[&TLS13]);
     let mut config =
         with_certificate(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)));
-    // Without a name, a server shows the cluster's certificate also if it was given another.
+    // Without SNI, a server presents the cluster's certificate even if it also has another one.
     config.enable_sni = false;
     config.resumption = Resumption::disabled();
     config
 }
 
-/// A client's judgment of a server's certificates.
+/// The rule by which a client verifies a server's certificates.
 pub(crate) trait Trust: Debug + Send + Sync + 'static {
     fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>])
     -> Result<(), Error>;

@@ -1,5 +1,5 @@
-//! Secrets of tokens: how they are made, hashed, and kept in files that only their owner reads.
-//! Knows nothing of what they prove.
+//! Generates and hashes the secrets of tokens, and stores them in files that only their owner can
+//! read.
 
 use std::{
     fs, io,
@@ -10,21 +10,22 @@ use std::{
 use swell_model::{digest::Digest, principal::Role};
 use swell_system::files::{self, FileError, Survives, failed};
 
-/// How many random bytes a secret has: as many as the hash that it is compared by.
+/// Number of random bytes in a secret. It equals the size of the hash by which secrets are
+/// compared.
 const SECRET_BYTES: usize = 32;
 
 /// Why a secret cannot be made, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum TokensError {
-    /// The file or its folder.
+    /// The token file or its directory cannot be accessed.
     #[error("{0}; a token is kept there, so check its owner, mode and free space")]
     File(#[from] FileError),
-    /// Others could read it.
+    /// Other users can read the token file.
     #[error("others can read the token in `{}` (mode {mode:o}); run `chmod 600` on it, and revoke it if they may have", path.display())]
     Exposed {
         /// Path of the token file.
         path: PathBuf,
-        /// Permission bits of the file, of which those of group and others must be zero.
+        /// Permission bits of the file. The bits for group and others must be zero.
         mode: u32,
     },
     /// The system has no randomness.
@@ -32,8 +33,8 @@ pub enum TokensError {
     Random(getrandom::Error),
 }
 
-/// Makes a secret: `swell_ROLE_` and 64 hexadecimal digits. The prefix is for people and for
-/// scanners of leaks; it proves nothing.
+/// Generates a secret: `swell_ROLE_` and 64 hexadecimal digits. The prefix helps people and leak
+/// scanners, and grants nothing.
 ///
 /// # Errors
 /// When the system has no randomness.
@@ -43,7 +44,7 @@ pub fn generate(role: Role) -> Result<String, TokensError> {
     Ok(format!("swell_{role}_{}", hex::encode(random)))
 }
 
-/// The hash by which state knows a secret.
+/// The hash that identifies a secret in the replicated state.
 pub fn hash(secret: &str) -> Digest {
     Digest::of(secret.as_bytes())
 }

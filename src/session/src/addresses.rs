@@ -1,12 +1,11 @@
-//! Lists of servers: as text, and in the order in which a machine tries them. Knows nothing of
-//! connections.
+//! Parses lists of server addresses, and keeps the order in which a machine tries them.
 
-/// The most servers that a machine learns.
+/// Maximum number of servers that a machine learns.
 const SERVERS_MAX: usize = 32;
 const ADDRESS_BYTES_MAX: usize = 260;
 
-/// The addresses in `text`, a line for each. None if there is none: a machine never forgets all
-/// servers.
+/// Parses one address from each line of `text`. Returns `None` if there is no valid address, so
+/// that a machine never forgets all its servers.
 pub(crate) fn parse(text: &str) -> Option<Vec<String>> {
     let servers: Vec<String> = text
         .lines()
@@ -17,7 +16,8 @@ pub(crate) fn parse(text: &str) -> Option<Vec<String>> {
     (!servers.is_empty()).then_some(servers)
 }
 
-/// The host of a HOST:PORT. None for anything else, such as what would change the meaning of a URL.
+/// The host part of a HOST:PORT. `None` for any other text, including characters that would change
+/// the meaning of a URL.
 pub(crate) fn host(address: &str) -> Option<&str> {
     let (host, port) = address.rsplit_once(':')?;
     let is_plain = !host.is_empty()
@@ -28,8 +28,8 @@ pub(crate) fn host(address: &str) -> Option<&str> {
     .then_some(host)
 }
 
-/// Makes `order` hold the servers that are configured or learned. New ones go to its end, at
-/// random, so that a fleet spreads.
+/// Updates `order` to hold the servers that are configured or learned. New servers are appended in
+/// random order, so that a fleet spreads across them.
 pub(crate) fn update(order: &mut Vec<String>, configured: &[String], learned: &[String]) {
     order.retain(|server| configured.contains(server) || learned.contains(server));
     let known = order.len();

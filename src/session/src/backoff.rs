@@ -1,5 +1,4 @@
-//! How long an agent waits before it tries another session. Knows nothing of clocks and of why a
-//! session ended.
+//! Computes how long an agent waits before it reconnects. Pure.
 
 use std::time::Duration;
 
@@ -8,38 +7,43 @@ use swell_model::units::Millis;
 /// The longest wait that a server may ask for.
 const RETRY_AFTER_MAX: Millis = Millis::from_secs(600);
 
-/// The least wait, as a part of the longest: no agent spins.
+/// The shortest wait as a fraction of the longest, so that no agent retries in a tight loop.
 const WAIT_PART_MIN: f64 = 0.05;
 
-/// Bounds of the waits. Each wait is random, so that a fleet does not come back all at once: full
-/// jitter (Brooker, *Exponential Backoff and Jitter*, 2015). The methods take `random` from 0 to 1.
+/// The bounds of the reconnect delay. Each delay is random, so that a fleet does not reconnect all
+/// at once: full jitter (Brooker, *Exponential Backoff and Jitter*, 2015). The methods take
+/// `random` from 0 to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     /// Longest wait just after a session was lost.
     pub first: Millis,
-    /// Longest wait however long ago that was.
+    /// Longest wait after any length of outage.
     pub most: Millis,
 }
 
 impl Backoff {
-    /// 50,000 agents that lose their sessions at once come back as 10,000 a second, or about twice
-    /// as many after an outage of some seconds. Each is back before its target counts as lost.
+    /// The bounds for agents. If 50,000 agents lose their sessions at once, they reconnect at
+    /// 10,000 per second, or about twice that after an outage of a few seconds. Each is back before
+    /// its target counts as lost.
     pub const AGENT: Self = Self { first: Millis::from_secs(5), most: Millis::from_secs(45) };
 
-    /// The wait of an agent that has had no session for `away`: at most as long again. It does not
-    /// grow with the number of tries, since in a large fleet some agents draw one short wait after
-    /// another, and would stay away for most of a minute after an outage of two seconds.
+    /// The delay for an agent that has had no session for `away`. The delay is at most `away`,
+    /// clamped to the bounds.
+    ///
+    /// It does not grow with the number of tries. In a large fleet some agents draw several short
+    /// delays in a row, and they would then stay away for most of a minute after a two-second
+    /// outage.
     pub fn after_loss(self, away: Duration, random: f64) -> Duration {
         spread(away.max(self.first.as_duration()).min(self.most.as_duration()), random)
     }
 
-    /// The wait of an agent that a server sent away for `retry_after`.
+    /// The delay after a busy server has asked the agent to come back after `retry_after`.
     pub fn after_busy(self, retry_after: Millis, random: f64) -> Duration {
         let retry_after = retry_after.min(RETRY_AFTER_MAX);
         retry_after.as_duration() + spread(retry_after.max(self.first).as_duration(), random)
     }
 
-    /// The wait of an agent that is refused until somebody changes something.
+    /// The delay after a refusal that only an operator can resolve.
     pub fn after_refusal(self, random: f64) -> Duration {
         let half = self.most.as_duration() / 2;
         half + spread(half, random)

@@ -1,5 +1,4 @@
-//! A machine's proof of who it is, and connections that show it. Knows nothing of which server is
-//! asked.
+//! A machine's credential, and the connections and HTTP clients that present it.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -23,12 +22,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Transport = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// The proof of a machine.
+/// The credential with which a machine authenticates.
 #[derive(Clone)]
 pub enum Credential {
-    /// Sent over plain HTTP, which only a server on the same machine accepts.
+    /// A token. It is sent over plain HTTP, which only a server on the same machine accepts.
     Token(String),
-    /// Proved in each TLS handshake.
+    /// A key, which is proved in each TLS handshake.
     Key(Identity),
 }
 
@@ -42,7 +41,8 @@ impl Credential {
         Ok(HeaderMap::from_iter([(AUTHORIZATION, bearer)]))
     }
 
-    /// Prepares a connection for the session of a `role`.
+    /// Prepares a connection for the session of a `role`. With a key, this performs the TLS
+    /// handshake.
     pub(crate) async fn secure(&self, stream: TcpStream, role: Role) -> io::Result<Transport> {
         let Self::Key(identity) = self else { return Ok(Either::Left(stream)) };
         let mut config = identity.client_config();
@@ -53,7 +53,8 @@ impl Credential {
         Ok(Either::Right(Box::new(Box::pin(handshake).await?)))
     }
 
-    /// A client whose requests all show this credential. It reads none of the system's authorities.
+    /// An HTTP client that presents this credential in every request. It does not load the system's
+    /// CA certificates.
     pub(crate) fn http(&self) -> Result<reqwest::Client, String> {
         let builder = match self {
             Self::Token(_) => http().tls_certs_only([]).default_headers(self.headers()?),

@@ -1,4 +1,4 @@
-//! Joining a cluster, and renewing the certificate. Knows nothing of when either is due.
+//! Joins a machine to a cluster, and renews its certificate.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::{credential, error::SessionError};
 use swell_model::identity::{Applicant, JoinAnswer};
 use swell_security::{Identity, IdentityError, JoinToken, MachineKey};
 
-/// Time for which a join is repeated while no server takes it.
+/// How long a join is retried while no server accepts it.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
-/// First and longest pause after all servers were asked.
+/// The initial and the maximum delay after all servers have been tried.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 const ANSWER_BYTES_MAX: usize = 256 << 10;
@@ -44,11 +44,11 @@ impl JoinError {
     }
 }
 
-/// Joins the cluster of `token` with `key`, and saves the identity where the key is kept. The
-/// secret goes only to a server of that cluster.
+/// Joins the cluster of `token` with `key`, and saves the identity next to the key. The token's
+/// secret is sent only to a server of that cluster.
 ///
 /// # Errors
-/// At once when the cluster refuses, and after a minute in which no server answered.
+/// Immediately if the cluster refuses, or after a minute in which no server answered.
 pub async fn join(
     key: MachineKey,
     token: &JoinToken,
@@ -86,7 +86,7 @@ pub async fn join(
     }
 }
 
-/// Asks `server` for a new certificate, over a client that shows `identity`.
+/// Asks `server` for a new certificate. The client `http` must present `identity`.
 pub(crate) async fn renew(
     http: &reqwest::Client,
     identity: Identity,

@@ -1,4 +1,4 @@
-//! Why a session ended or never began, with the way out.
+//! The reasons why a session ended or never began, with hints on how to fix them.
 
 use std::{error::Error, io};
 
@@ -24,7 +24,7 @@ pub enum SessionError {
     /// Neither the configuration nor the identity names a server.
     #[error("no server is known; name one with --server, such as 10.0.0.1:7400")]
     NoServers,
-    /// A token would be sent to another machine.
+    /// The server is not on loopback, so the token would be sent to another machine.
     #[error(
         "{server} is not on loopback, and the token of a machine works only there; join with --join in its place (`swell cluster token` prints a join token)"
     )]
@@ -42,10 +42,11 @@ pub enum SessionError {
         "{server} has no certificate of this machine's cluster, so it belongs to another cluster; check the address and the join token"
     )]
     Foreign { server: String },
-    /// A request beside the session had no answer, or may succeed later.
+    /// An HTTP request outside the session got no answer, or failed temporarily.
     #[error("server {server} is unavailable: {reason}")]
     Unavailable { server: String, reason: String },
-    /// Something else answers there.
+    /// The address answered with an unexpected HTTP status, so it may not be a server of the
+    /// cluster.
     #[error(
         "server {server} answered {status} in place of a session; check that it is a server of the cluster"
     )]
@@ -57,7 +58,7 @@ pub enum SessionError {
     #[error("session with server {server} ended: {action} took too long")]
     TimedOut {
         server: String,
-        /// Such as `connecting`.
+        /// The action that timed out, such as `connecting`.
         action: &'static str,
     },
     /// The server ended the session.
@@ -68,7 +69,7 @@ pub enum SessionError {
         "failed to understand a message of server {server}: {reason}; a server accepts its own version and the previous one, so upgrade the older of the two"
     )]
     Message { server: String, reason: String },
-    /// The server has no place for the session, or stops.
+    /// The server is overloaded or shutting down.
     #[error(
         "server {server} is overloaded or about to stop and asks to come back after {retry_after}"
     )]
@@ -88,7 +89,7 @@ impl SessionError {
     pub(crate) fn broken(server: &str, source: tungstenite::Error) -> Self {
         let server = server.to_owned();
         match source {
-            // The words of rustls for this lead to its manual.
+            // Replace the error of rustls, whose message only points to its manual.
             tungstenite::Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Self::Closed { server }
             }
@@ -113,7 +114,7 @@ impl SessionError {
         }
     }
 
-    /// The error in an answer to a machine that showed its key.
+    /// Converts an error response to a machine that authenticated with its key.
     pub(crate) fn of_answer(server: &str, status: StatusCode, body: &[u8]) -> Self {
         let (server, problem) = (server.to_owned(), serde_json::from_slice::<Problem>(body).ok());
         let may_pass =
@@ -129,8 +130,8 @@ impl SessionError {
         }
     }
 
-    /// The more telling of the errors of two servers: the cluster's own answer, then its silence,
-    /// then a stranger at a former address.
+    /// Picks the more informative of two servers' errors. An answer from the cluster ranks highest,
+    /// then a failure to reach it, then an unrelated host at a former address.
     pub(crate) fn or(self, earlier: Option<Self>) -> Self {
         let rank = |error: &Self| match error {
             Self::Busy { .. } => 3,
@@ -140,8 +141,8 @@ impl SessionError {
         earlier.filter(|earlier| rank(earlier) > rank(&self)).unwrap_or(self)
     }
 
-    /// The outcome of asking `server` for a WebSocket, with a token of `token_role` or else with a
-    /// key.
+    /// Converts a failed WebSocket upgrade with `server`. `token_role` is the role of the token
+    /// that was used, or `None` if a key was used.
     pub(crate) fn connecting(
         server: &str,
         token_role: Option<Role>,
@@ -162,7 +163,7 @@ impl SessionError {
             {
                 Self::Busy { server, retry_after }
             }
-            // Such as a server without a leader.
+            // A server without a leader answers this way, for example.
             status if status.is_server_error() => Self::Broken { server, source: Box::new(error) },
             status => Self::Status { server, status },
         }
@@ -190,7 +191,7 @@ struct Problem {
 }
 
 fn is_foreign(error: &(dyn Error + 'static)) -> bool {
-    // The source of an `io::Error` is that of the error in it.
+    // Unwrap an `io::Error` explicitly, because its `source` skips the error that it wraps.
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(inner) => is_foreign(inner),
         None => {
@@ -200,13 +201,12 @@ fn is_foreign(error: &(dyn Error + 'static)) -> bool {
     }
 }
 
-/// What `Retry-After` says in seconds; a date there counts as nothing.
+/// Parses `Retry-After` as seconds. A date is ignored.
 fn retry_after(headers: &HeaderMap) -> Option<Millis> {
     headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Millis::from_secs)
 }
 
-/// What a server objects to in the hello of this `client`, such as `agent`, and what to do about
-/// it.
+/// Describes why a server refused the hello of a `client`, such as `agent`, and how to resolve it.
 pub fn refusal_text(refusal: &Refusal, client: &str) -> String {
     match refusal {
         Refusal::NameInUse { by } => {

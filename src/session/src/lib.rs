@@ -1,9 +1,9 @@
-//! The side of agents, gateways, runners and their simulations toward the servers. Must not know
-//! what their messages say.
+//! The client side of sessions with the servers, shared by agents, gateways, runners and their
+//! simulations. This crate carries messages without interpreting them.
 //!
-//! - `enrollment`: joining a cluster, and renewing the certificate
-//! - `credential`: a machine's proof of who it is, and connections that show it
-//! - `servers`: the servers that a machine knows, and the one that it asks next
+//! - `enrollment`: joins a cluster, and renews the certificate
+//! - `credential`: a machine's credential, and connections that present it
+//! - `servers`: the servers that a machine knows, and which one it tries next
 //! - `addresses`: lists of servers as text, and their order
 //! - `session`: one session with one server
 //! - `backoff`: how long an agent waits between sessions

@@ -1,5 +1,6 @@
-//! The servers as one machine knows them: those of its configuration and those that it learned,
-//! tried in turn. Keeps its certificate fresh. Must not know how long to wait when none answers.
+//! The servers that one machine knows, from its configuration or learned from the cluster. They are
+//! tried in turn. This module also renews the machine's certificate. The caller decides how long to
+//! wait when no server answers.
 
 use std::{
     convert::Infallible,
@@ -26,13 +27,13 @@ use swell_system::{
     sockets::is_loopback,
 };
 
-/// The learned servers, below the data folder.
+/// The file with the learned servers, relative to the data directory.
 const FILE: &str = "identity/servers";
 
-/// Mean interval at which a renewal that is due, or saving the servers, is tried.
+/// Mean interval between tries to renew a certificate that is due, or to save the servers.
 const UPKEEP_EVERY: Duration = Duration::from_secs(60);
 
-/// A machine's way to its cluster. Cheap to clone.
+/// A machine's access to the servers of its cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct Servers {
     shared: Arc<Shared>,
@@ -42,7 +43,8 @@ pub struct Servers {
 struct Shared {
     credential: Credential,
     http: reqwest::Client,
-    /// Never forgotten: they lead to a cluster that was restored elsewhere.
+    /// The configured servers. They are never forgotten, so that they can lead to a cluster that
+    /// was restored elsewhere.
     configured: Vec<String>,
     learned: watch::Sender<Vec<String>>,
     order: Mutex<Vec<String>>,
@@ -51,10 +53,10 @@ struct Shared {
 }
 
 impl Servers {
-    /// Servers on this machine, each a HOST:PORT, which are shown a token.
+    /// Uses servers on this machine, each a HOST:PORT, and authenticates with a token.
     ///
     /// # Errors
-    /// When one is not on loopback: the token would cross the network unencrypted.
+    /// When a server is not on loopback, because the token would cross the network unencrypted.
     pub fn local(configured: Vec<String>, token: &str) -> Result<Self, SessionError> {
         if let Some(server) =
             configured.iter().find(|server| !addresses::host(server).is_some_and(is_loopback))
@@ -67,11 +69,11 @@ impl Servers {
         })
     }
 
-    /// The servers of a machine that joined with the data folder `data`; `configured` ones are
-    /// tried first.
+    /// Uses the servers of a machine that has joined and has the data directory `data`. The
+    /// `configured` servers are tried first.
     ///
     /// # Errors
-    /// When no HTTP client can be made.
+    /// When no HTTP client can be built.
     pub async fn joined(
         identity: Identity,
         configured: Vec<String>,
@@ -85,11 +87,11 @@ impl Servers {
         Ok(Self { shared, _upkeep: Some(Arc::new(AbortOnDropHandle::new(upkeep))) })
     }
 
-    /// Opens a session with the first server that takes one. Each is asked once, that of the last
-    /// session last.
+    /// Opens a session with the first server that accepts one. Each server is tried once, and the
+    /// previous session's server is tried last.
     ///
     /// # Errors
-    /// The most telling one, when none does.
+    /// The most informative of the errors, when no server accepts.
     pub async fn connect<In: DeserializeOwned, Out: Serialize>(
         &self,
         client: &Client,
@@ -116,13 +118,13 @@ impl Servers {
         Err(failed.unwrap_or(SessionError::NoServers))
     }
 
-    /// A client whose requests show this machine's credential. Only for addresses from
+    /// An HTTP client that presents this machine's credential. Use it only for addresses from
     /// [`url`](Self::url).
     pub fn http(&self) -> reqwest::Client {
         self.shared.http.clone()
     }
 
-    /// The base address of `server`, a HOST:PORT.
+    /// The base URL of `server`, a HOST:PORT.
     pub fn url(&self, server: &str) -> String {
         match self.shared.credential {
             Credential::Token(_) => format!("http://{server}"),
@@ -130,7 +132,7 @@ impl Servers {
         }
     }
 
-    /// The base addresses of all servers, that of the last session first.
+    /// The base URLs of all servers, starting with the server of the last session.
     pub fn urls(&self) -> Vec<String> {
         self.shared.present_first().iter().map(|server| self.url(server)).collect()
     }
@@ -140,8 +142,8 @@ impl Servers {
         self.urls().into_iter().next().unwrap_or_default()
     }
 
-    /// Completes when a session is opened with another server: requests to the one before may never
-    /// be answered.
+    /// Completes when a session is opened with a different server. Pending requests to the previous
+    /// server may never be answered.
     pub async fn moved(&self) {
         self.shared.present.subscribe().changed().await.ok();
     }
@@ -196,7 +198,8 @@ impl Shared {
         server: &str,
     ) -> Result<Session<In, Out>, SessionError> {
         match (Session::connect(client, server, &self.credential).await, &self.credential) {
-            // The certificate may have expired, whatever this machine's clock says.
+            // Renew and retry: the certificate may have expired, whatever this machine's clock
+            // says.
             (Err(SessionError::Refused { .. }), Credential::Key(identity)) => {
                 renew(&self.http, identity.clone(), server).await?
             }

@@ -1,8 +1,7 @@
-//! One session with one server: opens it, and carries messages within their time-outs. Must not
-//! know what they say.
+//! One session with one server. Opens the session, and sends and receives messages with timeouts.
 //!
-//! The protocol: a WebSocket, each of whose binary frames is one message in MessagePack. A text
-//! frame lists the servers, a line for each.
+//! The protocol is a WebSocket in which each binary frame is one MessagePack message. A text frame
+//! lists the servers, one on each line.
 
 use std::{marker::PhantomData, time::Duration};
 
@@ -29,24 +28,24 @@ use swell_model::{
     wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX},
 };
 
-/// Who opens sessions, and with what limits.
+/// A kind of client that opens sessions, with its limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Client {
-    /// Role that its credential has.
+    /// The role of the client's credential.
     pub role: Role,
     /// Endpoint of the server.
     pub path: &'static str,
-    /// The largest message that it accepts, in bytes.
+    /// The largest message that the client accepts, in bytes.
     pub message_bytes_max: usize,
-    /// Time for connecting, and for each message to be taken by the network.
+    /// Timeout for each step of connecting, and for sending each message.
     pub step_timeout: Duration,
-    /// Bytes that are buffered for each direction before there is a message. None for the library's
-    /// choice.
+    /// The initial size of the read buffer in bytes. Setting it also turns off write buffering.
+    /// `None` uses the library's defaults.
     pub buffer_bytes: Option<usize>,
 }
 
 impl Client {
-    /// Frames with what a target should run are small.
+    /// Agents receive their target's desired state, which is small.
     pub const AGENT: Self = Self {
         role: Role::Agent,
         path: "/v1/agents/session",
@@ -82,10 +81,10 @@ impl Client {
 pub struct Session<In, Out> {
     server: String,
     socket: WebSocketStream<Transport>,
-    /// Takes the lists of servers that arrive.
+    /// Receives the server lists that arrive in the session.
     pub(crate) learned: Option<watch::Sender<Vec<String>>>,
     step_timeout: Duration,
-    /// When the server has been silent for too long.
+    /// The deadline by which the server must send its next frame.
     silent_at: Instant,
     messages: PhantomData<fn(Out) -> In>,
 }
@@ -94,7 +93,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
     /// Opens a session with `server`, a HOST:PORT.
     ///
     /// # Errors
-    /// When the server cannot be reached in time, or does not open one.
+    /// When the server cannot be reached in time, or does not open a session.
     pub async fn connect(
         client: &Client,
         server: &str,
@@ -112,7 +111,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         .await
     }
 
-    /// The same over a connection that is open already.
+    /// Opens a session over an existing connection.
     ///
     /// # Errors
     /// When the server does not open a session in time.
@@ -149,7 +148,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         })
     }
 
-    /// HOST:PORT of its server.
+    /// HOST:PORT of the session's server.
     pub fn server(&self) -> &str {
         &self.server
     }
@@ -157,7 +156,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
     /// Sends a message and returns its size in bytes.
     ///
     /// # Errors
-    /// When the network does not take it in time.
+    /// When the connection breaks or the send times out.
     pub async fn send(&mut self, message: &Out) -> Result<usize, SessionError> {
         let frame = rmp_serde::to_vec_named(message)
             .map_err(|error| SessionError::message(&self.server, error.to_string()))?;
@@ -199,19 +198,19 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         }
     }
 
-    /// The message that `frame` is.
+    /// Decodes `frame` into a message.
     ///
     /// # Errors
-    /// When it is of another protocol.
+    /// When the frame is not a message of this protocol.
     pub fn decode(&self, frame: &[u8]) -> Result<In, SessionError> {
         decode(&self.server, frame)
     }
 
-    /// The same for a large message, whose decoding would keep this thread from other work for
+    /// Decodes a large message on a blocking thread, because it would occupy the async thread for
     /// milliseconds.
     ///
     /// # Errors
-    /// When it is of another protocol.
+    /// When the frame is not a message of this protocol.
     pub async fn decode_blocking(&self, frame: Bytes) -> Result<In, SessionError>
     where
         In: Send + 'static,

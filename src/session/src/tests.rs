@@ -1,4 +1,4 @@
-//! Sessions with a server that the test plays.
+//! Tests of sessions against a fake server.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,6 +1,6 @@
-//! Snapshots as folders: a checkpoint of the database in `db/`, and a manifest with the size and
-//! SHA-256 of each of its files. A snapshot counts once it was renamed to its log index. Knows
-//! nothing of how it is sent between servers.
+//! Stores snapshots as directories. Each has a checkpoint of the database in `db/`, and a manifest
+//! with the size and SHA-256 of each file. A snapshot becomes valid when its directory is renamed
+//! to its log index.
 
 use std::{
     fs::{self, File},
@@ -25,8 +25,8 @@ const MANIFEST: &str = "manifest.json";
 /// The version of the manifest's format.
 const FORMAT: u32 = 1;
 
-/// Snapshots kept: the one before the newest may just have been handed to a sender that has yet to
-/// open its files. Open files outlive their removal.
+/// Number of snapshots that are kept. The second newest is kept because a sender may just have been
+/// given it, and not have opened its files yet. Once open, files stay readable after their removal.
 const KEPT: usize = 2;
 
 /// The files of a snapshot.
@@ -42,14 +42,14 @@ pub struct Manifest {
 /// One file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileRecord {
-    /// Without a folder.
+    /// The file's name, without a directory.
     pub name: String,
     /// The file's length, in bytes.
     pub size: u64,
     pub sha256: Digest,
 }
 
-/// A snapshot in its folder.
+/// A snapshot in its directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotDir {
     path: PathBuf,
@@ -82,11 +82,11 @@ impl SnapshotDir {
         }
     }
 
-    /// Begins a snapshot in `path` whose files come from elsewhere: the caller writes and syncs
-    /// each.
+    /// Begins a snapshot in `path` whose files come from another server. The caller writes and
+    /// syncs each file.
     ///
     /// # Errors
-    /// When the folder cannot be written, or [`SnapshotDir::open`] refuses the manifest.
+    /// When the directory cannot be written, or [`SnapshotDir::open`] refuses the manifest.
     pub fn create(path: &Path, manifest: &Manifest) -> Result<Self, StorageError> {
         files::create_dir(&path.join(DATABASE))?;
         let file = path.join(MANIFEST);
@@ -97,16 +97,16 @@ impl SnapshotDir {
         Self::open(path)
     }
 
-    /// Makes the names of its files survive a power loss.
+    /// Syncs the snapshot's directories, so that the names of its files survive a power loss.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the sync fails.
     pub fn sync_folders(&self) -> Result<(), StorageError> {
         files::sync(&self.path.join(DATABASE))?;
         files::sync(&self.path)
     }
 
-    /// Returns the snapshot's folder.
+    /// Returns the snapshot's directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -116,15 +116,15 @@ impl SnapshotDir {
         &self.manifest
     }
 
-    /// Where the file of the database with this name is.
+    /// The path of the database file with this name.
     pub fn file(&self, name: &str) -> PathBuf {
         self.path.join(DATABASE).join(name)
     }
 
-    /// How far its state has come, read from the database itself.
+    /// The position up to which the snapshot's state is applied, read from its database.
     ///
     /// # Errors
-    /// When that cannot be opened, or the manifest says otherwise.
+    /// When the database cannot be opened, or the manifest disagrees with it.
     pub fn applied(&self) -> Result<Applied, StorageError> {
         let applied = applied_of_checkpoint(&self.path.join(DATABASE))?.unwrap_or_default();
         if applied.index != self.manifest.applied {
@@ -137,8 +137,8 @@ impl SnapshotDir {
         Ok(applied)
     }
 
-    /// Reads every file and compares it with the manifest. For a snapshot that came over the
-    /// network.
+    /// Reads every file and compares it with the manifest. Use this for a snapshot that came over
+    /// the network.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] with the name of the first file that differs.
@@ -173,7 +173,8 @@ impl SnapshotDir {
         Ok(())
     }
 
-    /// Copies the database to `to`, which must not exist. Files that never change again are shared.
+    /// Copies the database to `to`, which must not exist. Immutable files are hard-linked instead
+    /// of copied.
     pub(super) fn copy_database(&self, to: &Path) -> Result<(), StorageError> {
         self.verify_sizes()?;
         files::create_dir(to)?;
@@ -188,8 +189,8 @@ impl SnapshotDir {
         files::sync(to)
     }
 
-    /// The record of the file `name` where this snapshot has the very same one as `path`: a hard
-    /// link to it, which never changes.
+    /// This snapshot's record of the file `name`, if that file is a hard link to `path`. Such a
+    /// file never changes, so its hash can be reused.
     fn record_of_same_file(&self, name: &str, path: &Path) -> Option<FileRecord> {
         if !never_changes(name) {
             return None;
@@ -215,7 +216,7 @@ impl SnapshotDir {
     }
 }
 
-/// The folder `snapshots/`.
+/// The directory `snapshots/`.
 #[derive(Debug)]
 pub struct SnapshotStore {
     dir: PathBuf,
@@ -224,10 +225,10 @@ pub struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens the folder, makes it where there is none, and removes what was never finished.
+    /// Opens the directory, creating it if needed, and removes unfinished snapshots.
     ///
     /// # Errors
-    /// When the folder may not be written.
+    /// When the directory cannot be written.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
         files::create_dir(dir)?;
         for path in files::entries(dir)?.iter().filter(|path| index_of(path).is_none()) {
@@ -236,7 +237,7 @@ impl SnapshotStore {
         Ok(Self { dir: dir.to_owned(), next: AtomicU64::new(0), files_hashed: AtomicU64::new(0) })
     }
 
-    /// A new name in the folder for a snapshot that is not finished.
+    /// A new path in the directory for an unfinished snapshot.
     pub fn unfinished(&self) -> PathBuf {
         self.dir.join(format!("unfinished-{}", self.next.fetch_add(1, Ordering::Relaxed)))
     }
@@ -253,11 +254,11 @@ impl SnapshotStore {
         newest.map(|(_, path)| SnapshotDir::open(&path)).transpose()
     }
 
-    /// The first half of a snapshot: a checkpoint of what is applied now. To be called where
-    /// nothing is applied beside it.
+    /// The first half of taking a snapshot: creates a checkpoint of the current state. No entries
+    /// may be applied during the call.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the checkpoint cannot be written.
     pub fn begin(&self, state: &StateDb) -> Result<PathBuf, StorageError> {
         let path = self.unfinished();
         files::remove(&path)?;
@@ -266,11 +267,11 @@ impl SnapshotStore {
         Ok(path)
     }
 
-    /// The second half: hashes the files that the newest snapshot does not have, and makes this one
-    /// count. May run while the next entries are applied.
+    /// The second half of taking a snapshot: hashes the files that the newest snapshot does not
+    /// have, and makes the new snapshot valid. May run while further entries are applied.
     ///
     /// # Errors
-    /// When it cannot be read or written.
+    /// When the snapshot cannot be read or written.
     pub fn finish(&self, unfinished: &Path) -> Result<SnapshotDir, StorageError> {
         let database = unfinished.join(DATABASE);
         let applied = applied_of_checkpoint(&database)?.unwrap_or_default().index;
@@ -279,7 +280,7 @@ impl SnapshotStore {
         for path in files::entries(&database)? {
             let name =
                 path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-            // RocksDB's own diary, which even reading begins anew.
+            // Skips RocksDB's own info log, which even a read-only open rewrites.
             if name.starts_with("LOG") {
                 files::remove(&path)?;
                 continue;
@@ -300,16 +301,15 @@ impl SnapshotStore {
         self.publish(unfinished, applied)
     }
 
-    /// Makes a snapshot that came from another server, and was verified, count: from now on a
-    /// restart may install it.
+    /// Makes a verified snapshot from another server valid. From now on, a restart may install it.
     ///
     /// # Errors
-    /// When it cannot be renamed.
+    /// When its directory cannot be renamed.
     pub fn adopt(&self, snapshot: &SnapshotDir) -> Result<SnapshotDir, StorageError> {
         self.publish(&snapshot.path, snapshot.manifest.applied)
     }
 
-    /// Number of files that were hashed since this was opened.
+    /// Number of files that were hashed since this store was opened.
     #[cfg(test)]
     pub(crate) fn files_hashed(&self) -> u64 {
         self.files_hashed.load(Ordering::Relaxed)
@@ -336,8 +336,8 @@ impl SnapshotStore {
     }
 }
 
-/// Whether RocksDB writes a file of this name once and never again: a table file, which other
-/// databases may link.
+/// Whether a file of this name is a table file. RocksDB never changes such a file, so other
+/// databases may link to it.
 fn never_changes(name: &str) -> bool {
     name.ends_with(".sst")
 }
@@ -354,7 +354,7 @@ fn hash(path: &Path) -> Result<(u64, Digest), StorageError> {
     Ok((size, Digest(hasher.finalize().into())))
 }
 
-/// Feeds what is written into the hash.
+/// A writer that feeds all bytes into a hash.
 struct HashWriter<'a>(&'a mut Sha256);
 
 impl io::Write for HashWriter<'_> {

@@ -1,18 +1,19 @@
-//! How keys and values are written as bytes. A change here is a change of the format on disk: the
-//! golden bytes in the tests notice it. Knows nothing of the database.
+//! Encodes keys and values as bytes. Any change here changes the format on disk, which the golden
+//! bytes in the tests detect.
 //!
-//! A value is the version of its format (one byte, 1) and MessagePack with the fields' names, so
-//! that a field with a default can be added without a new version.
+//! A value is the version of its format (one byte, 1), followed by MessagePack with field names. A
+//! field with a default can therefore be added without a new version.
 //!
-//! A key is its parts, one after the other. Bytes are ordered as the parts are:
-//! - a number is the byte 1 and eight bytes, the most significant first;
-//! - a text is the byte 2, its bytes, and a 0: so a text is before each longer one that begins with
-//!   it. A 0 of its own is written as 0 and 255, which no end of a text is followed by;
-//! - no part begins with a byte above 2, so a 3 ends the range of all keys that begin with some
-//!   parts.
+//! A key is the concatenation of its parts. Encoded keys sort in the same order as their parts:
+//! - A number is the byte 1, followed by eight bytes in big-endian order.
+//! - A text is the byte 2, its bytes, and a terminating 0, so a text sorts before every longer text
+//!   that begins with it. A 0 within the text is written as 0 and 255. This is unambiguous, because
+//!   255 never follows a terminator.
+//! - No part begins with a byte above 2, so appending a 3 gives the end of the range of all keys
+//!   with that prefix.
 //!
-//! Every key has such bytes. A key that storage refused would be in the log already, and stop each
-//! server that applies it.
+//! Every key can be encoded. If storage refused a key, the command would already be in the log, and
+//! would stop each server that applies it.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -21,37 +22,37 @@ use swell_model::tables::{Key, KeyPart};
 /// The version of the format of values that is written.
 pub const FORMAT: u8 = 1;
 
-/// Most values have fewer bytes, and are encoded without growing their buffer.
+/// Initial size of the buffer for encoding a value. Most values are smaller.
 const VALUE_BYTES_USUAL: usize = 640;
 
 const NUMBER: u8 = 1;
 const TEXT: u8 = 2;
 const TEXT_END: u8 = 0;
-/// After a 0 that is part of a text.
+/// The byte that follows a 0 within a text, to distinguish it from the terminator.
 const ESCAPED: u8 = 255;
 const AFTER_ALL_PARTS: u8 = 3;
 
-/// Why bytes and values do not fit.
+/// Why a value cannot be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// There is not even a version.
+    /// The value is empty, without even a version byte.
     #[error("the value is empty")]
     Empty,
-    /// Written by a newer program.
+    /// The value was written by a newer program.
     #[error("the value has format {0}, and this program knows {FORMAT}: start a newer one")]
     UnknownFormat(u8),
-    /// The bytes are no such value.
+    /// The bytes are not a valid value of this type.
     #[error("the value cannot be decoded: {0}")]
     Undecodable(String),
-    /// The value has no such bytes.
+    /// The value cannot be represented in MessagePack.
     #[error("the value cannot be encoded: {0}")]
     Unencodable(String),
 }
 
-/// The bytes of `value`.
+/// Encodes `value` with the version of its format.
 ///
 /// # Errors
-/// When it holds something that MessagePack cannot.
+/// When the value holds something that MessagePack cannot represent.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(VALUE_BYTES_USUAL);
     bytes.push(FORMAT);
@@ -60,10 +61,10 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok(bytes)
 }
 
-/// The value of `bytes`.
+/// Decodes a value from `bytes`.
 ///
 /// # Errors
-/// When they were not written by [`encode`], or by a newer program.
+/// When the bytes were not written by [`encode`], or were written by a newer program.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Empty),
@@ -74,7 +75,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// The bytes of `key`.
+/// Encodes `key`, preserving the order of keys.
 pub fn encode_key(key: &Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24 * key.0.len());
     for part in &key.0 {
@@ -98,7 +99,8 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
     bytes
 }
 
-/// The first bytes after every key that begins with the parts of `prefix`, itself encoded.
+/// The exclusive upper bound of all keys that begin with the parts of `prefix`, which is an encoded
+/// key.
 pub fn end_of_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix.push(AFTER_ALL_PARTS);
     prefix

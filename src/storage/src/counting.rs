@@ -1,6 +1,6 @@
-//! Tables that count what one `apply` reads and writes, so that a test and a benchmark see which
-//! command costs more in a larger fleet. Counts are exact and the same on every machine, as times
-//! are not. For tests and tools only.
+//! Tables that count what one `apply` reads and writes, so that a test and a benchmark can see
+//! which commands cost more in a larger fleet. Unlike timings, the counts are exact and the same on
+//! every machine. For tests and tools only.
 
 use std::{
     cell::Cell,
@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::codec::encode;
 use swell_model::tables::{Key, ReadTables, Record, Scan, Tables, TablesError};
 
-/// What was read and written. Bytes are those of the encoded values, as they are on disk.
+/// Counts of reads and writes. Sizes are those of the encoded values, as they are on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
     /// Records asked for by their key, whether or not there was one.
@@ -54,14 +54,14 @@ impl Sub for Counts {
     }
 }
 
-/// Tables around others that count every access.
+/// A wrapper around tables that counts every access.
 pub struct CountingTables<T> {
     tables: T,
     counts: Cell<Counts>,
 }
 
 impl<T> CountingTables<T> {
-    /// Nothing is counted yet.
+    /// Wraps `tables`, with all counts at zero.
     pub fn new(tables: T) -> Self {
         Self { tables, counts: Cell::default() }
     }
@@ -71,7 +71,7 @@ impl<T> CountingTables<T> {
         self.counts.get()
     }
 
-    /// The tables within.
+    /// Returns the wrapped tables.
     #[cfg(test)]
     fn into_inner(self) -> T {
         self.tables
@@ -84,7 +84,8 @@ impl<T> CountingTables<T> {
     }
 }
 
-/// A record that cannot be encoded is refused where it is written.
+/// The encoded size of `record`. Encoding errors are ignored here, since the write itself reports
+/// them.
 fn size<R: Serialize>(record: &R) -> u64 {
     encode(record).map_or(0, |bytes| bytes.len() as u64)
 }

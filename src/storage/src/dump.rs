@@ -1,6 +1,5 @@
-//! Tables of state as runs of encoded records, for backups: unlike files of the database, they are
-//! safe to read from anywhere, and equal tables give equal bytes. Knows nothing of where the runs
-//! go.
+//! Exports and imports tables of state as runs of encoded records, for backups. Unlike database
+//! files, runs are safe to read from any source, and equal tables give equal bytes.
 
 use rocksdb::{WriteBatch, WriteOptions};
 
@@ -10,8 +9,8 @@ use swell_model::tables::Table;
 /// A run ends with the record that brings it to this size.
 const RUN_BYTES: usize = 1 << 20;
 
-/// Calls `each` with the records of `table`, a run at a time: keys and values in turn, each after
-/// its length.
+/// Calls `each` with the records of `table`, one run at a time. A run has alternating keys and
+/// values, each preceded by its length.
 ///
 /// # Errors
 /// When the table is damaged, or `each` fails.
@@ -56,10 +55,10 @@ pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageE
     db.write(batch, &options, db.applied())
 }
 
-/// Writes all that was imported to disk.
+/// Writes all imported records to disk.
 ///
 /// # Errors
-/// When the disk refuses.
+/// When the write fails.
 pub fn flush(db: &StateDb) -> Result<(), StorageError> {
     for table in Table::ALL {
         db.rocks()

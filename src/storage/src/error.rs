@@ -1,4 +1,4 @@
-//! Errors of files and databases, with the way out. Knows nothing of what the files mean.
+//! Errors of files and databases. Their messages say how to recover.
 
 use std::{
     io,
@@ -8,51 +8,51 @@ use std::{
 /// Why a file or database cannot be opened, read or written.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StorageError {
-    /// Another process has the folder open.
-    #[error("failed to open {path}: another swell server uses this folder; stop it, or give this one another data folder", path = path.display())]
+    /// Another process has the directory open.
+    #[error("failed to open {path}: another swell server uses this directory; stop it, or give this one another data directory", path = path.display())]
     Locked { path: PathBuf },
-    /// The content is not what was written.
+    /// A file's content differs from what was written.
     #[error(
         "failed to read {path}: it is damaged: {cause}; nothing was changed; check the disk, then move this server's \
-         data folder aside (keep it) and join the server again, or restore a backup where it is the only server",
+         data directory aside (keep it) and join the server again, or restore a backup where it is the only server",
         path = path.display()
     )]
     Damaged {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What is wrong with it, with the file's name where it is known.
+        /// A description of the damage, with the file's name if it is known.
         cause: String,
     },
     /// The log lacks entries that it had on disk: this server may have acknowledged them.
     #[error(
         "the log in {log} ends at entry {end}, but it had entry {flushed} on disk when {state} was written: acknowledged entries are missing; \
-         nothing was changed; check the disk, then move this server's data folder aside (keep it) and join the server again, or restore a \
+         nothing was changed; check the disk, then move this server's data directory aside (keep it) and join the server again, or restore a \
          backup where it is the only server",
         log = log.display(), state = state.display(), end = end.map_or("none".to_owned(), |end| end.to_string())
     )]
     LogLost {
-        /// Folder of the log.
+        /// Directory of the log.
         log: PathBuf,
         /// Index of the last entry that the log has; `None` when it is empty.
         end: Option<u64>,
-        /// The last entry that it is known to have had.
+        /// Index of the last entry that the log is known to have had.
         flushed: u64,
-        /// Folder of the state that knows.
+        /// Directory of the state that recorded this index.
         state: PathBuf,
     },
-    /// State lacks entries that the log does not have any more either.
+    /// State lacks entries that were already purged from the log.
     #[error(
         "the state in {state} goes to entry {applied}, but the log in {log} was purged up to entry {purged} and no snapshot covers the \
-         entries between; nothing was changed; put the missing snapshots back where they were moved, else move this server's data folder \
+         entries between; nothing was changed; put the missing snapshots back where they were moved, else move this server's data directory \
          aside (keep it) and join the server again, or restore a backup where it is the only server",
         state = state.display(), log = log.display()
     )]
     StateBehindLog {
-        /// Folder of the state.
+        /// Directory of the state.
         state: PathBuf,
         /// Index of the last entry that state has applied.
         applied: u64,
-        /// Folder of the log.
+        /// Directory of the log.
         log: PathBuf,
         /// The last entry that was purged.
         purged: u64,
@@ -60,7 +60,7 @@ pub enum StorageError {
     /// The operating system denies access.
     #[error("failed to use {path}: {cause}; give the user that runs swell read and write access to it", path = path.display())]
     Permission {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's or RocksDB's message.
         cause: String,
@@ -68,17 +68,17 @@ pub enum StorageError {
     /// The disk or quota is full.
     #[error("failed to write {path}: its disk is full: {cause}; free some space and start the server again", path = path.display())]
     Full {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's or RocksDB's message.
         cause: String,
     },
-    /// An operation failed for a reason that no other variant names.
+    /// An operation failed for a reason that no other variant covers.
     #[error("failed to {tried} {path}: {cause}", path = path.display())]
     Failed {
         /// A verb, such as `open`.
         tried: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's or RocksDB's message.
         cause: String,
@@ -86,8 +86,8 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// From RocksDB's error on the database in `path`. Its errors carry a kind and a text; the
-    /// system's reasons are in the text.
+    /// Converts RocksDB's error for the database in `path`. Such an error has a kind and a text,
+    /// and the operating system's reason appears only in the text.
     pub(super) fn rocks(tried: &'static str, path: &Path, error: rocksdb::Error) -> Self {
         let (path, kind, cause) = (path.to_owned(), error.kind(), error.into_string());
         let says = |text: &str| cause.contains(text);
@@ -109,7 +109,7 @@ impl StorageError {
         Self::Failed { tried, path, cause }
     }
 
-    /// From the operating system's error on `path`.
+    /// Converts the operating system's error for `path`.
     pub(super) fn io(tried: &'static str, path: &Path, error: &io::Error) -> Self {
         let (path, cause) = (path.to_owned(), error.to_string());
         match error.kind() {
@@ -126,8 +126,8 @@ impl StorageError {
     }
 }
 
-/// RocksDB names the table file that is damaged, but not the write-ahead log: seldom is there more
-/// than one with content.
+/// The names of the non-empty write-ahead logs in `path`. RocksDB names a damaged table file, but
+/// not a damaged write-ahead log. There is seldom more than one candidate.
 fn write_ahead_logs(path: &Path) -> String {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let logs = entries.filter(|entry| entry.metadata().is_ok_and(|metadata| metadata.len() > 0));

@@ -1,5 +1,5 @@
-//! Files and folders, with errors that name them; whatever must survive a power loss is synced
-//! here.
+//! Operations on files and directories, with errors that name the path. Changes that must survive a
+//! power loss are synced here.
 
 use std::{
     fs::{self, File},
@@ -12,7 +12,7 @@ pub(super) fn create_dir(path: &Path) -> Result<(), StorageError> {
     fs::create_dir_all(path).map_err(|error| StorageError::io("create", path, &error))
 }
 
-/// Paths in the folder, ordered by name.
+/// Paths in the directory, ordered by name.
 pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let failed = |error| StorageError::io("list", dir, &error);
     let mut paths = Vec::new();
@@ -23,7 +23,7 @@ pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
     Ok(paths)
 }
 
-/// Removes the file or folder, if it is there.
+/// Removes the file or directory, if it is there.
 pub(super) fn remove(path: &Path) -> Result<(), StorageError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
@@ -40,7 +40,8 @@ pub(super) fn sync(path: &Path) -> Result<(), StorageError> {
         .map_err(|error| StorageError::io("sync", path, &error))
 }
 
-/// Renames, and returns once a power loss cannot undo it. Both must be in one folder.
+/// Renames a file or directory, and returns once a power loss cannot undo the rename. Both paths
+/// must be in the same directory.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::rename(from, to).map_err(|error| StorageError::io("rename", from, &error))?;
     to.parent().map_or(Ok(()), sync)

@@ -1,16 +1,19 @@
-//! The RocksDB databases of a server (log, state, events), keys, codecs, checkpoints. Knows nothing
-//! of how servers agree.
+//! The RocksDB databases of a server (log, state, events), with their encodings and checkpoints.
+//! This crate does not depend on any consensus library.
 //!
-//! - `log`: the database `raft/`: the log and the vote
-//! - `state`: the database `state/`: entities, and the log index up to which entries were applied
-//! - `events`: the database `events/`: what happened
-//! - `tx`, `view`: a transaction on state, and consistent reads of it
-//! - `records`: how both read records from the database; `reports`: the reports of a whole fleet
-//! - `checkpoint`: snapshots of state as folders
+//! - `log`: the database `raft/`, with the log and the vote
+//! - `state`: the database `state/`, with the entities and the log index up to which entries were
+//!   applied
+//! - `events`: the database `events/`, with the event log
+//! - `tx`, `view`: a transaction on state, and consistent reads of state
+//! - `records`: how transactions and views read records from the database
+//! - `reports`: fast decoding of the reports of a whole fleet
+//! - `checkpoint`: snapshots of state as directories
 //! - `dump`: tables as runs of records, for backups
-//! - `codec`: keys and values as bytes
-//! - `rocks`, `open_database`: what the databases share of RocksDB, and how they are closed
-//! - `files`, `error`: files and folders, and errors with the way out
+//! - `codec`: the encoding of keys and values
+//! - `rocks`, `open_database`: the RocksDB options that the databases share, and how a database is
+//!   closed
+//! - `files`, `error`: operations on files and directories, and errors that say how to recover
 //! - `counting`: counts what a command reads and writes, for tests and benchmarks
 //! - `planted_bug`: deliberate bugs that only a build for tests can switch on
 

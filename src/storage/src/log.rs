@@ -1,17 +1,19 @@
-//! The database `raft/`: the log and the vote, as bytes. Knows nothing of any Raft library.
+//! The database `raft/`, which stores the log and the vote as opaque bytes, independent of any Raft
+//! library.
 //!
-//! A thread of its own writes. It drains its bounded queue into one batch, writes and syncs that
-//! once, and answers in the order of the queue: nothing is acknowledged before it is on disk, and
-//! no answer overtakes another. What is queued and not yet written is read from memory, so an entry
-//! can be read as soon as it is queued.
+//! A dedicated thread writes. It drains its bounded queue into one batch, writes and syncs that
+//! batch once, and answers in the order of the queue. Nothing is acknowledged before it is on disk,
+//! and no answer overtakes another. Entries that are queued but not yet written are read from
+//! memory, so an entry is readable as soon as it is queued.
 //!
-//! The write-ahead log is opened in the mode `TolerateCorruptedTailRecords`: a record that the end
-//! of the file cuts off is what a kill in the middle of a write leaves; it was never acknowledged
-//! and is dropped. Anything else that is not as it was written, the last record's bytes included,
-//! is refused. (`AbsoluteConsistency` would refuse after every such kill; `PointInTime` would
-//! silently drop acknowledged entries behind a flipped byte.) What a cut file cannot show by
-//! itself, that acknowledged entries are missing, the node finds by comparing the log's end with
-//! state.
+//! RocksDB's write-ahead log is opened in the mode `TolerateCorruptedTailRecords`. A kill in the
+//! middle of a write leaves a truncated last record. That record was never acknowledged, and is
+//! dropped. Any other damage is refused, including changed bytes in the last record. The other
+//! modes do not fit: `AbsoluteConsistency` would refuse to open after every such kill, and
+//! `PointInTime` would silently drop acknowledged entries behind a flipped byte.
+//!
+//! A truncated file cannot show by itself that acknowledged entries are missing. The node detects
+//! that by comparing the end of the log with state.
 
 use std::{
     ops::Range,
@@ -35,11 +37,13 @@ use contents::{Change, ENTRIES, META, PURGED, Shared, State, VOTE};
 pub use writer::Done;
 use writer::{Request, write};
 
-/// How many changes wait for the writer; further callers wait for a place.
+/// Maximum number of changes that wait for the writer. Further callers wait until the queue has
+/// room.
 const QUEUE_MAX: usize = 1024;
 
-/// The log and the vote. Cheap to clone. Dropping the last clone waits until everything queued is
-/// written and the database is closed: its folder may be opened again, and the process may end.
+/// The log and the vote. Cheap to clone. Dropping the last clone waits until all queued changes are
+/// written and the database is closed. The directory may then be opened again, and the process may
+/// exit.
 #[derive(Clone)]
 pub struct RaftLog {
     open: Arc<Open>,
@@ -47,7 +51,7 @@ pub struct RaftLog {
 
 struct Open {
     shared: Arc<Shared>,
-    /// Empty only while the log is closed.
+    /// `None` only while the log is being closed.
     queue: Option<mpsc::Sender<Request>>,
     writer: Option<thread::JoinHandle<()>>,
 }
@@ -56,7 +60,8 @@ impl Drop for Open {
     fn drop(&mut self) {
         self.queue = None;
         let Some(writer) = self.writer.take() else { return };
-        // A callback that the writer calls may hold the last clone.
+        // The writer must not join itself. This can run on its thread, since one of its callbacks
+        // may hold the last clone.
         if writer.thread().id() != thread::current().id() && writer.join().is_err() {
             tracing::error!(path = %self.shared.path.display(), "the writer of the log panicked");
         }
@@ -64,11 +69,11 @@ impl Drop for Open {
 }
 
 impl RaftLog {
-    /// Opens the log in `path`, and makes an empty one where there is none. Reads all of it once,
-    /// to find damage now.
+    /// Opens the log in `path`, or creates an empty one. Reads the whole log once, to find damage
+    /// early.
     ///
     /// # Errors
-    /// When it is damaged, in use, or may not be written.
+    /// When the log is damaged, in use, or not writable.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         files::create_dir(path)?;
         let mut options = rocks::options();
@@ -107,7 +112,7 @@ impl RaftLog {
         Ok(Self { open: Arc::new(Open { shared, queue: Some(queue), writer: Some(writer) }) })
     }
 
-    /// How many clones there are. With one, dropping it closes the log.
+    /// Number of clones of this log. If there is only one, dropping it closes the log.
     pub fn holders(&self) -> usize {
         Arc::strong_count(&self.open)
     }
@@ -116,29 +121,29 @@ impl RaftLog {
         &self.open.shared
     }
 
-    /// Waits for a place in the queue.
+    /// Waits until the queue has room, and reserves a slot.
     async fn reserve(&self) -> Result<mpsc::Permit<'_, Request>, StorageError> {
         let queue = self.open.queue.as_ref().ok_or_else(|| self.ended_error())?;
         queue.reserve().await.map_err(|_| self.ended_error())
     }
 
-    /// Returns the folder of the log.
+    /// Returns the directory of the log.
     pub fn path(&self) -> &Path {
         &self.shared().path
     }
 
-    /// The indexes held, and the encoded id of the last entry purged.
+    /// The range of indexes in the log, and the encoded id of the last purged entry.
     pub fn bounds(&self) -> (Range<u64>, Option<Vec<u8>>) {
         let state = self.shared().state();
         (state.first..state.next, state.purged.clone())
     }
 
-    /// How far the log is on disk, also for whoever must not keep it open.
+    /// A handle that tells how far the log is on disk, without keeping the log open.
     pub fn flushed(&self) -> FlushedLog {
         self.shared().flushed.clone()
     }
 
-    /// Where tests hold the writer back.
+    /// The gate with which tests pause the writer.
     #[cfg(feature = "testing")]
     pub fn writer_gate(&self) -> gate::WriterGate {
         self.shared().gate.clone()
@@ -149,7 +154,7 @@ impl RaftLog {
         self.shared().state().vote.clone()
     }
 
-    /// Keeps the vote; returns once it is on disk.
+    /// Saves the vote, and returns once it is on disk.
     ///
     /// # Errors
     /// When the write or its sync fails.
@@ -157,11 +162,11 @@ impl RaftLog {
         self.on_disk(|_| Some(Change::Vote(vote))).await
     }
 
-    /// Appends `entries`, whose indexes must continue the log. Readable when this returns, on disk
-    /// when `done` is called.
+    /// Appends `entries`, whose indexes must continue the log. The entries are readable when this
+    /// returns, and on disk when `done` is called.
     ///
     /// # Errors
-    /// When there would be a hole, or the writer has ended.
+    /// When the entries would leave a hole, or the writer has ended.
     pub async fn append(
         &self,
         entries: Vec<(u64, Vec<u8>)>,
@@ -179,12 +184,12 @@ impl RaftLog {
         Ok(())
     }
 
-    /// As [`RaftLog::append`], but writes on this thread where nothing else is to be written: no
-    /// other thread has to wake up, which takes about as long as the disk does. For a caller that
-    /// has nothing to do before the entries are on disk.
+    /// Like [`RaftLog::append`], but writes on the calling thread if no other change is pending.
+    /// That saves waking the writer thread, which takes about as long as the disk does. Use this if
+    /// the caller has nothing to do until the entries are on disk.
     ///
     /// # Errors
-    /// As those of [`RaftLog::append`].
+    /// The same as for [`RaftLog::append`].
     pub async fn append_here(
         &self,
         entries: Vec<(u64, Vec<u8>)>,
@@ -240,10 +245,10 @@ impl RaftLog {
         self.on_disk(change).await
     }
 
-    /// The entries of this range that the log holds: at most `bytes` of them, but at least one.
+    /// The log's entries in `range`, up to a total size of `bytes`, but at least one entry.
     ///
     /// # Errors
-    /// When one is missing or cannot be read.
+    /// When an entry is missing or cannot be read.
     pub fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Arc<[u8]>>, StorageError> {
         let state = self.shared().state();
         let (start, end) = (range.start.max(state.first), range.end.min(state.next));
@@ -255,8 +260,8 @@ impl RaftLog {
         let on_disk = start..end - in_memory.len() as u64;
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(on_disk.end.to_be_bytes());
-        // Made under the lock, so that it sees what is not in the tail and no later purge; it reads
-        // afterwards.
+        // The iterator is created under the lock, so that it sees every entry that is not in the
+        // tail, and no later purge. It reads after the lock is released.
         let mut iterator =
             self.shared().db.raw_iterator_cf_opt(self.shared().family(ENTRIES)?, options);
         drop(state);
@@ -302,7 +307,7 @@ impl RaftLog {
             let mut state = self.shared().state();
             let Some(change) = change(&mut state) else { return Ok(()) };
             state.queued += 1;
-            // The receiver is gone where the caller does not wait any more.
+            // The receiver is gone if the caller has stopped waiting.
             permit.send(Request { change, done: Box::new(move |result| drop(done.send(result))) });
         }
         written.await.map_err(|_| self.ended_error())?

@@ -1,7 +1,9 @@
-//! A database that is open. It is closed completely before the process ends, or not at all: RocksDB
-//! keeps locks in globals, which are gone once the process runs its exit handlers, and a thread
-//! that takes one of them then aborts the process. What was written is safe without closing. Knows
-//! nothing of what the database holds.
+//! Ensures that a database is either closed completely before the process exits, or not closed at
+//! all.
+//!
+//! RocksDB keeps locks in globals, which are destroyed when the process runs its exit handlers. A
+//! thread that takes such a lock afterward aborts the process. Skipping the close is safe, since
+//! written data does not depend on it.
 
 use std::{
     mem::ManuallyDrop,
@@ -10,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-/// How long the end of the process waits for databases that are being closed.
+/// How long the exiting process waits for databases that are being closed.
 const CLOSING_MAX: Duration = Duration::from_secs(30);
 
 static CLOSINGS: Mutex<Closings> = Mutex::new(Closings { in_flight: 0, is_process_ending: false });
@@ -25,7 +27,8 @@ fn closings() -> MutexGuard<'static, Closings> {
     CLOSINGS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits for what is being closed, and keeps everything else open.
+/// The exit handler. Waits for the databases that are being closed, and keeps all others from being
+/// closed.
 extern "C" fn finish_closings() {
     let mut closings = closings();
     closings.is_process_ending = true;
@@ -39,8 +42,8 @@ impl<D> OpenDatabase<D> {
     /// Takes over a database that was just opened.
     pub fn new(db: D) -> Self {
         static AT_EXIT: Once = Once::new();
-        // SAFETY: the handler neither unwinds nor calls `exit`. A refusal leaves the process as it
-        // is without a handler.
+        // SAFETY: the handler neither unwinds nor calls `exit`. If the registration fails, the
+        // process just runs without the handler.
         AT_EXIT.call_once(|| match unsafe { libc::atexit(finish_closings) } {
             0 => {}
             _ => tracing::warn!("failed to register an exit handler, a database that is closed late may abort the process"),
@@ -65,7 +68,7 @@ impl<D> Drop for OpenDatabase<D> {
         }
         before.in_flight += 1;
         drop(before);
-        // SAFETY: nothing uses the database after this, which runs once.
+        // SAFETY: this drop runs only once, and nothing uses the database afterward.
         unsafe { ManuallyDrop::drop(&mut self.0) };
         closings().in_flight -= 1;
         CLOSED.notify_all();

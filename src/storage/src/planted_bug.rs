@@ -1,6 +1,5 @@
 //! Bugs that a test can switch on in storage and consensus, to prove that the test notices them.
-//! They work only with the cargo feature `planted-bugs`, which no build for users enables. Knows
-//! nothing of the tests.
+//! They work only with the cargo feature `planted-bugs`, which no build for users enables.
 
 /// A deliberate bug. The tests in `tests/system/planted_bugs.rs` must notice each one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

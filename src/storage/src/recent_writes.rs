@@ -1,16 +1,17 @@
-//! The records that were written last, for the one writer of state. Commands mostly read what
-//! commands shortly before them wrote, and RocksDB has to find that among all its versions. Knows
-//! nothing of the database.
+//! A cache of the most recently written records, for the single writer of state. Commands mostly
+//! read what the preceding commands wrote, and RocksDB would have to find those records among all
+//! their versions.
 
 use std::collections::HashMap;
 
 use super::records;
 use swell_model::tables::{Record, Table, TablesError};
 
-/// Most bytes of writes; beyond it all are forgotten.
+/// Maximum bytes of cached writes. Beyond this size, the whole cache is cleared.
 const BYTES_MAX: usize = 2 << 20;
 
-/// Bytes for which a write counts beside its key and value, in memory as in a batch.
+/// Overhead in bytes that each write counts on top of its key and value, both in the cache and in a
+/// write batch.
 const WRITE_BYTES: usize = 64;
 
 /// A table and an encoded key in it.
@@ -31,7 +32,7 @@ impl Write {
         }
     }
 
-    /// Bytes that it takes at most under `key`.
+    /// An upper bound on the bytes that this write takes under `key`.
     pub fn size(&self, (_, key): &TableKey) -> usize {
         match self {
             Self::Put(value) => WRITE_BYTES + key.len() + value.capacity(),
@@ -40,7 +41,7 @@ impl Write {
     }
 }
 
-/// Some of the committed writes, each as the database has it now.
+/// A subset of the committed writes. Each one matches the database's current value.
 #[derive(Default)]
 pub(super) struct RecentWrites {
     writes: HashMap<TableKey, Write>,
@@ -52,7 +53,7 @@ impl RecentWrites {
         self.writes.get(key)
     }
 
-    /// Takes in all writes of a transaction that was committed.
+    /// Adds all writes of a committed transaction.
     pub fn extend(&mut self, writes: impl IntoIterator<Item = (TableKey, Write)>) {
         for (key, write) in writes {
             if let Some((key, replaced)) = self.writes.remove_entry(&key) {
@@ -66,7 +67,7 @@ impl RecentWrites {
         }
     }
 
-    /// Forgets all, as whoever writes without a transaction must.
+    /// Clears the cache. Any code that writes without a transaction must call this.
     pub fn clear(&mut self) {
         self.writes.clear();
         self.bytes = 0;

@@ -1,5 +1,5 @@
-//! Reads typed records from the database of state, by key or in order. Knows nothing of
-//! transactions and snapshots.
+//! Reads typed records from the database of state, by key or in key order. Transactions and views
+//! share this code.
 
 use std::{cmp::Ordering, marker::PhantomData};
 
@@ -31,7 +31,7 @@ pub(super) fn get<R: Record>(
     value.map(|value| decode(&value)).transpose()
 }
 
-/// The encoded keys of a scan: from `first` on, before `end`.
+/// The encoded key range of a scan, from `first` (inclusive) to `end` (exclusive).
 pub(super) struct KeyRange {
     pub first: Vec<u8>,
     pub end: Vec<u8>,
@@ -39,7 +39,7 @@ pub(super) struct KeyRange {
 }
 
 impl KeyRange {
-    /// Returns `None` where no key can be in the range.
+    /// The key range of `scan`, or `None` if no key can be in it.
     pub fn of(scan: &Scan) -> Option<Self> {
         let prefix = encode_key(&scan.prefix);
         let (mut first, mut end) = (prefix.clone(), end_of_prefix(prefix));
@@ -48,7 +48,7 @@ impl KeyRange {
             if scan.backwards {
                 end = end.min(after);
             } else {
-                // No bytes stand between a key and the same key with a 0 after it.
+                // Appending a 0 gives the smallest byte string that sorts after the key.
                 after.push(0);
                 first = first.max(after);
             }
@@ -81,7 +81,7 @@ pub(super) struct Cursor<'a, R> {
 }
 
 impl<R: Record> Cursor<'_, R> {
-    /// Calls `each` with the bytes of every record that is left.
+    /// Calls `each` with the bytes of every remaining record.
     pub fn for_each_value(
         mut self,
         mut each: impl FnMut(&[u8]) -> Result<(), TablesError>,

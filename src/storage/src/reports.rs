@@ -1,28 +1,28 @@
-//! Decodes the reports of observations that are read in order. Most targets report of a pipeline
-//! what the one before does, and comparing bytes costs less than decoding them. Knows nothing of
-//! where the bytes come from.
+//! Decodes the reports in a sequence of observations. Most targets send the same report on a
+//! pipeline as the previous target, and comparing bytes is cheaper than decoding them again.
 
 use serde::Deserialize as _;
 
 use super::codec::{self, CodecError, FORMAT};
 use swell_model::fleet::observation::{Observation, Report};
 
-/// What [`codec::encode`] writes of an [`Observation`] before its target, and between that and its
-/// report.
+/// The bytes that [`codec::encode`] writes before the target of an [`Observation`]. `BEFORE_REPORT`
+/// has the bytes between the target and the report.
 const BEFORE_TARGET: &[u8] = b"\x84\xa6target";
 const BEFORE_REPORT: &[u8] = b"\xa6report";
 
-/// Remembers the last report.
+/// A decoder that remembers the last report.
 #[derive(Default)]
 pub(super) struct ReportDecoder {
     last: Option<Report>,
-    /// The encoding of `last`, once two targets in a row had it: where all differ, none is encoded.
+    /// The encoding of `last`. It is computed only once two targets in a row have that report, so
+    /// nothing is encoded if all reports differ.
     encoded: Option<Vec<u8>>,
 }
 
 impl ReportDecoder {
-    /// The target and the report of an encoded [`Observation`]. Bytes of another layout are decoded
-    /// whole.
+    /// Decodes the target and the report of an encoded [`Observation`]. A value with an unexpected
+    /// layout is decoded in full.
     pub fn decode(&mut self, value: &[u8]) -> Result<(u32, &Report), CodecError> {
         let (target, report) = match (self.repeating_target(value), self.last.take()) {
             (Some(target), Some(last)) => (target, last),
@@ -38,8 +38,8 @@ impl ReportDecoder {
         Ok((target, self.last.insert(report)))
     }
 
-    /// The target of an observation that has the last report. MessagePack is prefix-free, so what
-    /// follows the report does not matter.
+    /// The target of an observation, if its report equals the last report. MessagePack is
+    /// prefix-free, so the bytes after the report do not matter.
     fn repeating_target(&self, value: &[u8]) -> Option<u32> {
         let encoded = self.encoded.as_ref()?;
         let mut rest = value.strip_prefix(&[FORMAT])?.strip_prefix(BEFORE_TARGET)?;
@@ -62,8 +62,8 @@ mod tests {
         units::Timestamp,
     };
 
-    /// The bits of `variant` change the first field of its report, one in the middle, an optional
-    /// one and the last.
+    /// An observation whose report depends on the bits of `variant`. They change the first field, a
+    /// field in the middle, an optional field and the last field.
     fn observation(target: u32, variant: u8) -> Observation {
         let has = |bit: u8| variant >> bit & 1 == 1;
         let (reason, hint, output) = Default::default();

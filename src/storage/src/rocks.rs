@@ -1,22 +1,23 @@
-//! What the databases share of RocksDB: options, and reading everything once. Knows nothing of the
-//! records.
+//! The RocksDB options that all databases share, and the verification that reads a database once.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
     DBRawIterator, LogLevel, Options, ReadOptions,
 };
 
-/// Most files that one database keeps open: a process may have 20,000 descriptors, and connections
-/// need most of them.
+/// Maximum number of files that one database keeps open. A process may have 20,000 descriptors, and
+/// connections need most of them.
 const OPEN_FILES_MAX: i32 = 512;
 
-/// Most bytes of the memory tables of one database together.
+/// Maximum total size of one database's memory tables, in bytes.
 const WRITE_BUFFERS_BYTES: usize = 64 << 20;
 
-/// Blocks beyond these are in the kernel's page cache, which gives memory back when others need it.
+/// Size of the block cache. Other blocks stay in the kernel's page cache, which gives memory back
+/// when other processes need it.
 const BLOCK_CACHE_BYTES: usize = 32 << 20;
 
-/// Most bytes of write-ahead logs, which a start replays: about a third of a second.
+/// Maximum total size of the write-ahead logs, in bytes. A start replays that much in about a third
+/// of a second.
 const WAL_BYTES_MAX: u64 = 32 << 20;
 
 pub(super) fn options() -> Options {
@@ -26,24 +27,25 @@ pub(super) fn options() -> Options {
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
     options.set_write_buffer_size(WRITE_BUFFERS_BYTES / 4);
-    // Each family takes one block, and most hold a few records.
+    // Each column family takes at least one arena block, and most families hold only a few records.
     options.set_arena_block_size(64 << 10);
-    // A family that is seldom written would keep old write-ahead logs alive.
+    // Without this limit, a column family that is seldom written would keep old write-ahead logs
+    // alive.
     options.set_max_total_wal_size(WAL_BYTES_MAX);
-    // There is one writer. Without others beside it, a key that follows the last one is inserted
-    // without a search.
+    // There is only one writer. Without concurrent writes, RocksDB inserts a key that follows the
+    // previous key without a search.
     options.set_allow_concurrent_memtable_write(false);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
-    // A lost write-ahead log is noticed when the database is opened, a damaged table at the latest
-    // when it is read.
+    // A lost write-ahead log is noticed when the database is opened. A damaged table file is
+    // noticed at the latest when it is read.
     options.set_paranoid_checks(true);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
-    // Outside the cache they would take memory for every record on disk.
+    // Outside the cache, index and filter blocks would take memory for every record on disk.
     table.set_cache_index_and_filter_blocks(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
@@ -54,8 +56,8 @@ pub(super) fn options() -> Options {
     options
 }
 
-/// Column families with the database's own options, one cache for all of them. Opened by name alone
-/// they would have RocksDB's defaults.
+/// Describes column families that use the database's options and share one cache. Families that are
+/// opened by name alone would get RocksDB's defaults.
 pub(super) fn families<'n>(
     options: &Options,
     names: impl IntoIterator<Item = &'n str>,
@@ -63,10 +65,11 @@ pub(super) fn families<'n>(
     names.into_iter().map(|name| ColumnFamilyDescriptor::new(name, options.clone())).collect()
 }
 
-/// How many records are read between two questions whether to go on.
+/// Number of records that are read between two calls of `go_on`.
 const RECORDS_AT_ONCE: u64 = 1000;
 
-/// Reads the whole family while `go_on` says so; fails at the first damaged block.
+/// Reads the whole column family, as long as `go_on` returns true. Fails at the first damaged
+/// block.
 pub(super) fn verify(
     mut iterator: DBRawIterator<'_>,
     go_on: impl Fn() -> bool,
@@ -80,7 +83,7 @@ pub(super) fn verify(
     iterator.status()
 }
 
-/// For reading everything once: checksums are compared, and the cache is left to others.
+/// Options for reading everything once: checksums are verified, and the block cache is not filled.
 pub(super) fn once() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);

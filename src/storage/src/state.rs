@@ -1,17 +1,18 @@
-//! The database `state/`: entities, and the log index up to which entries were applied. Knows
-//! nothing of how servers agreed on it.
+//! The database `state/`: entities, and the log index up to which entries were applied.
 //!
-//! Each time a snapshot of another server is installed, a new generation of the database takes the
-//! old one's place: a folder with a higher number. Renaming it into `state/` is what makes it
-//! count; the highest number is the present one. Readers of the old one keep it until they are
-//! done.
+//! Each time a snapshot from another server is installed, a new generation of the database replaces
+//! the old one. A generation is a numbered directory, and becomes valid when it is renamed into
+//! `state/`. The generation with the highest number is the current one. Readers of an old
+//! generation keep it until they are done.
 //!
-//! The write-ahead log is written and not synced: after a power loss a tail of it may be missing,
-//! and consensus applies that again. So the database is opened at the last consistent point
-//! (`PointInTime`): whatever remains is exactly what some prefix of the log led to, and how far it
-//! goes is in it. The node compares that with what the log still holds, and refuses when entries
-//! between are gone. Tolerating only an incomplete last record would refuse to start after many
-//! power losses, since blocks that were never synced reach the disk in any order.
+//! The write-ahead log is written but not synced. After a power loss its tail may be missing, and
+//! consensus applies those entries again. The database is therefore opened at its last consistent
+//! point (`PointInTime`). The state that remains is exactly the result of some prefix of the log,
+//! and records where that prefix ends. The node compares this position with the log, and refuses to
+//! start if entries in between are gone.
+//!
+//! Tolerating only an incomplete last record would not be enough. Blocks that were never synced
+//! reach the disk in any order, so the database would refuse to open after many power losses.
 
 use std::{
     fs,
@@ -39,15 +40,17 @@ const APPLIED_INDEX: &[u8] = b"applied_index";
 const APPLIED: &[u8] = b"applied";
 const LOG_FLUSHED: &[u8] = b"log_flushed";
 
-/// A forward scan that skips so many deleted records makes RocksDB flush their table and compact
-/// them away. Tables that are queues, such as open builds and kept answers, would otherwise begin
-/// with a hundred thousand of them, which every scan skips.
+/// Number of tombstones that a forward scan may skip before RocksDB flushes their table and
+/// compacts them away. Tables that act as queues, such as open builds and stored answers, would
+/// otherwise begin with a hundred thousand tombstones, which every scan would have to skip.
 const TOMBSTONES_MAX: usize = 2000;
 
-/// Tables whose keys rise and whose records stay for days. Compaction by levels merges no files
-/// whose keys do not overlap, so each flush would leave a small file. These have universal
-/// compaction, which is not for all: it keeps the deleted records of a queue that empties, and a
-/// merge may need as much free space as its table takes.
+/// The tables that use universal compaction: their keys rise, and their records stay for days.
+/// Leveled compaction merges only files whose keys overlap, so each flush of such a table would
+/// leave a small file.
+///
+/// Universal compaction does not suit the other tables. It keeps the tombstones of a queue that
+/// empties, and a merge may need as much free space as the whole table takes.
 const APPENDED: [Table; 11] = [
     Table::ArchiveEntries,
     Table::ArtifactExpiries,
@@ -62,26 +65,30 @@ const APPENDED: [Table; 11] = [
     Table::RolloutTargets,
 ];
 
-/// How far state has come.
+/// The position in the log up to which state is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Applied {
     /// Index of the last log entry that was applied.
     pub index: u64,
-    /// Index of the last entry, up to [`Applied::index`], that this server's own log had on disk by
-    /// then. It lags where the others made a quorum without this server. A log that ends before it
-    /// has lost entries; one that only ends before `index` has not. `None` where that is not known:
-    /// nothing was on disk, or state came as a snapshot of another server.
+    /// Index of the last entry, at most [`Applied::index`], that this server's own log had on disk
+    /// when state was written. It lags behind `index` if the other servers formed a quorum without
+    /// this server.
+    ///
+    /// A log that ends before this index has lost entries. A log that only ends before `index` has
+    /// not. `None` if the index is unknown, because nothing was on disk or state came from another
+    /// server's snapshot.
     pub log_flushed: Option<u64>,
-    /// What consensus keeps beside the index (the entry's id, the membership), in its own encoding.
+    /// Further data that consensus stores with the index, in its own encoding: the entry's id and
+    /// the membership.
     pub details: Vec<u8>,
 }
 
-/// State as one write left it. All views until the next write share it, since taking a snapshot
-/// takes a lock of the whole database.
+/// A RocksDB snapshot of state after one write. All views share it until the next write, since
+/// taking a snapshot locks the whole database.
 pub(super) struct Committed {
     pub applied: Option<Applied>,
     snapshot: Snapshot<'static>,
-    /// After `snapshot`, which borrows it.
+    /// Declared after `snapshot`, which borrows the database and must be dropped first.
     _db: Arc<OpenDatabase<DB>>,
 }
 
@@ -103,14 +110,16 @@ impl Committed {
 pub struct StateDb {
     committed: ArcSwap<Committed>,
     db: Arc<OpenDatabase<DB>>,
-    /// After `committed` and `db`: the database is closed before its folder is removed.
+    /// Declared after `committed` and `db`, so that the database is closed before its directory is
+    /// removed.
     folder: GenerationFolder,
     recent_writes: Mutex<RecentWrites>,
 }
 
 struct GenerationFolder {
     path: PathBuf,
-    /// Another generation took its place: the folder is removed with the last reader.
+    /// Whether another generation has replaced this one. If so, the directory is removed when the
+    /// last reader is done.
     is_retired: AtomicBool,
 }
 
@@ -149,11 +158,11 @@ impl StateDb {
         Ok(Self { committed, db, folder, recent_writes: Mutex::default() })
     }
 
-    /// Reads every record while `go_on` says so, so that a damaged block is found before somebody
-    /// needs it. Takes as long as reading all files once.
+    /// Reads every record as long as `go_on` returns true, so that a damaged block is found before
+    /// it is needed. Takes as long as reading all files once.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] with the name of the first file that is not as it was written.
+    /// [`StorageError::Damaged`] with the name of the first damaged file.
     pub fn verify(&self, go_on: impl Fn() -> bool) -> Result<(), StorageError> {
         for family in Table::ALL.iter().map(|table| table.name()).chain([META]) {
             let records = self.db.raw_iterator_cf_opt(self.family(family)?, rocks::once());
@@ -163,7 +172,8 @@ impl StateDb {
         Ok(())
     }
 
-    /// Views show what is written to it only after the next [`StateDb::write`].
+    /// The underlying database. Views show direct writes to it only after the next
+    /// [`StateDb::write`].
     pub(super) fn rocks(&self) -> &DB {
         &self.db
     }
@@ -172,7 +182,7 @@ impl StateDb {
         self.recent_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the folder of the database.
+    /// Returns the directory of the database.
     pub fn path(&self) -> &Path {
         &self.folder.path
     }
@@ -183,13 +193,13 @@ impl StateDb {
         })
     }
 
-    /// Begins a transaction. There is one writer: two at a time would overwrite each other's
+    /// Begins a transaction. Only one may be open at a time, since two would overwrite each other's
     /// records.
     pub fn transaction(&self) -> StateTx<'_> {
         StateTx::new(self)
     }
 
-    /// How far state has come; `None` where nothing was applied yet.
+    /// The position up to which state is applied, or `None` if nothing was applied yet.
     pub fn applied(&self) -> Option<Applied> {
         self.committed.load().applied.clone()
     }
@@ -198,8 +208,8 @@ impl StateDb {
         self.committed.load_full()
     }
 
-    /// Writes `batch`, after which state has come as far as `applied`, and shows it to later views.
-    /// For the one writer.
+    /// Writes `batch`, which advances state to `applied`, and makes it visible to later views. Only
+    /// the single writer may call this.
     pub(super) fn write(
         &self,
         batch: WriteBatch,
@@ -228,8 +238,8 @@ impl StateDb {
         Ok(())
     }
 
-    /// A snapshot says how far the log of the server that took it was on disk, which means nothing
-    /// for this one.
+    /// Clears `log_flushed` after a snapshot is installed. The value describes the log of the
+    /// server that took the snapshot, and means nothing for this server.
     fn forget_flushed_log(&self) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.delete_cf(self.family(META)?, LOG_FLUSHED);
@@ -244,7 +254,7 @@ impl StateDb {
     /// Syncs everything that was committed.
     ///
     /// # Errors
-    /// When the disk refuses; nothing is known about it then, and the node must stop.
+    /// When the sync fails. The disk's contents are then unknown, and the node must stop.
     pub fn sync(&self) -> Result<(), StorageError> {
         swell_system::crash::point("storage::before_state_sync");
         self.db
@@ -254,11 +264,11 @@ impl StateDb {
         Ok(())
     }
 
-    /// A copy of the database in the folder `to`, which must not exist, that shares the large
-    /// files. Take it where nothing is applied beside it.
+    /// Copies the database to the directory `to`, which must not exist. The large files are
+    /// hard-linked. No entries may be applied during the call.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the copy cannot be written.
     pub fn checkpoint(&self, to: &Path) -> Result<(), StorageError> {
         let failed = |error| StorageError::rocks("take a checkpoint in", to, error);
         Checkpoint::new(&self.db).map_err(failed)?.create_checkpoint(to).map_err(failed)
@@ -280,14 +290,14 @@ fn read_applied(db: &DB, path: &Path) -> Result<Option<Applied>, StorageError> {
     Ok(Some(Applied { index, log_flushed, details: get(APPLIED)?.unwrap_or_default() }))
 }
 
-/// How far the state in a checkpoint has come, read from the checkpoint itself.
+/// The position up to which the state in a checkpoint is applied, read from the checkpoint itself.
 ///
 /// # Errors
-/// When it cannot be opened.
+/// When the checkpoint cannot be opened.
 pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageError> {
     let mut options = rocksdb::Options::default();
-    // As the writer did. Otherwise RocksDB 11.8 tries to remove the logs that the manifest lists,
-    // which crashes a read-only open.
+    // This must match the writer's option. Otherwise RocksDB 11.8 tries to remove the logs that the
+    // manifest lists, which crashes a read-only open.
     options.set_track_and_verify_wals_in_manifest(true);
     let db = DB::open_cf_for_read_only(&options, path, [META], false);
     read_applied(
@@ -296,7 +306,7 @@ pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageErro
     )
 }
 
-/// The present generation of the database, wherever it is used.
+/// A shared handle to the current generation of the database.
 #[derive(Clone)]
 pub struct StateStore {
     dir: PathBuf,
@@ -304,19 +314,19 @@ pub struct StateStore {
 }
 
 impl StateStore {
-    /// Opens the database in `dir`, and makes an empty one where there is none. Most damage is
-    /// found only when it is read, or by
-    /// [`StateDb::verify`]: a start does not take longer because state is large.
+    /// Opens the database in `dir`, or creates an empty one. Opening does not read all records, so
+    /// a large state does not slow down a start. Most damage is found only by a later read, or by
+    /// [`StateDb::verify`].
     ///
     /// # Errors
-    /// When it is damaged, in use, or may not be written.
+    /// When the database is damaged, in use, or not writable.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
         files::create_dir(dir)?;
         let mut generations = Vec::new();
         for path in files::entries(dir)? {
             match generation_of(&path) {
                 Some(generation) => generations.push(generation),
-                // What was not renamed into its place never counted.
+                // A generation that was never renamed into place was never valid.
                 None => files::remove(&path)?,
             }
         }
@@ -328,7 +338,7 @@ impl StateStore {
         Ok(Self { dir: dir.to_owned(), current: Arc::new(ArcSwap::from_pointee(db)) })
     }
 
-    /// The present generation.
+    /// Returns the current generation.
     pub fn current(&self) -> Arc<StateDb> {
         self.current.load_full()
     }
@@ -338,17 +348,17 @@ impl StateStore {
         View::new(self.current())
     }
 
-    /// How many clones of this there are, this one included.
+    /// Number of clones of this store, including this one.
     pub fn holders(&self) -> usize {
         Arc::strong_count(&self.current)
     }
 
-    /// Puts the snapshot in the place of what is there. The snapshot's files remain as they are.
-    /// Verify a snapshot that came over the network first, with [`SnapshotDir::verify`]: this
-    /// compares sizes only.
+    /// Replaces the current state with the snapshot. The snapshot's files remain unchanged. This
+    /// call compares only file sizes, so first verify a snapshot that came over the network with
+    /// [`SnapshotDir::verify`].
     ///
     /// # Errors
-    /// When the snapshot is damaged or cannot be copied: the present state remains.
+    /// When the snapshot is damaged or cannot be copied. The current state then remains.
     pub fn install(&self, snapshot: &SnapshotDir) -> Result<(), StorageError> {
         self.replace(|coming| {
             snapshot.copy_database(coming)?;
@@ -356,10 +366,11 @@ impl StateStore {
         })
     }
 
-    /// Puts an empty database in the place of what is there, for a log that still has every entry.
+    /// Replaces the current state with an empty database, so that it can be rebuilt from a log that
+    /// still has every entry.
     ///
     /// # Errors
-    /// When it cannot be made: the present state remains.
+    /// When the database cannot be created. The current state then remains.
     pub fn start_over(&self) -> Result<(), StorageError> {
         self.replace(|coming| StateDb::open(coming)?.sync())
     }

@@ -1,6 +1,7 @@
-//! A transaction on state that reads its own writes: many commands, each undone alone when it is
-//! rejected. Writes stay in memory until the commit, so that a record which every command changes
-//! reaches the database once (docs/adr/0009-writes-of-a-batch-in-memory.md).
+//! A transaction on state that reads its own writes. It spans many commands, and each rejected
+//! command is undone on its own. Writes stay in memory until the commit, so that a record which
+//! every command changes reaches the database only once
+//! (docs/adr/0009-writes-of-a-batch-in-memory.md).
 
 use std::{any::Any, collections::BTreeMap};
 
@@ -18,19 +19,20 @@ use swell_model::{
     tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError},
 };
 
-/// Most positions in the log take fewer bytes of a batch.
+/// Estimated bytes that the log position takes in a write batch. Most positions take fewer.
 const POSITION_BYTES_USUAL: usize = 512;
 
-/// Changes that become visible together, or not at all when it is dropped without
-/// [`StateTx::commit`].
+/// A set of changes that become visible together. They are discarded if the transaction is dropped
+/// without [`StateTx::commit`].
 pub struct StateTx<'a> {
     db: &'a StateDb,
     read_options: ReadOptions,
     /// The last write to each key.
     writes: BTreeMap<TableKey, Write>,
-    /// What each write since the savepoint replaced in `writes`, oldest first.
+    /// For each write since the savepoint, the entry that it replaced in `writes`. Oldest first.
     undo_log: Vec<(TableKey, Option<Write>)>,
-    /// The cluster's record as `writes` has it: every command reads what the one before it wrote.
+    /// A decoded copy of the cluster's record in `writes`, since every command reads the record
+    /// that the previous command wrote.
     cluster: Option<Cluster>,
     written_bytes: usize,
 }
@@ -48,8 +50,8 @@ impl<'a> StateTx<'a> {
         }
     }
 
-    /// Sets where [`StateTx::rollback_to_savepoint`] goes back to. Until then that is the beginning
-    /// of the transaction.
+    /// Sets the point to which [`StateTx::rollback_to_savepoint`] returns. Before the first call,
+    /// that point is the beginning of the transaction.
     pub fn savepoint(&mut self) {
         self.undo_log.clear();
     }
@@ -65,16 +67,17 @@ impl<'a> StateTx<'a> {
         }
     }
 
-    /// Size of all records that were written, those of undone commands among them.
+    /// Total size of all written records, including those of commands that were undone.
     pub fn written_bytes(&self) -> usize {
         self.written_bytes
     }
 
-    /// Writes everything together with the position in the log that it brings state to. In the page
-    /// cache when this returns, so that it survives the process; on disk after [`StateDb::sync`].
+    /// Atomically writes all changes and the new log position `applied`. The data is in the page
+    /// cache when this returns, so it survives a crash of the process. It is on disk after
+    /// [`StateDb::sync`].
     ///
     /// # Errors
-    /// When it could not be written: nothing is visible then, and the node must stop.
+    /// When the write fails. No change is visible then, and the node must stop.
     pub fn commit(self, applied: &Applied) -> Result<(), StorageError> {
         let bytes: usize = self.writes.iter().map(|(key, write)| write.size(key)).sum();
         let mut batch = WriteBatch::with_capacity_bytes(bytes + POSITION_BYTES_USUAL);
@@ -116,7 +119,7 @@ impl ReadTables for StateTx<'_> {
         written.unwrap_or_else(|| records::get(self.db.rocks(), &self.read_options, &key.1))
     }
 
-    /// Merges the writes of this transaction into what the database has.
+    /// Merges the writes of this transaction with the records in the database.
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
         let Some(range) = KeyRange::of(scan) else { return Ok(Vec::new()) };
         let mut writes =

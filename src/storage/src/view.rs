@@ -1,4 +1,4 @@
-//! Consistent reads of state. Knows nothing of who writes.
+//! Consistent reads of state.
 
 use std::sync::{Arc, Weak};
 
@@ -15,14 +15,14 @@ use swell_model::{
     tables::{Key, ReadTables, Record, Scan, TablesError},
 };
 
-/// State as it was at one moment: what is applied later does not show. Cheap to clone. Drop it
-/// soon: it keeps old versions of records on disk.
+/// State as it was at one moment, without any entry that is applied later. Cheap to clone. Drop a
+/// view soon, because it keeps old versions of records on disk.
 #[derive(Clone)]
 pub struct View {
-    /// Before `db`, which may remove its folder when it is dropped.
+    /// Declared before `db`, which may remove its directory when it is dropped.
     committed: Arc<Committed>,
     db: Arc<StateDb>,
-    /// Reads fail once this is gone.
+    /// If set, reads fail once this reference is dead.
     reader: Option<Weak<()>>,
 }
 
@@ -37,7 +37,7 @@ impl View {
         Self { reader: Some(Arc::downgrade(reader)), ..self }
     }
 
-    /// Index of the last log entry that this shows; 0 where nothing was applied yet.
+    /// Index of the last log entry that this view includes, or 0 if nothing was applied yet.
     pub fn applied(&self) -> u64 {
         self.committed.applied.as_ref().map_or(0, |applied| applied.index)
     }

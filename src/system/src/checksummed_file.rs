@@ -1,8 +1,8 @@
-//! Small files that hold one value and are the old one or the new one after a crash or a power cut
-//! at any moment. Blocking; knows nothing of what the values mean.
+//! Small checksummed files that hold one value. After a crash or a power loss at any moment, a file
+//! holds either the old value or the new one. Blocking.
 //!
-//! The form: eight magic bytes that name the kind of file, the SHA-256 of what follows, the value
-//! as MessagePack with field names.
+//! The format is eight magic bytes that identify the kind of file, the SHA-256 of the rest, and the
+//! value as MessagePack with field names.
 
 use std::{
     fs, io,
@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::files::{FileError, Survives, create_folder, failed, replace};
 
-/// The first bytes of a file: its kind and the version of its form, such as `SWELLAG1`.
+/// The first bytes of a file, which give its kind and format version, such as `SWELLAG1`.
 pub type Magic = [u8; 8];
 
 const CHECKSUM_BYTES: usize = 32;
@@ -23,17 +23,17 @@ const HEAD_BYTES: usize = size_of::<Magic>() + CHECKSUM_BYTES;
 /// Why a file could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file system refused.
-    #[error("{0}; check the owner, mode and free space of its folder")]
+    /// A file system operation failed.
+    #[error("{0}; check the owner, mode and free space of its directory")]
     File(#[from] FileError),
-    /// The bytes are not those that were saved. They are left as they are.
+    /// The file's contents differ from what was saved. The file is left untouched.
     #[error("{} is damaged: {reason}; restore it from a backup, or move it away to start without it", path.display())]
     Damaged {
         path: PathBuf,
         /// The check that failed, as part of a sentence.
         reason: String,
     },
-    /// The value has no MessagePack form; a defect of the caller.
+    /// The value cannot be encoded as MessagePack, which is a bug in the caller.
     #[error("failed to encode the value for {}: {source}; please report it", path.display())]
     Encoding { path: PathBuf, source: rmp_serde::encode::Error },
 }
@@ -60,12 +60,12 @@ pub fn load<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Result<Option<T>
     rmp_serde::from_slice(body).map(Some).map_err(|error| damaged(error.to_string()))
 }
 
-/// Replaces the file at `path`, or makes it and its folders, readable by its owner only. Takes two
-/// syncs, more where folders are made.
+/// Replaces the file at `path`, or creates it along with its directories. Only the owner can read
+/// the file. Takes two syncs, or more if directories are created.
 ///
 /// # Errors
-/// [`Error::File`] when it cannot be written: then the old value is still there;
-/// [`Error::Encoding`] for values without a form.
+/// [`Error::File`] when the file cannot be written, in which case the old value remains.
+/// [`Error::Encoding`] when the value cannot be encoded.
 pub fn save<T: Serialize>(path: &Path, magic: &Magic, value: &T) -> Result<(), Error> {
     let body = rmp_serde::to_vec_named(value)
         .map_err(|source| Error::Encoding { path: path.to_owned(), source })?;
@@ -129,7 +129,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         save(&path, MAGIC, &7_u64).unwrap();
-        // In place of the file that is written first stands a folder.
+        // A directory in place of the temporary file makes saving fail.
         fs::create_dir(crate::files::beside(&path)).unwrap();
         let error = save(&path, MAGIC, &8_u64).unwrap_err().to_string();
         assert!(error.starts_with(&format!("failed to write {}: ", path.display())), "{error}");

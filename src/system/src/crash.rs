@@ -1,15 +1,15 @@
-//! Named points at which a test may end this very process as a power cut would (by SIGKILL, with
-//! nothing flushed or unwound), or one actor by a panic. Knows nothing of what happens around the
-//! points; compiled to nothing where debug assertions are off.
+//! Crash points: named places at which a test can kill this process, or make one actor panic. The
+//! kill uses SIGKILL, so nothing is flushed or unwound, as in a power loss. Without debug
+//! assertions, the points compile to nothing.
 //!
-//! - `SWELL_CRASH_AT=name[:n][,name[:n]…]`: die at the n-th passing (the first unless given) of the
-//!   point `name`.
-//! - `SWELL_PANIC_AT=name:n[,name:n…]`: panic at the n-th passing of the actor's point `name`; a
-//!   name may be given several times.
-//! - `SWELL_CRASH_DIR=DIR`: die or panic at the point `name` if the file `DIR/name` can be removed
-//!   by it; so that a test can arm a point at any moment, in whichever process passes it first, and
-//!   whoever is started again with the same environment lives. A file there may also hold a
-//!   [`setting`]: for example, the offset of the clock or the delay of a disk.
+//! - `SWELL_CRASH_AT=name[:n][,name[:n]…]`: die the n-th time that the point `name` is passed (by
+//!   default the first time).
+//! - `SWELL_PANIC_AT=name:n[,name:n…]`: panic the n-th time that the actor's point `name` is
+//!   passed. A name may be given several times.
+//! - `SWELL_CRASH_DIR=DIR`: die or panic at the point `name` if the process can remove the file
+//!   `DIR/name`. A test can thus arm a point at any moment. Only the first process to pass the
+//!   point dies, and a restart with the same environment survives. A file in `DIR` may also hold a
+//!   [`setting`], such as a clock offset or a disk delay.
 
 /// Passes the point `name`; dies there when the environment says so. `name` is `module::step`,
 /// unique in the program.
@@ -23,10 +23,10 @@ pub fn point(name: &str) {
 #[inline(always)]
 pub fn point(_name: &str) {}
 
-/// Passes a point of the actor `name`; panics there when the environment says so.
+/// Passes a point of the actor `name`, and panics there if the environment says so.
 ///
 /// # Panics
-/// When a test planted it.
+/// When a test has armed the point.
 #[cfg(debug_assertions)]
 pub fn panic_point(name: &str) {
     imp::panic_point(name);
@@ -85,7 +85,7 @@ mod imp {
         sync::{LazyLock, Mutex, PoisonError},
     };
 
-    /// At which passings of a point something happens, and how often each was passed.
+    /// The passes at which each point fires, and how often each point has been passed.
     #[derive(Default)]
     pub(super) struct Plan {
         at: BTreeMap<String, BTreeSet<u32>>,
@@ -107,7 +107,7 @@ mod imp {
             plan
         }
 
-        /// Counts a passing; its number where something is to happen.
+        /// Counts one pass of the point. Returns the pass's number if the point fires.
         pub(super) fn pass(&mut self, name: &str) -> Option<u32> {
             let at = self.at.get(name)?;
             let passed = self.passed.entry(name.to_owned()).or_default();
@@ -139,8 +139,8 @@ mod imp {
 
     pub(super) fn point(name: &str) {
         if pass(&CRASHES, name).is_some() || is_armed(name) {
-            // To ourselves, SIGKILL is delivered before the call returns; the abort is for the
-            // compiler.
+            // A SIGKILL to our own process is delivered before the call returns. The abort only
+            // satisfies the compiler.
             nix::sys::signal::raise(nix::sys::signal::Signal::SIGKILL).ok();
             std::process::abort();
         }

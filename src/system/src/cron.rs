@@ -1,4 +1,5 @@
-//! The times of a cron expression, by this machine's database of time zones. Reads no clock.
+//! Computes the occurrences of cron expressions, using this machine's time zone database. Reads no
+//! clock.
 
 use croner::{
     Cron,
@@ -26,11 +27,12 @@ pub enum CronError {
     Past,
 }
 
-/// The first time of `expression` after `after_ms`, both in milliseconds since 1970. A time of day
-/// that a change of the clocks repeats comes once, and one that it skips comes right after the gap.
+/// The first occurrence of `expression` after `after_ms`, both in milliseconds since 1970. A time
+/// of day that a clock change repeats occurs once. A time that a clock change skips occurs right
+/// after the gap.
 ///
 /// # Errors
-/// When the expression or the zone is wrong.
+/// When the expression or the time zone is invalid.
 pub fn next_time(expression: &str, time_zone: &str, after_ms: u64) -> Result<u64, CronError> {
     let after =
         Timestamp::from_second((after_ms / 1000).cast_signed()).map_err(|_| CronError::Never)?;
@@ -40,13 +42,13 @@ pub fn next_time(expression: &str, time_zone: &str, after_ms: u64) -> Result<u64
     Ok(next.timestamp().as_millisecond().cast_unsigned())
 }
 
-/// The beginning and the end of the occurrence of a window that lasts at `now_ms`, or else of the
-/// next one. `from` and `until` are both local times such as `2027-12-24T12:00`, or both cron
-/// expressions. Each end follows the local clock, so a weekend in which the clocks change is an
+/// The start and end of the window's occurrence that contains `now_ms`, or else of the next
+/// occurrence. `from` and `until` are both local times such as `2027-12-24T12:00`, or both cron
+/// expressions. Start and end each follow the local clock, so a weekend with a clock change is an
 /// hour shorter or longer.
 ///
 /// # Errors
-/// When an expression or the zone is wrong, or the window is over.
+/// When an expression or the time zone is invalid, or the window is over.
 pub fn window_at(
     from: &str,
     until: &str,
@@ -74,7 +76,7 @@ pub fn window_at(
     }
 }
 
-/// A time in milliseconds since 1970, to the minute: `2027-03-29 06:00 UTC`.
+/// Formats milliseconds since 1970 to the minute, such as `2027-03-29 06:00 UTC`.
 pub fn utc_text(at_ms: u64) -> String {
     Timestamp::from_millisecond(at_ms.cast_signed())
         .unwrap_or_default()
@@ -128,7 +130,8 @@ mod tests {
             weekend("2027-11-01T06:30Z"),
             Ok((ms("2027-10-29T16:00Z"), ms("2027-11-01T07:00Z")))
         );
-        // 02:30 does not exist in that night of spring, and comes twice in that of autumn.
+        // 02:30 does not exist in the night of the spring change, and occurs twice in the night of
+        // the autumn change.
         let night = |now: &str| window_at("30 2 * * *", "0 5 * * *", "Europe/Berlin", ms(now));
         assert_eq!(
             night("2027-03-28T02:00Z"),

@@ -1,5 +1,5 @@
-//! Free space of file systems, checked before large writes and reported when it runs out. Knows
-//! nothing of what is written.
+//! The free space of file systems, which is checked before large writes and reported when it runs
+//! out.
 
 use std::{
     io,
@@ -14,7 +14,7 @@ use nix::{errno::Errno, sys::statvfs::statvfs};
 pub struct NoSpace {
     /// Bytes that were to be written, where that is known.
     pub needed: Option<u64>,
-    /// Bytes free to this process, without the reserve.
+    /// Bytes available to this process, excluding the reserve.
     pub available: u64,
     /// A path on the file system.
     pub path: PathBuf,
@@ -37,13 +37,13 @@ impl NoSpace {
 /// Why space could not be granted.
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceError {
-    /// There is too little.
+    /// There is not enough free space.
     #[error(transparent)]
     NoSpace(#[from] NoSpace),
-    /// The file system could not be asked.
+    /// The file system could not be queried.
     #[error("cannot ask how much space `{}` has", path.display())]
     Unknown {
-        /// Which path was asked about.
+        /// The path that was queried.
         path: PathBuf,
         source: io::Error,
     },
@@ -60,7 +60,7 @@ pub struct DiskSpace {
     pub capacity: u64,
     /// Bytes free to an ordinary user.
     pub free: u64,
-    /// Free bytes without the reserve.
+    /// Free bytes, excluding the reserve.
     pub available: u64,
 }
 
@@ -80,7 +80,8 @@ pub fn of(path: &Path) -> io::Result<DiskSpace> {
     Ok(DiskSpace { capacity, free, available: free.saturating_sub(reserve(capacity)) })
 }
 
-/// Whether `needed` bytes can be written below `path`, which must exist, leaving the reserve.
+/// Checks that `needed` bytes can be written below `path` without using the reserve. The path must
+/// exist.
 pub fn check_space(path: &Path, needed: u64) -> Result<(), SpaceError> {
     let space = of(path).map_err(|source| SpaceError::Unknown { path: path.to_owned(), source })?;
     if needed <= space.available {
@@ -89,8 +90,8 @@ pub fn check_space(path: &Path, needed: u64) -> Result<(), SpaceError> {
     Err(NoSpace { needed: Some(needed), available: space.available, path: path.to_owned() }.into())
 }
 
-/// The figures, with what was `needed` where that is known, when `error` says that a disk or a
-/// quota below `path` is full.
+/// Converts `error` into a shortage with current figures, if it says that the disk or a quota is
+/// full. `path` is on the affected file system, and `needed` is the size of the write if known.
 pub fn no_space(error: &io::Error, path: &Path, needed: Option<u64>) -> Option<NoSpace> {
     let code = error.raw_os_error()?;
     if code != Errno::ENOSPC as i32 && code != Errno::EDQUOT as i32 {

@@ -1,6 +1,7 @@
-//! Errors in words. Knows nothing of what went wrong.
+//! Formats an error with its chain of causes.
 
-/// The error and its causes in one line. What a cause says that was said before is left out.
+/// The error and its causes in one line. A cause is left out if its text already appears in the
+/// line.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,5 +1,5 @@
-//! Small files that are the old ones or the new ones, whatever happens while they are written.
-//! Blocking; knows nothing of what is in them.
+//! Atomic replacement of small files: whatever happens during a write, the file has either its old
+//! contents or its new ones. Blocking.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -8,37 +8,37 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Through what a file must survive.
+/// The failures that a written file must survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survives {
     /// The death of any process.
     Crashes,
-    /// A power cut too. It takes two syncs.
+    /// A power loss as well. This takes two syncs.
     PowerCuts,
 }
 
-/// What the file system refused.
+/// A failed file system operation, with its path.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {action} {}: {source}", path.display())]
 pub struct FileError {
     /// A verb in the infinitive, such as `read`.
     pub action: &'static str,
-    /// The file or folder.
+    /// The file or directory.
     pub path: PathBuf,
     /// The system's reason.
     pub source: io::Error,
 }
 
-/// Adds to an error of the file system which `action` failed on which path.
+/// Returns a function that adds the failed `action` and the path to an I/O error.
 pub fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
     let path = path.to_owned();
     move |source| FileError { action, path, source }
 }
 
-/// Makes a folder and those above it; what it makes survives power cuts.
+/// Creates a directory and its missing parents. The new directories survive a power loss.
 ///
 /// # Errors
-/// As of [`fs::create_dir`].
+/// The same as [`fs::create_dir`].
 pub fn create_folder(folder: &Path) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
@@ -51,7 +51,7 @@ pub fn create_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// The folder that holds `path`.
+/// The directory that holds `path`.
 pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         None => Path::new("/"),
@@ -60,16 +60,16 @@ pub(crate) fn parent(path: &Path) -> &Path {
     }
 }
 
-/// Where the new content of `path` is written until it is whole.
+/// The temporary file that holds the new contents of `path` until they are complete.
 pub fn beside(path: &Path) -> PathBuf {
     path.with_extension("tmp")
 }
 
-/// Replaces the file at `path`, or makes it, readable by its owner only.
+/// Atomically replaces or creates the file at `path`. Only the owner can read it.
 pub fn replace(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
     let beside = beside(path);
-    // Over what is there: room on the disk that was reserved by writing it must not be given back
-    // first.
+    // Overwrite without truncating first, so that disk space reserved in an existing temporary file
+    // is not released.
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&beside)?;
     file.write_all(bytes)?;
@@ -98,7 +98,7 @@ mod tests {
         replace(&path, b"a secret", Survives::Crashes).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         for survives in [Survives::Crashes, Survives::PowerCuts] {
-            // By a process that died while it wrote.
+            // Simulate the remains of a process that died while writing.
             fs::write(beside(&path), "something that was longer").unwrap();
             replace(&path, b"short", survives).unwrap();
             assert_eq!(fs::read(&path).unwrap(), b"short");

@@ -1,20 +1,19 @@
-//! What the standard library lacks about the machine this process runs on. Knows nothing of
-//! Groundswell's own: every crate that does I/O may import it, and it imports none of ours.
+//! Operating system utilities that the standard library lacks. This crate imports no other
+//! Groundswell crate, so every crate that does I/O may import it.
 //!
-//! - `checksummed_file`: small files of one value that survive power cuts and tell when they are
-//!   damaged
+//! - `checksummed_file`: small single-value files that survive a power loss and detect damage
 //! - `clock`: the wall clock
-//! - `crash`: named points at which tests end this process or an actor
-//! - `cron`: the times of a cron expression, by this machine's database of time zones
-//! - `disk_space`: free space of a file system, asked before much is written
+//! - `crash`: named points at which tests kill this process or an actor
+//! - `cron`: the occurrences of a cron expression, using this machine's time zone database
+//! - `disk_space`: the free space of a file system, checked before large writes
 //! - `error_chain`: an error and its causes in one line
 //! - `files`: small files that are replaced atomically, and errors that name the file
-//! - `memory`: how much the machine has
+//! - `memory`: the machine's total memory
 //! - `metrics`: declarations of metrics, and their values in the text format of Prometheus
-//! - `priority`: threads that run before others
-//! - `removal`: removing a tree, whatever its modes and depth
-//! - `sockets`: what becomes of an accepted connection before HTTP is spoken on it
-//! - `value_log`: files to which values are appended, and which survive power cuts
+//! - `priority`: raises the scheduling priority of threads
+//! - `removal`: removes a directory tree, whatever its permissions and depth
+//! - `sockets`: socket options and HTTP version detection for accepted connections
+//! - `value_log`: append-only files of values that survive a power loss
 
 pub mod checksummed_file;
 pub mod clock;

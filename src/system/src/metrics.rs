@@ -1,5 +1,4 @@
 //! Declares metrics, and turns their current values into the text format of Prometheus (0.0.4).
-//! Knows no particular metric.
 
 use std::fmt::Display;
 

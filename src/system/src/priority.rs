@@ -2,13 +2,14 @@
 
 use nix::libc;
 
-/// The nice value of threads for which other servers wait. On a busy machine they would answer too
-/// late, and one election would follow another.
+/// The nice value of threads that other servers wait for. At normal priority they would answer too
+/// late on a busy machine, which would cause one election after another.
 const NICENESS: i32 = -10;
 
-/// Lets this thread, and those that it starts from now on, run before others of its control group.
-/// Has no effect without the right to it: `LimitNICE` in the unit, or root.
+/// Raises the priority of this thread, and of the threads that it starts later, over others in its
+/// control group. This has no effect without the privilege, which comes from `LimitNICE` in the
+/// unit or from running as root.
 pub fn raise() {
-    // SAFETY: only numbers go in. On Linux it concerns the calling thread alone.
+    // SAFETY: the call takes only numbers. On Linux it affects only the calling thread.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
 }

@@ -1,8 +1,9 @@
-//! Removes a tree whatever others left in it: folders that may not be written, and trees too deep
-//! for a path, for the stack or for as many open folders. Blocking.
+//! Removes a directory tree, whatever untrusted code left in it. That includes read-only
+//! directories, and trees that are too deep for a path, for the stack or for the limit on open
+//! files. Blocking.
 //!
-//! Folders move up to the root until none of them has another in it. So few are open at a time,
-//! however deep the tree is, and a removal that was interrupted is simply repeated.
+//! Nested directories are moved up to the root until none contains another. So only a few are open
+//! at a time, however deep the tree is. An interrupted removal can simply be repeated.
 
 use std::{
     ffi::{CStr, CString},
@@ -20,16 +21,17 @@ use nix::{
     unistd::{UnlinkatFlags, unlinkat},
 };
 
-/// How often in a row the root may have something in it again although no folder was moved there,
-/// because somebody still writes.
+/// Maximum consecutive passes after which the root is not empty although no directory was moved
+/// there. That happens when another process is still writing.
 const REFILLED_MAX: u32 = 16;
 
-/// Removes whatever is at `path`, with everything below it; links are removed, not followed. Does
-/// nothing where it is missing.
+/// Removes `path` and everything below it. Symlinks are removed, not followed. Does nothing if the
+/// path is missing.
 ///
 /// # Errors
-/// Where the file system refuses, such as for what is in another user's folder; where others go on
-/// writing there. What is left then has other names and modes than before.
+/// When a file system call fails, such as in another user's directory, or when another process
+/// keeps writing to the tree. The remaining files may then have different names and modes than
+/// before.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     let (mut moved, mut refilled) = (0, 0);
     while remove_entry(AT_FDCWD, path)? == Entry::FullFolder {
@@ -52,11 +54,11 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 #[derive(Debug, PartialEq, Eq)]
 enum Entry {
     Removed,
-    /// A folder that has something in it, and is left.
+    /// A directory that is not empty, and was therefore not removed.
     FullFolder,
 }
 
-/// Removes a file, a link or an empty folder. One that is gone counts as removed.
+/// Removes a file, a symlink or an empty directory. A missing entry counts as removed.
 fn remove_entry(folder: impl AsFd + Copy, name: &(impl NixPath + ?Sized)) -> nix::Result<Entry> {
     match unlinkat(folder, name, UnlinkatFlags::NoRemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => return Ok(Entry::Removed),
@@ -70,8 +72,8 @@ fn remove_entry(folder: impl AsFd + Copy, name: &(impl NixPath + ?Sized)) -> nix
     }
 }
 
-/// Removes the folder `name` of `root` after moving the folders in it to `root`, under the names
-/// from `moved` on that are free.
+/// Removes the directory `name` in `root`, after moving its non-empty subdirectories to `root`.
+/// They are renamed to the next free numbers, counting from `moved`.
 fn flatten(root: &OwnedFd, name: &CStr, moved: &mut u64) -> nix::Result<()> {
     let folder = open_folder(root, name)?;
     for inner in names_in(&folder)? {
@@ -79,7 +81,7 @@ fn flatten(root: &OwnedFd, name: &CStr, moved: &mut u64) -> nix::Result<()> {
         if remove_entry(&folder, inner.as_c_str())? == Entry::Removed {
             continue;
         }
-        // Only a folder that may be written can get another parent.
+        // Make the directory writable, which is required to move it to another parent.
         drop(open_folder(&folder, inner.as_c_str())?);
         loop {
             let free = moved.to_string();
@@ -91,13 +93,14 @@ fn flatten(root: &OwnedFd, name: &CStr, moved: &mut u64) -> nix::Result<()> {
             }
         }
     }
-    // What was written into it meanwhile is found when the root is read again.
+    // Anything that was written into the directory in the meantime is found on the next pass over
+    // the root.
     remove_entry(root, name).map(drop)
 }
 
-/// Opens a folder, never through a link, and lets its owner read and change it.
+/// Opens a directory without following a symlink, and gives its owner full permissions.
 fn open_folder(parent: impl AsFd, name: &(impl NixPath + ?Sized)) -> nix::Result<OwnedFd> {
-    // With O_PATH a folder opens that may not be read.
+    // O_PATH opens a directory even without read permission.
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let folder = openat(parent, name, flags, Mode::empty())?;
     let mode = Mode::from_bits_truncate(fstat(&folder)?.st_mode);
@@ -109,7 +112,7 @@ fn open_folder(parent: impl AsFd, name: &(impl NixPath + ?Sized)) -> nix::Result
             mode | Mode::S_IRWXU,
             FchmodatFlags::FollowSymlink,
         ) {
-            // Another user's may still be removed where it is empty, or its mode lets everybody.
+            // Another user's directory can still be removed if it is empty or world-writable.
             Ok(()) | Err(Errno::EPERM) => {}
             Err(errno) => return Err(errno),
         }
@@ -117,7 +120,7 @@ fn open_folder(parent: impl AsFd, name: &(impl NixPath + ?Sized)) -> nix::Result
     Ok(folder)
 }
 
-/// Names of what is in `folder`, read while they are removed.
+/// Iterates over the entry names in `folder`. The caller may remove entries meanwhile.
 fn names_in(folder: &OwnedFd) -> nix::Result<impl Iterator<Item = nix::Result<CString>>> {
     let entries = Dir::openat(
         folder,
@@ -144,14 +147,14 @@ mod tests {
 
     use super::*;
 
-    /// Does `work` as somebody whom modes of files bind, which they do not bind root.
+    /// Runs `work` as an ordinary user, because file permissions do not restrict root.
     fn as_ordinary_user<T>(folder: &Path, work: impl FnOnce() -> T) -> T {
         const SOMEBODY: u32 = 54_321;
         if !geteuid().is_root() {
             return work();
         }
         chown(folder, Some(SOMEBODY), None).unwrap();
-        // Of this thread alone.
+        // This affects only the current thread.
         setfsuid(Uid::from_raw(SOMEBODY));
         let result = work();
         setfsuid(geteuid());
@@ -164,7 +167,7 @@ mod tests {
         let kept = place.path().join("kept");
         let removed = as_ordinary_user(place.path(), || {
             let tree = place.path().join("tree");
-            // As the module cache of Go.
+            // These permissions resemble Go's module cache.
             for (folder, mode) in
                 [("mod/cache/a@v1/b", 0o555), ("mod/cache/c", 0o000), ("mod/0", 0o311)]
             {

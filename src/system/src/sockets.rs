@@ -1,5 +1,5 @@
-//! What becomes of a connection before HTTP is spoken on it: its options, and a bounded look at
-//! which version of HTTP it begins with. Knows nothing of what is served.
+//! Prepares connections before HTTP is served on them: sets socket options, and detects the HTTP
+//! version within a timeout.
 
 use std::{
     io,
@@ -13,25 +13,24 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// How many connections wait in the kernel until they are accepted, as far as `net.core.somaxconn`
-/// allows. The 128 of the standard library are too few for a fleet that comes back: whom the kernel
-/// turns away tries again after seconds.
+/// The length of the kernel's accept queue, as far as `net.core.somaxconn` allows. The standard
+/// library's 128 is too short for a reconnecting fleet, because a client that the kernel drops only
+/// retries after seconds.
 const BACKLOG: u32 = 65_535;
 
-/// How long a connection is silent before the kernel asks whether the other side is still there,
-/// and how often it asks.
+/// Idle time after which the kernel starts sending TCP keepalive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
-/// The pause before looking again at a beginning that says nothing yet: peeking does not wait for
-/// more.
+/// Delay before peeking again at an incomplete HTTP/2 preface. Peeking does not wait for more
+/// bytes.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// What a connection of HTTP/2 with prior knowledge begins with (RFC 9113, 3.4).
+/// The first bytes of an HTTP/2 connection with prior knowledge (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Listens on `address`, also where connections of an earlier listener still end.
+/// Listens on `address`, even if connections of an earlier listener are still closing.
 ///
 /// # Errors
-/// Those of the socket, such as `AddrInUse`.
+/// The socket's errors, such as `AddrInUse`.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
@@ -39,7 +38,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Whether `host`, as a URL has it, names this machine's loopback.
+/// Whether `host`, as written in a URL, is this machine's loopback.
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost"
         || host
@@ -48,7 +47,8 @@ pub fn is_loopback(host: &str) -> bool {
             .is_ok_and(|address| address.is_loopback())
 }
 
-/// Without delay, and given up when the other side is gone or has taken nothing for `stuck`.
+/// Sets `TCP_NODELAY` and keepalive. The connection is dropped if the peer is gone, or has accepted
+/// no data for `stuck`.
 pub fn prepare(stream: &TcpStream, stuck: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -63,16 +63,16 @@ pub fn prepare(stream: &TcpStream, stuck: Duration) -> io::Result<()> {
 pub enum Speaks {
     /// HTTP/1.0 or HTTP/1.1.
     Http1,
-    /// HTTP/2, whose preface is there whole.
+    /// HTTP/2, recognized by its complete preface.
     Http2,
 }
 
-/// Looks at the first bytes without taking them, for at most `limit`. hyper-util's own look has no
-/// bound, and neither has its wait for the rest of a preface.
+/// Detects the HTTP version by peeking at the first bytes, for at most `limit`. The detection in
+/// hyper-util has no timeout, either for the first bytes or for the rest of a preface.
 ///
 /// # Errors
-/// `TimedOut` where too little was said in time, `UnexpectedEof` where nothing comes any more, and
-/// the socket's own.
+/// `TimedOut` if too few bytes arrive in time, `UnexpectedEof` if the peer closes without sending,
+/// and the socket's own errors.
 pub async fn speaks(stream: &TcpStream, limit: Duration) -> io::Result<Speaks> {
     let deadline = Instant::now() + limit;
     let mut first = [0; PREFACE.len()];
@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    /// What is made of a client that says this and then waits.
+    /// The detection result for a client that sends `said` and then waits.
     async fn seen(said: &[u8], limit: Duration) -> io::Result<Speaks> {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -110,7 +110,7 @@ mod tests {
     async fn hundreds_of_connections_wait_until_they_are_accepted() {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        // The kernel turns the next one away silently once the queue is full.
+        // The kernel silently drops new connections once the queue is full.
         let connect =
             || tokio::time::timeout(Duration::from_millis(900), TcpStream::connect(address));
         let mut waiting = Vec::new();

@@ -1,9 +1,9 @@
-//! Files to which values are appended, each on the disk once it is there. After a crash or a power
-//! cut at any moment the first ones are as they were appended, and what follows them is left out.
-//! Blocking; knows nothing of what the values mean.
+//! Append-only files of values. Each value is on disk when its append returns. After a crash or a
+//! power loss at any moment, loading returns an intact prefix of the values and ignores the rest.
+//! Blocking.
 //!
-//! The form of a value: its length in four bytes, the lowest first, the SHA-256 of what follows,
-//! the value as MessagePack with field names.
+//! Each value is stored as its length (four bytes, little-endian), the SHA-256 of its body, and the
+//! body as MessagePack with field names.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -32,7 +32,7 @@ pub struct ValueLog {
 }
 
 impl ValueLog {
-    /// An empty log in place of the file at `path`, readable by its owner only.
+    /// Creates an empty log at `path`, replacing any existing file. Only the owner can read it.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -54,11 +54,12 @@ impl ValueLog {
         })
     }
 
-    /// Appends a value and syncs. After an error part of it may be there: values after that are
-    /// never read, so begin a new log.
+    /// Appends a value and syncs. After an error, part of the value may be in the file and later
+    /// values would be unreadable, so start a new log.
     ///
     /// # Errors
-    /// [`Error::File`] when it cannot be written; [`Error::Encoding`] for values without a form.
+    /// [`Error::File`] when the file cannot be written. [`Error::Encoding`] when the value cannot
+    /// be encoded.
     pub fn append<T: Serialize>(&mut self, value: &T) -> Result<(), Error> {
         let body = rmp_serde::to_vec_named(value)
             .map_err(|source| Error::Encoding { path: self.path.clone(), source })?;

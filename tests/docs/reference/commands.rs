@@ -1,5 +1,4 @@
-//! The page of commands, from the tree that parses the command line and from the comments of
-//! `Exit`.
+//! Generates the page of commands from clap's command tree and the comments of `Exit`.
 
 use clap::{Arg, Command, CommandFactory as _};
 use swell_cli::{Cli, help::GROUPS};
@@ -81,7 +80,7 @@ fn row(argument: &Arg) -> Vec<String> {
     vec![format!("`{}{argument}`", short.unwrap_or_default()), meaning]
 }
 
-/// A help text with a full stop. A final `[default: …]` becomes a sentence of its own.
+/// Ends a help text with a period. A final `[default: …]` becomes a sentence of its own.
 fn sentence(help: &str) -> String {
     match help.strip_suffix(']').and_then(|text| text.rsplit_once(" [default")) {
         Some((text, default)) => prose(&format!("{text}. Default{default}.")),

@@ -1,5 +1,5 @@
-//! The page of error codes, from src/api/error_codes.toml. `tests/architecture/error_codes.rs`
-//! compares that file with the source.
+//! Generates the page of error codes from src/api/error_codes.toml.
+//! `tests/architecture/error_codes.rs` compares that file with the source.
 
 use super::text::{code, prose, table};
 use crate::repository;

@@ -1,4 +1,4 @@
-//! The page of events, from `EventKind` and the comments of its variants.
+//! Generates the page of events from `EventKind` and the comments of its variants.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The page of metrics, from the declarations with which servers and gateways write them.
+//! Generates the page of metrics from the metric declarations of servers and gateways.
 
 use swell_system::metrics::Metric;
 

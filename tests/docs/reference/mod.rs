@@ -1,8 +1,8 @@
-//! Generates the pages of docs/reference/ from the code, and fails where a page in the repository
+//! Generates the pages of docs/reference/ from the code, and fails if a page in the repository
 //! differs.
 //!
-//! It must not keep a list of entries or of their meanings. Each module makes one page, as a list
-//! of Markdown blocks.
+//! Each module makes one page, as a list of Markdown blocks. No module may keep its own list of
+//! entries or of their meanings.
 
 mod commands;
 mod errors;

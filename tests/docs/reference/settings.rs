@@ -1,5 +1,5 @@
-//! The page of settings. The code says which keys, flags and variables exist, and the commented
-//! files in `config/` say what they mean.
+//! Generates the page of settings. The code says which keys, flags and variables exist, and the
+//! commented files in `config/` say what they mean.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
 /// A table of a commented file.
 #[derive(Default)]
 struct Table {
-    /// With its brackets. Empty for the top level.
+    /// The table's header with its brackets. Empty for the top level.
     header: String,
     comment: String,
     settings: Vec<Setting>,
@@ -88,7 +88,7 @@ pub fn page() -> Vec<String> {
     blocks
 }
 
-/// The blocks for the file of `role`, whose top level has these `keys`.
+/// The Markdown blocks for the configuration file of `role`, whose top level has these `keys`.
 fn describe(role: &str, flags: &[Arg], keys: BTreeSet<String>) -> Vec<String> {
     let file = format!("config/{role}.toml");
     let tables = tables_of(&repository::read(&file));
@@ -189,7 +189,7 @@ fn accepted_keys(table: &Table) -> BTreeSet<String> {
     expected.lines().next().unwrap().split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// The key, the default and the meaning.
+/// The table cells of a setting: the key, the default and the meaning.
 fn row(file: &str, Setting { key, value, comment }: &Setting) -> Vec<String> {
     assert!(!comment.is_empty(), "{file}: give `{key}` a comment of its own, directly above it");
     let (meaning, default) = match comment.strip_suffix(" Required.") {

@@ -1,4 +1,5 @@
-//! The page of the pipeline file, from the schema that config/swell.schema.json publishes.
+//! Generates the page of the pipeline file from the schema that is published as
+//! config/swell.schema.json.
 
 use serde_json::Value;
 use swell_model::pipeline_file::json_schema;

@@ -1,4 +1,4 @@
-//! Reads comments and writes Markdown. It must not know the pages.
+//! Helpers that all pages share, to read comments and write Markdown.
 
 use crate::links::slug;
 
@@ -56,8 +56,8 @@ pub fn split_default(comment: &str) -> (String, Option<String>) {
     (prose(&format!("{before}{after}")), Some(prose(value)))
 }
 
-/// Each line of a Rust source that is no doc comment, with the doc comment above it as Markdown. It
-/// also reads the input of macros.
+/// Pairs each line of Rust source that is not a doc comment with the doc comment above it, as
+/// Markdown. This also works inside macro calls.
 pub fn documented_lines(source: &str) -> Vec<(&str, String)> {
     let (mut lines, mut comment) = (Vec::new(), String::new());
     for line in source.lines().map(str::trim) {

@@ -1,5 +1,5 @@
-//! The pipeline `shop` of the tests of canaries: releases that pass their probes and serve their
-//! users well or badly.
+//! The pipeline `shop` for the canary tests. Its releases pass their probes, and serve their users
+//! either well or badly.
 
 use std::net::SocketAddr;
 
@@ -12,10 +12,10 @@ use crate::{
 
 pub const HOST: &str = "web.shop.production";
 
-/// No key about traffic or analysis: only a short bake.
+/// Deploy settings with a short bake, and the defaults for traffic and analysis.
 pub const CANARY: &str = r#"bake = "5s""#;
 
-/// How a release serves.
+/// The behavior of a release toward its users.
 #[derive(Debug, Clone, Copy)]
 pub struct Behavior {
     /// Share of the requests that get 500.
@@ -35,7 +35,7 @@ pub struct Shop {
 }
 
 impl Shop {
-    /// Starts `swell dev` with `targets`, on which a good first version serves.
+    /// Starts `swell dev` with this many `targets`, and deploys a good first version to them.
     pub fn on_targets(targets: u16) -> (Dev, Self) {
         let dev = Dev::start(targets);
         let shop = Self::deployed(&dev);
@@ -60,14 +60,14 @@ impl Shop {
         shop
     }
 
-    /// Waits until `gateway` answers with the last version.
+    /// Waits until `gateway` answers with the latest version.
     pub fn wait_until_served(&self, client: &Client, gateway: SocketAddr) {
         client.wait_until("the gateway routes", |_| {
             ask(gateway, HOST, "/healthz").is_ok_and(|answer| answer.1 == self.page() + "\n")
         });
     }
 
-    /// The page of the last version.
+    /// The page that the latest version serves.
     pub fn page(&self) -> String {
         format!("shop {}", self.pushes)
     }
@@ -77,7 +77,7 @@ impl Shop {
         self.push_changed(client, behavior, deploy, |file| file);
     }
 
-    /// The same with another pipeline file.
+    /// Like `push`, but `change` edits the pipeline file first.
     pub fn push_changed(
         &mut self,
         client: &Client,
@@ -127,8 +127,8 @@ auto = ["main"]
         self.ended(client)
     }
 
-    /// The rollout of the last version, once it has ended. A pause is a failure: nobody is there to
-    /// end it.
+    /// Waits until the rollout of the latest version has ended, and returns it. A paused rollout
+    /// fails the test, because nobody would resume it.
     #[track_caller]
     pub fn ended(&self, client: &Client) -> Value {
         let rollout = self.rollout_when(client, "ended or paused", |rollout| {
@@ -138,7 +138,8 @@ auto = ["main"]
         rollout
     }
 
-    /// The rollout of the last version, once `condition` holds of it. Fails if it ends before.
+    /// Waits until the rollout of the latest version satisfies `condition`, and returns it. Fails
+    /// if the rollout ends first.
     #[track_caller]
     pub fn rollout_when(
         &self,
@@ -165,7 +166,7 @@ auto = ["main"]
         rollout
     }
 
-    /// The rollout of the last version, once users have been served by it.
+    /// Waits until the latest version has served users, and returns its rollout.
     #[track_caller]
     pub fn on_trial(&self, client: &Client) -> Value {
         self.rollout_when(client, "served users", |rollout| {
@@ -173,8 +174,8 @@ auto = ["main"]
         })
     }
 
-    /// Pushes a bad version under `users`, which must be rolled back in its first bake, for the
-    /// reason that `evidence` is a part of.
+    /// Pushes a bad version while `users` send requests. Asserts that it is rolled back in its
+    /// first bake, for a reason that contains `evidence`.
     #[track_caller]
     pub fn assert_rolled_back(
         &mut self,
@@ -189,7 +190,7 @@ auto = ["main"]
         self.assert_gone(client, users);
     }
 
-    /// The last version answers no user any more.
+    /// Asserts that the latest version no longer answers any user.
     #[track_caller]
     pub fn assert_gone(&self, client: &Client, users: &Traffic) {
         let before = users.so_far();
@@ -203,8 +204,8 @@ auto = ["main"]
         );
     }
 
-    /// Pushes a good version, which must be judged, and reach every one of `users` without a failed
-    /// request.
+    /// Pushes a good version. Asserts that it is judged, and that it reaches all `users` without a
+    /// failed request.
     #[track_caller]
     pub fn assert_deployed(&mut self, client: &Client, users: &Traffic, deploy: &str) {
         let failures = users.so_far().failures.len();
@@ -219,7 +220,7 @@ auto = ["main"]
     }
 }
 
-/// About 130 requests a second, without cookies.
+/// Starts about 130 requests a second, without cookies.
 pub fn users(gateway: SocketAddr) -> Traffic {
     Traffic::start(gateway, HOST, 8)
 }
@@ -241,7 +242,8 @@ pub fn assert_all_get(client: &Client, users: &Traffic, page: &str) {
     });
 }
 
-/// The analysis failed the rollout in its first bake, for the reason that `evidence` is a part of.
+/// Asserts that the analysis failed the rollout in its first bake, for a reason that contains
+/// `evidence`.
 #[track_caller]
 pub fn assert_failed_first_bake(rollout: &Value, evidence: &str) {
     let verdicts = rollout["verdicts"].as_array().unwrap();
@@ -263,8 +265,8 @@ pub fn id(rollout: &Value) -> &str {
     rollout["id"].as_str().unwrap()
 }
 
-/// The instances of `shop` that pass their probes, as service discovery lists them: release and
-/// address.
+/// The release and the address of each instance of `shop` that passes its probes, as listed by
+/// service discovery.
 pub fn instances(client: &Client) -> Vec<(String, SocketAddr)> {
     let groups = client.get("/v1/discovery/prometheus?pipeline=shop");
     let instance = |group: &Value| {

@@ -1,5 +1,5 @@
-//! Agents and caches in network namespaces, and releases that are large enough to be watched on
-//! their way.
+//! A fleet of agents and caches in network namespaces, with releases that are large enough for
+//! tests to observe the transfer.
 
 use std::{cell::Cell, collections::BTreeMap, fs};
 
@@ -28,7 +28,7 @@ const HOST: &str = "web.shop.production";
 pub struct Fleet {
     pub servers: Servers,
     pub machines: BTreeMap<String, Machine>,
-    /// The size of a file system for each agent alone.
+    /// If set, each agent gets its own file system of this size.
     pub disk: Option<&'static str>,
     releases: Cell<u32>,
 }
@@ -142,7 +142,7 @@ impl Fleet {
         client.get("/v1/rollouts?limit=1")["items"][0]["id"].as_str().unwrap().to_owned()
     }
 
-    /// Deploys a small release of `shop`, and has a user ask for it from now on.
+    /// Deploys a small release of `shop`, and starts a user who keeps sending requests to it.
     pub fn serve(&self) -> Traffic {
         self.finish(&self.deploy("shop", 0, AT_ONCE));
         self.client().wait_until("the gateway routes", |client| {
@@ -208,8 +208,8 @@ impl Fleet {
         self.servers.running().into_iter().map(of_server).sum()
     }
 
-    /// Bytes that the agent `name` received from `source` in the last fetch that it completed, by
-    /// its log.
+    /// The bytes that the agent `name` received from `source` in its last completed fetch,
+    /// according to its log.
     pub fn received(&self, name: &str, source: &str) -> u64 {
         let log = self.servers.log(name);
         let after = log.rsplit_once(&format!("from_{source}")).unwrap().1;

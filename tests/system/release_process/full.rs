@@ -9,7 +9,7 @@ use crate::{
     servers::{Servers, Setup},
 };
 
-/// Runs `test` beside a thread that starts each of `servers` and `web-1` again when it has died.
+/// Runs `test` while another thread restarts any server, or the agent `web-1`, that has died.
 fn with_restarts(servers: &Servers, test: impl FnOnce()) {
     let (alive, ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
@@ -210,7 +210,7 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
     assert_eq!(as_developer(&dev, "bob", "approve r4").0, 0);
     assert_reaches(&dev, "r4", "freeze-window");
     assert_eq!(as_developer(&dev, "bob", "override-freeze r4 --why=hurry").0, 8);
-    // This window takes the place of the first, and ends at the next tenth second.
+    // This window replaces the first one, and ends at the next multiple of ten seconds.
     dev.ok(&[
         "env",
         "window",

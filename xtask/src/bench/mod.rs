@@ -1,12 +1,12 @@
-//! `cargo xtask bench [NAME]`: builds the product as it ships, runs a benchmark beside its peer,
-//! and writes its section of docs/internals/benchmark-tables.md. Knows what a benchmark prints, not
-//! what it measures.
+//! `cargo xtask bench [NAME]`: builds the product as it ships, runs a benchmark against its peer,
+//! and writes the benchmark's section of docs/internals/benchmark-tables.md. The peer is the
+//! comparable third-party program.
 //!
 //! `swell-bench NAME` prints JSON lines on standard output: first
-//! `{"versions": {PROGRAM: VERSION, …}}`, then a row a line,
+//! `{"versions": {PROGRAM: VERSION, …}}`, then one row on each line,
 //! `{"bench", "case", "ours", "peer", "ratio", "unit", "goal", "met", "runs", "note"}`. Progress
-//! goes to standard error. The program `swell` of the same build lies in the same folder. Without a
-//! name it lists what there is.
+//! goes to standard error. The `swell` of the same build is in the same directory. Without a name,
+//! `swell-bench` lists the benchmarks.
 
 mod report;
 mod section;
@@ -26,17 +26,18 @@ use self::{
 };
 use crate::{setup, steps, ui};
 
-/// Not [`crate::product::SELECTION`]: what is measured has no test support in it.
+/// Differs from [`crate::product::SELECTION`], because the measured program must contain no test
+/// support.
 const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --package swell-loadgen --bins";
 
 /// The one benchmark that is not part of `swell-bench`: `ui/tests/bench.mjs`, which prints the same
 /// lines.
 const UI: &str = "ui";
 
-/// Where results are kept, in the checkout.
+/// The file of results, relative to the checkout.
 pub const RESULTS: &str = "docs/internals/benchmark-tables.md";
 
-/// Prints what can be run.
+/// Lists the available benchmarks.
 pub fn list() -> Result<()> {
     steps::run(&mut Command::new(build()?))?;
     println!(
@@ -45,7 +46,7 @@ pub fn list() -> Result<()> {
     Ok(())
 }
 
-/// Runs one and keeps its rows.
+/// Runs the benchmark `name`, and writes its rows to the file of results.
 pub fn run(name: &str) -> Result<()> {
     let mut command = command(name)?;
     command.stdin(Stdio::null()).stdout(Stdio::piped());
@@ -80,7 +81,7 @@ pub fn run(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes a data folder with a history; `arguments` are `swell-bench`'s.
+/// Writes a data directory with a history. `arguments` are passed on to `swell-bench`.
 pub fn make_history(arguments: &[&str]) -> Result<()> {
     steps::run(Command::new(build()?).arg("make-history").args(arguments))
 }

@@ -1,4 +1,4 @@
-//! What a benchmark printed, read and laid out. Knows nothing of where it is kept.
+//! Parses the output of a benchmark and formats it as a table.
 
 use std::collections::BTreeMap;
 
@@ -12,37 +12,38 @@ use crate::table::{Align, Table};
 pub struct Row {
     /// The benchmark's name, as on the command line.
     pub bench: String,
-    /// What was tried, within the benchmark.
+    /// The case that was measured, within the benchmark.
     pub case: String,
     /// Our median, in `unit`.
     pub ours: f64,
-    /// The peer's median in the same run; none where there is no peer.
+    /// The peer's median in the same run, or `None` if there is no peer.
     pub peer: Option<f64>,
     /// Ours divided by the peer's.
     pub ratio: Option<f64>,
-    /// Such as `ms` or `requests/s`.
+    /// The unit of the medians, such as `ms` or `requests/s`.
     pub unit: String,
-    /// The bound of our figure or of the ratio, as text; none where the figure only informs.
+    /// The bound on our figure or on the ratio, as text. `None` if the figure is only
+    /// informational.
     pub goal: Option<String>,
-    /// Whether it is kept.
+    /// Whether the goal is met.
     pub met: Option<bool>,
     /// How often each side was measured.
     pub runs: u64,
-    /// Such as the peer's name and settings.
+    /// Free text, such as the peer's name and settings.
     pub note: String,
 }
 
 /// All lines of one run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Programs and their versions; none until they were printed.
+    /// The version of each program. `None` until the benchmark has printed them.
     pub versions: Option<BTreeMap<String, String>>,
     /// In the order in which they were printed.
     pub rows: Vec<Row>,
 }
 
 impl Report {
-    /// Takes one line: the versions first, then rows.
+    /// Parses one line. The versions must come first, then the rows.
     pub fn read(&mut self, line: &str) -> Result<()> {
         if line.trim().is_empty() {
             return Ok(());
@@ -68,7 +69,7 @@ impl Report {
         Ok(())
     }
 
-    /// A row a case.
+    /// A table with one row for each case.
     pub fn table(&self) -> Table {
         let mut table = Table::new(&[
             ("case", Align::Left),
@@ -130,7 +131,7 @@ fn row(value: &Value) -> Result<Row> {
     })
 }
 
-/// Three significant digits at least, thousands separated.
+/// Formats a number with at least three significant digits and with thousands separators.
 fn number(value: f64) -> String {
     let decimals = match value.abs() {
         size if size == 0.0 || size >= 100.0 => 0,

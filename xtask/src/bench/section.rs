@@ -1,5 +1,4 @@
-//! The file of results: a section a benchmark, written whole or not at all. Knows nothing of
-//! measuring.
+//! The file of results. Each benchmark has one section, which is written completely or not at all.
 
 use std::{fs, process::Command};
 
@@ -8,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::report::Report;
 use crate::steps;
 
-/// How the file begins.
+/// The introduction at the top of the file.
 pub const HEAD: &str = "\
 # Benchmarks
 
@@ -28,7 +27,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// This machine, this checkout, now.
+    /// Describes this machine and this checkout at the current date.
     pub fn here() -> Result<Self> {
         let processor = field("/proc/cpuinfo", "model name")
             .unwrap_or_else(|| std::env::consts::ARCH.to_owned());
@@ -100,8 +99,8 @@ pub fn render(name: &str, place: &Place, report: &Report) -> String {
     )
 }
 
-/// The file with the section `name` replaced by `text`, or appended where there is none; the others
-/// stay as they are.
+/// Returns `file` with the section `name` replaced by `text`, or with `text` appended if there is
+/// no such section. The other sections stay as they are.
 pub fn replace(file: &str, name: &str, text: &str) -> String {
     let heading = format!("## {name}");
     let mut parts: Vec<Vec<&str>> = vec![Vec::new()];

@@ -1,5 +1,5 @@
-//! The cluster of the demonstration: `swell dev` as a child process, and the little that is needed
-//! to drive it.
+//! The cluster of the demonstration: `swell dev` as a child process, with a minimal client to drive
+//! it.
 
 use std::{
     fs::File,
@@ -21,7 +21,7 @@ pub struct Cluster {
     program: PathBuf,
     pub folder: PathBuf,
     pub api: SocketAddr,
-    /// The API of each server.
+    /// The API address of each server.
     pub servers: Vec<SocketAddr>,
     pub gateway: SocketAddr,
     /// Token of the developer who pushes.
@@ -30,7 +30,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts it in `folder`, which is emptied first. The gateway has the port 80 above the API's.
+    /// Starts the cluster in `folder`, which is emptied first. The gateway's port is the API's port
+    /// plus 80.
     pub fn start(
         program: &Path,
         folder: &Path,
@@ -141,7 +142,7 @@ impl Cluster {
         command
     }
 
-    /// What the API answers.
+    /// Sends a GET request to the API, and returns the body.
     pub fn get(&self, path: &str) -> Result<Value> {
         let (status, body) = ask(self.api, "localhost", path, &self.admin_token())?;
         ensure!(status == 200, "GET {path}: {status} {body}");
@@ -173,8 +174,8 @@ impl Cluster {
         }
     }
 
-    /// Sends SIGKILL to the server that leads, which `swell dev` starts again. Requests go to
-    /// another one from now on.
+    /// Sends SIGKILL to the leader, which `swell dev` then restarts. From now on, requests go to
+    /// another server.
     pub fn kill_leader(&mut self) -> Result<()> {
         let status = self.json(&["cluster", "status"])?;
         let leader = status["servers"]
@@ -227,8 +228,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until `swell dev` has stopped everything. The terminal sends Ctrl-C to that process
-    /// too, and this one ignores it.
+    /// Waits until `swell dev` has stopped everything. The terminal sends Ctrl-C to both processes,
+    /// and xtask ignores it.
     pub fn wait_for_ctrl_c(&mut self) -> Result<()> {
         const SIGINT: i32 = 2;
         const SIG_IGN: usize = 1;
@@ -241,7 +242,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets it run on after the demonstration.
+    /// Leaves the cluster running after the demonstration.
     pub fn leave(&mut self) {
         self.child = None;
     }
@@ -255,7 +256,7 @@ impl Drop for Cluster {
     }
 }
 
-/// One request: its status and its body.
+/// Sends one request, and returns the status and the body.
 pub fn ask(address: SocketAddr, host: &str, path: &str, token: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;

@@ -1,6 +1,8 @@
-//! `cargo xtask demo`: one push from commit to fleet under live traffic, then one that fails its
-//! users and is turned back. It drives the product as a user would, through `swell` and `git`, and
-//! must not link it.
+//! `cargo xtask demo`: takes one push from commit to fleet under live traffic, then a bad one that
+//! fails its users and is rolled back.
+//!
+//! The demonstration drives the product as a user would, through `swell` and `git`. It must not
+//! link the product.
 
 pub mod cluster;
 mod placement;
@@ -28,7 +30,7 @@ use crate::{
 /// What the command line asked for.
 #[derive(Debug, Default, PartialEq)]
 pub struct Options {
-    /// The first of the servers' ports. Unset: the product's default.
+    /// The first of the servers' ports. `None` selects the product's default.
     pub port: Option<u16>,
     /// Leaves everything running at the end.
     pub keep: bool,
@@ -71,22 +73,22 @@ pub fn run(options: &Options) -> Result<()> {
     steps.step("show", || show(options))
 }
 
-/// The port that is used unless another is asked for: the product's own.
+/// The default port, which is the product's own default.
 const PORT: u16 = 7400;
 
-/// The fewest of which one may fail.
+/// The smallest cluster that tolerates the failure of one server.
 const SERVERS: u16 = 3;
 
 /// Six targets in two zones.
 const AGENTS: u16 = 6;
 
-/// By this name the gateway knows the sample's service.
+/// The host name under which the gateway routes to the sample's service.
 const HOST: &str = "web.hello.production";
 
 /// Time for a person to open the dashboard before the first push.
 const TIME_TO_OPEN: Duration = Duration::from_secs(15);
 
-/// The scenes, in order.
+/// Plays the scenes in order.
 fn show(options: &Options) -> Result<()> {
     let root = steps::root();
     let program = product::program()?;
@@ -219,7 +221,7 @@ fn show_spread(cluster: &Cluster, rollout: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Kills the leader when the second rollout has changed some targets and not all, and returns that
+/// Kills the leader when the second rollout has changed some targets but not all. Returns that
 /// rollout once it is deployed.
 fn roll_out_without_leader(cluster: &mut Cluster) -> Result<Value> {
     let mut rollout = Value::Null;
@@ -239,7 +241,8 @@ fn roll_out_without_leader(cluster: &mut Cluster) -> Result<Value> {
     Ok(deployed)
 }
 
-/// Lets the instance on one target fail its health check, and mends it as the person on call would.
+/// Makes the instance on one target fail its health check, and repairs it as the person on call
+/// would.
 fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
     const TARGET: &str = "web-2";
     let target = cluster.json(&["fleet", "show", TARGET])?;
@@ -265,8 +268,8 @@ fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Prints what runs where, and which release answered the users. `versions` are pages and the
-/// rollouts that brought them.
+/// Prints what runs where, and which release answered the users. `versions` pairs each page with
+/// the rollout that deployed it.
 fn show_placement(cluster: &Cluster, versions: &[(String, Value)], met: &Met) -> Result<()> {
     let mut released = Vec::new();
     for (page, rollout) in versions {
@@ -294,7 +297,8 @@ fn show_placement(cluster: &Cluster, versions: &[(String, Value)], met: &Met) ->
     Ok(())
 }
 
-/// Waits until the newest rollout, beyond `before` others, has ended as `state`; tells how it went.
+/// Waits until the rollout that follows `before` earlier ones has ended in `state`, and prints its
+/// progress.
 fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
     let mut last = String::new();
     cluster.wait_until(&format!("rollout {} has ended", before + 1), |cluster| {
@@ -351,8 +355,8 @@ fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
 }
 
-/// What to say loudly where builds and services are not isolated on this machine: that, why, and
-/// what to change.
+/// The warning to print if builds and services are not isolated on this machine, with the reason
+/// and the remedy.
 fn isolation(cluster: &Cluster) -> Vec<String> {
     let log = std::fs::read_to_string(cluster.folder.join("swell-dev.log")).unwrap_or_default();
     let Some(why) =
@@ -366,7 +370,8 @@ fn isolation(cluster: &Cluster) -> Vec<String> {
             .to_owned(),
         format!("Why: {why}"),
     ];
-    // The server may have a token or none: what counts here is what `doctor` says of the machine.
+    // Only the checks that `doctor` makes of the machine matter here, whether or not it can
+    // authenticate to the server.
     let report = cluster.swell(&["--json", "doctor"]).map(|(_, text)| text).unwrap_or_default();
     let report: Value = serde_json::from_str(&report).unwrap_or_default();
     let failed =
@@ -379,7 +384,7 @@ fn isolation(cluster: &Cluster) -> Vec<String> {
     lines
 }
 
-/// How many bytes of artifacts each server has given out.
+/// The bytes of artifacts that each server has served.
 fn bytes_served(cluster: &Cluster) -> Result<Vec<String>> {
     let of_server = |server| {
         let (status, metrics) = ask(server, "localhost", "/metrics", &cluster.admin_token())?;
@@ -400,7 +405,7 @@ fn indent(text: &str, spaces: usize) -> String {
         .to_owned()
 }
 
-/// Whose demonstration it is, so that two users of one machine do not meet.
+/// The current user's name, which keeps the demonstrations of two users on one machine apart.
 fn nix_uid() -> String {
     std::env::var("USER")
         .ok()

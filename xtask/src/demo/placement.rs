@@ -1,5 +1,5 @@
 //! The tables at the end of the demonstration: what runs where, and which release answered the
-//! users. Reads what `swell --json` prints; knows nothing of how it came about.
+//! users. They are built from the output of `swell --json`.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,15 @@ pub struct Released {
     pub release: String,
     /// The digest of its artifact.
     pub artifact: String,
-    /// The rollout that brought it, and how that ended.
+    /// The rollout that deployed the release, with its final state.
     pub rollout: String,
-    /// What its page says.
+    /// The text of the page that the release serves.
     pub page: String,
 }
 
-/// A row an instance, in the order of the targets' names; a target where nothing runs has a row,
-/// too. `targets` are what `swell --json fleet show` prints, `artifacts` are digests by release.
+/// A table with one row for each instance, ordered by target name. A target without instances also
+/// gets a row. `targets` holds the output of `swell --json fleet show`, and `artifacts` maps
+/// releases to digests.
 pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) -> Table {
     let mut table = Table::new(&[
         ("TARGET", Align::Left),
@@ -74,8 +75,8 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
                 ));
             }
             for instance in instances {
-                // The target's progress speaks of the assigned release; an instance of another one
-                // is on its way out.
+                // The target's progress describes the assigned release. An instance of any other
+                // release is being retired.
                 let serves_assigned =
                     instance["release"] == seen["release"] && instance["state"] == "serving";
                 let health =
@@ -98,7 +99,8 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
     table
 }
 
-/// A row a release, with the requests that it answered; a page of no known release has a row, too.
+/// A table with one row for each release and the number of requests that it answered. A page that
+/// belongs to no known release also gets a row.
 pub fn who_answered(released: &[Released], met: &Met) -> Table {
     let mut table = Table::new(&[
         ("RELEASE", Align::Left),

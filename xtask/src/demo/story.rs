@@ -1,4 +1,4 @@
-//! What happened and how long each scene took, told at the end.
+//! The summary at the end of the demonstration: what happened, and how long each scene took.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +22,8 @@ impl Story {
         Ok(played)
     }
 
-    /// Tells it. The bad version `answered` so many users and `failed` so many; each request is a
-    /// user of its own.
+    /// Prints the summary. `answered` and `failed` count the requests that the bad version answered
+    /// and failed. Each request counts as a separate user.
     pub fn tell(&self, met: &Met, answered: u64, failed: usize) {
         println!("\n  What happened\n");
         for (number, (name, took)) in self.scenes.iter().enumerate() {

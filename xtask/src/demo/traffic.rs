@@ -1,5 +1,5 @@
-//! The users of the demonstration: they ask for a page through the gateway, again and again, and
-//! remember what did not come.
+//! The users of the demonstration. They keep requesting a page through the gateway, and record the
+//! failures.
 
 use std::{
     collections::BTreeMap,
@@ -14,12 +14,12 @@ use std::{
 
 use super::cluster::ask;
 
-/// What the users met so far.
+/// The answers and failures that the users have seen.
 #[derive(Debug, Default, Clone)]
 pub struct Met {
-    /// Pages by what they say before ` from `: the version.
+    /// The number of pages served by each version. The version is the text before ` from `.
     pub pages: BTreeMap<String, u64>,
-    /// What went wrong, in words.
+    /// A description of each failed request.
     pub failures: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ impl Met {
     }
 }
 
-/// Users at work.
+/// Users who send requests until they are stopped.
 pub struct Traffic {
     met: Arc<Mutex<Met>>,
     stop: Arc<AtomicBool>,
@@ -38,7 +38,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// `users` ask `gateway` for `/` of `host`.
+    /// Starts this many `users`, who request `/` of `host` from `gateway`.
     pub fn start(gateway: SocketAddr, host: &'static str, users: usize) -> Self {
         let (met, stop) = (Arc::new(Mutex::new(Met::default())), Arc::new(AtomicBool::new(false)));
         let users = (0..users).map(|_| {
@@ -62,23 +62,24 @@ impl Traffic {
         Self { users: users.collect(), met, stop }
     }
 
-    /// What the users have met until now.
+    /// The results of all requests so far.
     pub fn so_far(&self) -> Met {
         self.met.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
 
-    /// Sends them home.
+    /// Stops the users and returns their results.
     pub fn stop(self) -> Met {
         self.stop.store(true, Ordering::Relaxed);
         for user in self.users {
-            // A user that panicked counts what it met until then.
+            // If a user's thread panicked, its results up to then still count.
             user.join().ok();
         }
         self.met.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
 }
 
-/// `hello 2 from vm/17387` is version `hello 2`, whoever served it.
+/// Extracts the version from a page. `hello 2 from vm/17387` gives `hello 2`, whichever instance
+/// served it.
 fn version(page: &str) -> String {
     let line = page.lines().next().unwrap_or_default();
     line.split(" from ").next().unwrap_or(line).to_owned()

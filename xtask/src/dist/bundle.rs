@@ -1,5 +1,5 @@
-//! The bundle, as a folder and as its archive. `sha256sum` and `openssl` can check it where there
-//! is no `swell` yet.
+//! Writes the bundle, as a directory and as an archive. `sha256sum` and `openssl` can verify it on
+//! a machine that has no `swell` yet.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use super::{Contents, licenses, sbom};
 use crate::steps;
 
-/// Files and folders of the checkout that ship.
+/// The files and directories of the checkout that are shipped.
 const SHIPPED: [&str; 6] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "docs", "examples"];
 
 /// A bundle that was written.
@@ -22,13 +22,13 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Writes the archive beside the folder, and returns its path.
+    /// Writes the archive beside the bundle's directory, and returns its path.
     pub fn archive(&self) -> Result<PathBuf> {
         let (out, name) = self
             .folder
             .parent()
             .zip(self.folder.file_name())
-            .context("the bundle's folder has no name")?;
+            .context("the bundle's directory has no name")?;
         let archive = self.folder.with_added_extension("tar.gz");
         steps::run(
             steps::command_in(out, "tar --sort=name --owner=0 --group=0 -czf")
@@ -74,7 +74,7 @@ pub fn sign(file: &Path, key: &Path) -> Result<()> {
     steps::run(openssl.arg("-in").arg(file).arg("-out").arg(file.with_added_extension("sig")))
 }
 
-/// Whether `binary` needs the shared library.
+/// Whether `binary` links libseccomp dynamically.
 pub fn loads_libseccomp(binary: &Path) -> Result<bool> {
     let libraries = Command::new("ldd").arg(binary).output().context("failed to run ldd")?;
     Ok(String::from_utf8_lossy(&libraries.stdout).contains("libseccomp.so"))

@@ -1,5 +1,5 @@
-//! The Debian package of a bundle. Its scripts are in `xtask/debian`; it enables no unit, since it
-//! cannot know a machine's role.
+//! Builds the Debian package from a bundle. Its scripts are in `xtask/debian`. The package enables
+//! no systemd unit, since it cannot know a machine's role.
 
 use std::{
     fs,
@@ -59,7 +59,7 @@ pub fn create(
     let libc = steps::output(&mut inside("getconf GNU_LIBC_VERSION"))?.replace("glibc ", "");
     let libseccomp =
         if loads_libseccomp(&folder.join("bin/swell"))? { ", libseccomp2" } else { "" };
-    // So that 1.0.0-rc.1 comes before 1.0.0.
+    // With `~`, dpkg sorts 1.0.0-rc.1 before 1.0.0.
     let version = version.replace('-', "~");
     let control = format!(
         "Package: swell\nVersion: {version}\nArchitecture: {architecture}\nSection: admin\nPriority: optional\n\
@@ -70,7 +70,8 @@ pub fn create(
     fs::write(root.join("DEBIAN/control"), control)?;
     let package = out.join(format!("swell_{version}_{architecture}.deb"));
     steps::run(&mut inside("chmod -R u=rwX,go=rX,g-s ."))?;
-    // They may hold a join token. The gateway is not root, and must read its own.
+    // These files may hold a join token. The gateway's file stays readable, because the gateway
+    // does not run as root.
     steps::run(&mut inside(
         "chmod 600 etc/swell/server.toml etc/swell/runner.toml etc/swell/agent.toml",
     ))?;

@@ -1,5 +1,4 @@
-//! The licenses and notices of all that is linked in, collected from its sources. Knows nothing of
-//! how cargo is asked.
+//! Collects the licenses and notices of all linked software from its sources.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +15,7 @@ use super::Contents;
 /// Name of the file in bundle and package.
 pub const FILE: &str = "THIRD-PARTY-LICENSES";
 
-/// Beginnings of the names of files that hold terms.
+/// Name prefixes of files that hold license terms.
 const NAMES: [&str; 6] = ["LICEN", "UNLICEN", "COPYING", "COPYRIGHT", "NOTICE", "PATENTS"];
 const CODE: [&str; 10] = ["rs", "c", "h", "py", "sh", "json", "js", "mjs", "ts", "map"];
 
@@ -24,7 +23,8 @@ const CODE: [&str; 10] = ["rs", "c", "h", "py", "sh", "json", "js", "mjs", "ts",
 const LIBSECCOMP: [&str; 2] =
     ["/usr/share/doc/libseccomp-dev/copyright", "/usr/share/common-licenses/LGPL-2.1"];
 
-/// Lists the components of `sbom`, then each text once with the files that have it.
+/// Lists the components of `sbom`, and then each distinct license text with the files that contain
+/// it.
 pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
     let mut all =
         "swell contains the following software of others, unchanged, and Rust's standard library (MIT OR Apache-2.0).\n\
@@ -45,7 +45,7 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
                 package.with_context(|| format!("cargo metadata lacks {name} {version}"))?;
             let folder = Path::new(package["manifest_path"].as_str().unwrap_or(""))
                 .parent()
-                .context("a crate has no folder")?;
+                .context("a crate has no directory")?;
             let mut files = files_with_terms(folder)?;
             files.extend(
                 package["license_file"]
@@ -70,8 +70,9 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
                 .iter()
                 .find(is_this)
                 .and_then(|package| package["path"].as_str());
-            let folder =
-                Path::new(path.with_context(|| format!("the npm package {name} has no folder"))?);
+            let folder = Path::new(
+                path.with_context(|| format!("the npm package {name} has no directory"))?,
+            );
             let files = files_with_terms(folder)?;
             writeln!(all, "    the npm package of this name, in the dashboard")?;
             if files.is_empty() {
@@ -104,7 +105,8 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
     Ok(all)
 }
 
-/// Searches all of a crate, since the C libraries that it brings have terms of their own.
+/// Finds the license files in a crate's whole tree, since the C libraries that it bundles have
+/// their own terms.
 fn files_with_terms(folder: &Path) -> Result<Vec<PathBuf>> {
     let is_named = |path: &Path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();

@@ -1,8 +1,9 @@
-//! `cargo xtask dist`: the signed bundle for machines without a network, and a Debian package of
-//! the same files. Knows nothing of installing.
+//! `cargo xtask dist`: builds the signed bundle for machines without a network, and a Debian
+//! package of the same files.
 //!
-//! - `bundle`, `deb`: the two forms
-//! - `sbom`: the list of what is linked in; `licenses`: its terms
+//! - `bundle`, `deb`: the two formats
+//! - `sbom`: the list of linked software
+//! - `licenses`: the license terms of that software
 
 mod bundle;
 mod deb;
@@ -23,16 +24,16 @@ use serde_json::Value;
 
 use crate::{Usage, product, setup, steps, ui};
 
-/// Not [`product::SELECTION`]: what ships has no test support in it.
+/// Differs from [`product::SELECTION`], because the shipped program must contain no test support.
 const SELECTION: &str = "--locked --package groundswell";
 
-/// The software of others in a program.
+/// The third-party software in the program.
 struct Contents {
     /// Lines of `NAME vVERSION|LICENSE|`.
     crates: String,
     /// The output of `cargo metadata`, which says where the sources of the crates are.
     metadata: Value,
-    /// As [`ui::bundled_packages`] lists them.
+    /// The npm packages, as [`ui::bundled_packages`] lists them.
     npm_packages: Vec<Value>,
 }
 
@@ -41,11 +42,11 @@ struct Contents {
 pub struct Options {
     /// A program to package in place of a release build.
     pub binary: Option<PathBuf>,
-    /// Private key of Ed25519, in PEM.
+    /// The file with the Ed25519 private key, in PEM format.
     pub key: Option<PathBuf>,
     pub out: Option<PathBuf>,
-    /// For a package that is installed once: saves the time to compress and to expand it, and
-    /// leaves the bundle a folder.
+    /// Skips compression, and leaves the bundle as a directory. This saves time for a package that
+    /// is installed only once.
     pub is_uncompressed: bool,
     /// Only for the test in a virtual machine, which deletes its package. No flag sets it.
     pub allows_planted_bugs: bool,
@@ -73,7 +74,7 @@ impl Options {
     }
 }
 
-/// Returns the folder of the bundle, and the package.
+/// Builds both formats. Returns the bundle's directory and the package's path.
 pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
     let binary = options.binary.clone().map_or_else(build, Ok)?;
     if !options.allows_planted_bugs && product::has_planted_bugs(&binary)? {
@@ -120,7 +121,7 @@ fn build() -> Result<PathBuf> {
     Ok(binary)
 }
 
-/// A key that stays in `folder`, so that one trial can upgrade another.
+/// A signing key for trials. It is kept in `folder`, so that one trial build can upgrade another.
 fn trial_key(folder: &Path) -> Result<PathBuf> {
     let key = folder.join("trial.key");
     fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;

@@ -1,4 +1,4 @@
-//! The bill of materials, in CycloneDX 1.5. Knows nothing of how cargo is asked.
+//! Writes the software bill of materials, in CycloneDX 1.5.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::Contents;
 
-/// C libraries that crates bring, such as RocksDB, stand under the name of their crate.
+/// Builds the document. C libraries that a crate bundles, such as RocksDB, are listed under the
+/// crate's name.
 pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) -> Result<Value> {
     let mut components = BTreeMap::new();
     let mut add = |kind: &str, name: &str, version: &str, license: &str| {
@@ -26,7 +27,7 @@ pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) ->
         let parsed = fields.next().and_then(|package| package.split_once(" v")).zip(fields.next());
         let ((name, version), license) =
             parsed.with_context(|| format!("`{line}` of cargo tree names no crate"))?;
-        // A path follows the version of our own crates.
+        // Skips our own crates, which cargo prints with a path after the version.
         if !version.contains(" (/") {
             add("cargo", name, version.split(' ').next().unwrap_or(version), license);
         }

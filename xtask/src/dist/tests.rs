@@ -1,4 +1,4 @@
-//! Bundle and package of a small program, read back with the system's own tools.
+//! Bundles and packages a small program, and reads the results back with the system's own tools.
 
 use std::{fs, path::PathBuf};
 

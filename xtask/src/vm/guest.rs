@@ -1,5 +1,5 @@
-//! One run of the emulated machine, from power on to power off. Knows of the checks only the line
-//! that they print when all have passed.
+//! One run of the emulated machine, from power on to power off. Success is recognized only by the
+//! line that the checks print when all have passed.
 
 use std::{
     fs,
@@ -19,23 +19,26 @@ use crate::steps;
 /// The last line of `xtask/vm/check.sh`.
 const PASSED: &str = "all checks passed";
 
-/// For a guest that hangs. Its own waits end sooner, and say what they waited for.
+/// The timeout for a guest that hangs without output. The guest's own waits time out sooner, and
+/// say what they waited for.
 const SILENCE_MAX: Duration = Duration::from_secs(30 * 60);
 
 const CONSOLE_LINES_SHOWN: usize = 40;
 
-/// With `-icount` the guest's clock counts a nanosecond for each instruction, and real time only
-/// while it idles. So slow emulation on a busy host does not count against the time-outs of the
-/// product and of systemd. Without `rdrand` the guest would spin for entropy. `snapshot` keeps what
-/// it writes in a file without a name.
+/// The command line of the emulator.
+///
+/// With `-icount` the guest's clock advances one nanosecond for each instruction, and follows real
+/// time only while the guest is idle. So slow emulation on a busy host does not count against the
+/// timeouts of the product and of systemd. Without `rdrand` the guest would spin for entropy.
+/// `snapshot` keeps the guest's writes in an anonymous file.
 const QEMU: &str = "qemu-system-x86_64 -accel tcg -icount shift=0 -cpu qemu64,+rdrand -m 2048 -nodefaults -nic none -display none
     -drive if=none,id=root,format=raw,snapshot=on,file=root.ext4
     -drive if=none,id=checks,format=raw,snapshot=on,file=checks.ext4
     -device nvme,serial=disks -device nvme-ns,drive=root,nsid=1 -device nvme-ns,drive=checks,nsid=2
     -serial file:console.log -serial stdio";
 
-/// The second line is for speed. With `norandmaps` a program has the same addresses at each start,
-/// so that qemu translates it once.
+/// The guest's kernel arguments. Those on the second line are for speed. With `norandmaps` a
+/// program has the same addresses at each start, so qemu translates it only once.
 const KERNEL_ARGUMENTS: &str = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet systemd.show_status=error nvme_core.io_timeout=900 \
                                 norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests no_timer_check";
 
@@ -90,10 +93,10 @@ pub fn run(image: &Image, folder: &Path) -> Result<()> {
 }
 
 fn command(image: &Image, folder: &Path) -> Result<Command> {
-    // A link, since qemu's options cannot hold every path.
+    // Uses a link with a simple name, because qemu's option syntax cannot express every path.
     std::os::unix::fs::symlink(&image.disk, folder.join("root.ext4"))
         .context("failed to link the root disk")?;
-    // setpriv ends qemu also where this process is killed.
+    // setpriv makes qemu exit even if this process is killed.
     let mut qemu = steps::command_in(folder, &format!("setpriv --pdeathsig KILL {QEMU}"));
     qemu.arg("-kernel").arg(&image.kernel).args(["-append", KERNEL_ARGUMENTS]);
     qemu.env("TMPDIR", folder).stdin(Stdio::null()).stdout(Stdio::piped());

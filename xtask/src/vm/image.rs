@@ -1,5 +1,5 @@
-//! The guest's kernel and root disk: Debian 12 from this machine's apt sources, kept in the target
-//! folder. Knows nothing of swell.
+//! Builds the guest's kernel and root disk: a plain Debian 12 from this machine's apt sources. The
+//! image is cached in the target directory.
 
 use std::{
     collections::BTreeSet,
@@ -16,11 +16,12 @@ use crate::steps;
 /// Debian 12, as apt names it.
 pub const SUITE: &str = "bookworm";
 
-/// Beside what apt itself needs. The kernel's package demands a maker of initial RAM disks, though
-/// it boots from NVMe without one.
+/// The packages to install in addition to apt's own dependencies. The kernel's package requires an
+/// initramfs generator, although it boots from NVMe without one.
 const PACKAGES: &str = "systemd,systemd-sysv,linux-image-cloud-amd64,tiny-initramfs,mount,e2fsprogs,git,libseccomp2,procps,busybox";
 
-/// Settings of this machine's apt without which its sources may not answer.
+/// Settings that are copied from this machine's apt, because its sources may be unreachable without
+/// them.
 const APT_SETTINGS: &str =
     "Acquire::http Acquire::https Acquire::Check-Valid-Until Acquire::Check-Date";
 
@@ -36,8 +37,8 @@ impl Image {
     }
 }
 
-/// Returns the image in `cache` that was made of the same sources, packages and scripts, or makes
-/// it in `scratch` and moves it there.
+/// Returns the image in `cache` that was built from the same sources, packages and scripts. If
+/// there is none, builds it in `scratch` and moves it to `cache`.
 pub fn find_or_create(cache: &Path, scratch: &Path) -> Result<Image> {
     let sources = sources()?;
     let script = steps::root().join("xtask/vm/image.sh");
@@ -51,7 +52,7 @@ pub fn find_or_create(cache: &Path, scratch: &Path) -> Result<Image> {
     } else {
         let unfinished = scratch.join("image");
         create(&sources, &script, &unfinished)?;
-        // Another checkout with the same target folder may have been quicker.
+        // Another checkout with the same target directory may have finished first.
         let moved = fs::rename(&unfinished, &folder)
             .or_else(|error| if folder.exists() { Ok(()) } else { Err(error) });
         moved.with_context(|| format!("failed to create {}", folder.display()))?;
@@ -66,7 +67,7 @@ fn create(sources: &BTreeSet<String>, script: &Path, folder: &Path) -> Result<()
         folder.join("apt.conf"),
         steps::output(&mut inside(&format!("apt-config dump {APT_SETTINGS}")))? + "\n",
     )?;
-    // In a mount namespace, so that its mounts end with it however it ends.
+    // mmdebstrap runs in a mount namespace, so its mounts disappear no matter how it exits.
     let mut mmdebstrap = inside(
         "unshare --mount mmdebstrap --mode=root --variant=apt --aptopt=apt.conf --dpkgopt=force-unsafe-io",
     );
@@ -100,7 +101,7 @@ fn sources() -> Result<BTreeSet<String>> {
         ]);
         steps::output(&mut apt).map(|lines| of_suite(&lines))
     };
-    // apt knows the origin of a source only once it has its lists.
+    // apt knows the origin of a source only after it has fetched that source's package lists.
     if listed()?.is_empty() {
         steps::run(Command::new("apt-get").args(["-q", "update"]))?;
     }

@@ -1,5 +1,5 @@
-//! `cargo xtask vm`: the Debian package on an emulated Debian 12 with systemd and pure cgroup v2.
-//! Knows what the guest is given, not what it checks: that is `xtask/vm/check.sh`.
+//! `cargo xtask vm`: tests the Debian package on an emulated Debian 12 with systemd and pure cgroup
+//! v2. This module prepares the guest, and `xtask/vm/check.sh` has the checks.
 //!
 //! - `image`: the system that the guest starts from
 //! - `guest`: the emulator
@@ -50,11 +50,11 @@ impl Options {
     }
 }
 
-/// The folder of one run, removed when it is dropped.
+/// The directory of one run, removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Also removes the folders of runs that were killed.
+    /// Creates the directory, and removes those of earlier runs that were killed.
     fn create(cache: &Path) -> Result<Self> {
         for entry in fs::read_dir(cache).into_iter().flatten().flatten() {
             let name = entry.file_name();
@@ -74,8 +74,8 @@ impl Drop for Scratch {
     }
 }
 
-/// The short form with the debug build, as a step of the full tier. Outside CI, a machine that
-/// cannot run it says so and goes on.
+/// Runs the short form with the debug build, as a step of the full tier. Outside CI, a machine that
+/// cannot run it skips it with a notice.
 pub fn run_as_test() -> Result<()> {
     let Some(lack) = lack() else { return check(&product::program()?, true) };
     ensure!(env::var_os("CI").is_none(), "{lack}, and in CI nothing is skipped");
@@ -130,7 +130,7 @@ fn check_fresh_machine(image: &image::Image, folder: &Path) -> Result<()> {
         "setpriv --pdeathsig KILL unshare --net --pid --fork --kill-child --mount-proc sh",
     );
     script.arg(steps::root().join("xtask/vm/fresh.sh")).arg(folder.join("swell"));
-    script.arg(image.disk.parent().context("the image has no folder")?);
+    script.arg(image.disk.parent().context("the image has no directory")?);
     steps::run(script.arg(steps::root().join("examples/qemu-runner/hook.sh")))
 }
 
@@ -151,7 +151,8 @@ fn create_checks_disk(binary: &Path, is_short: bool, folder: &Path) -> Result<()
     let (_, package) = dist::run(&options)?;
     steps::run(inside("mv").arg(package).arg("checks/swell.deb"))?;
     if !is_short {
-        // The next build, without compiling: a higher version, and a program with other bytes.
+        // Fakes the next release without compiling: a higher version, and a program with different
+        // bytes.
         steps::run(&mut inside("dpkg-deb --raw-extract checks/swell.deb next"))?;
         steps::run(&mut inside("sed -i /^Version:/s/$/+next/ next/DEBIAN/control"))?;
         fs::File::options()

@@ -5,8 +5,7 @@ use swell_model::{cluster::Cluster, rollout::assignment::StateVersion, wire::Ref
 use swell_raft::Node;
 
 /// What to do about [`Refusal::AheadOfCluster`], for the server's log.
-pub(crate) const WAY_OUT: &str =
-    "if this data folder is an older copy, stop the servers and run `swell cluster recover` on one";
+pub(crate) const WAY_OUT: &str = "if this data directory is an older copy, stop the servers and run `swell cluster recover` on one";
 
 /// The refusal of whoever follows a state that the cluster never agreed on. `None` for a server
 /// that only lags; one that reaches no majority cannot tell.

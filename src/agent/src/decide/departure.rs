@@ -1,8 +1,9 @@
-//! How instances leave: confirmed, drained, stopped, forgotten. Pure.
+//! How an instance leaves: its departure is confirmed, then it drains, stops and is forgotten.
+//! Pure.
 //!
-//! An instance to which gateways may still send requests keeps running until a report that shows
-//! its departure is confirmed, however long there is no server: gateways that lost their servers
-//! too go on with the routes that they have.
+//! An instance that gateways may still route to keeps running until a report of its departure is
+//! confirmed. This holds however long the servers are unreachable, because gateways that have lost
+//! their servers keep using their last routes.
 
 use super::{
     step::Step,
@@ -13,11 +14,12 @@ use crate::{
     reports::Confirmed,
 };
 
-/// What the departure of `instance` waits for when it begins to leave for `desired`.
+/// The confirmation that `instance` must wait for if it starts leaving while `desired` is assigned.
 pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> Departure {
-    // Gateways route to whatever has a port.
+    // Gateways can route to any instance that has a port.
     let is_routable = !instance.ports.is_empty();
-    // A successor in place must not wait for gateways: nothing serves here meanwhile.
+    // An in-place successor must not wait for gateways, because nothing serves here in the
+    // meantime.
     let is_in_the_way = desired.release().is_some() && !starts_beside(&instance.settings);
     match (instance.served, is_routable && !is_in_the_way) {
         (false, _) => Departure::Immediate,
@@ -26,7 +28,8 @@ pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> 
     }
 }
 
-/// Whether `instance`, whose departure version `version` of the pipeline's report shows, may drain.
+/// Whether a leaving instance may drain. `version` is the first version of the pipeline's report
+/// that shows its departure.
 pub(in super::super) fn is_confirmed(
     departure: Departure,
     version: u64,
@@ -39,7 +42,7 @@ pub(in super::super) fn is_confirmed(
     }
 }
 
-/// The instances whose departure is to be confirmed by servers or gateways and is not yet.
+/// The leaving instances that still wait for confirmation from servers or gateways.
 pub(in super::super) fn unconfirmed<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Instance> {
     let observed = view.observed;
     let is_confirmed = |id: &u64| observed.get(id).is_some_and(|observed| observed.confirmed);
@@ -51,15 +54,15 @@ fn awaits_confirmation(instance: &Instance) -> bool {
     matches!(instance.departure, Departure::Acknowledged | Departure::Routed)
 }
 
-/// Whether a leaving instance must still run: gateways may send it requests, and there may be
-/// nobody else who answers them.
+/// Whether a leaving instance must keep running, because gateways may still send it requests that
+/// no other instance would answer.
 pub(super) fn must_run(view: &View<'_>, instance: &Instance) -> bool {
     instance.departure == Departure::Routed
         && *view.desired != Desired::Nothing
         && !view.observed(instance).confirmed
 }
 
-/// The next step of those that leave.
+/// The next step for the leaving instances.
 pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
     for instance in view.leaving().filter(|instance| !returns(view, instance)) {
         let observed = view.observed(instance);
@@ -86,7 +89,7 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
     None
 }
 
-/// Whether a leaving instance is desired again and still good.
+/// Whether a leaving instance should be taken back, because it is desired again and still healthy.
 pub(super) fn returns(view: &View<'_>, instance: &Instance) -> bool {
     let Some(release) = view.desired.release() else { return false };
     let is_good = matches!(

@@ -1,4 +1,4 @@
-//! Whether instances have proven themselves, and what is reported of them. Pure.
+//! Decides whether instances are proven healthy, and which state is reported for them. Pure.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +26,7 @@ pub(super) fn fault(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> 
             .is_due(since.saturating_add(health.start_timeout.0))
             .then_some(Fault::NeverAnswered),
         Process::Up { since, .. } if !instance.is_kept() && !is_ready(view, instance, alarm) => {
-            // After the last moment for the first answer: `min_healthy`, and as many probes more as
-            // may fail.
+            // After `start_timeout`, allow time for `min_healthy` and for the probes that may fail.
             let grace = health.min_healthy.0
                 + u64::from(UNHEALTHY_AFTER_FAILURES) * (health.interval.0 + health.timeout.0);
             alarm
@@ -38,8 +37,8 @@ pub(super) fn fault(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> 
     }
 }
 
-/// Whether an instance has proven itself. One that is current has; one that was kept need only
-/// answer, unless it has just died.
+/// Whether an instance is proven healthy. A current instance always is. A kept instance only needs
+/// to pass a probe, unless it died recently.
 pub(super) fn is_ready(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
     if instance.role == Role::Current {
         return true;
@@ -55,7 +54,7 @@ pub(super) fn is_ready(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) 
     }
 }
 
-/// What is reported of an instance; `None` of one that left.
+/// The state to report for an instance. `None` for a leaving instance whose process is gone.
 pub(in super::super) fn instance_state(
     view: &View<'_>,
     instance: &Instance,
@@ -65,17 +64,18 @@ pub(in super::super) fn instance_state(
         return (instance.role != Role::Leaving).then_some(InstanceState::Unhealthy);
     };
     let health = &instance.settings.settings.health;
-    // One that died and is not probed must first show that it stays up.
+    // An instance that died and has no probe must first show that it stays up.
     let must_last = matches!(health.probe(), Probe::Alive) && observed.deaths > 0;
     let answers = passing_since
         .is_some_and(|since| !must_last || since.saturating_add(health.min_healthy.0) <= view.now);
-    // One probe that fails is not yet news, unless it never answered.
+    // A single failed probe does not change the state, unless no probe has ever passed.
     let answers = answers || (passed && !must_last && failures < UNHEALTHY_AFTER_FAILURES);
     Some(match instance.role {
         Role::Leaving => InstanceState::Draining,
         _ if stopping => InstanceState::Unhealthy,
-        // Until the switch traffic goes to the old one. In place there is no other, and one that
-        // was kept may have the traffic already.
+        // Traffic goes to the old instance until the switch. This does not apply to an in-place
+        // instance, which has no old one, or to a kept instance, which may already have the
+        // traffic.
         Role::New if starts_beside(&instance.settings) && !instance.is_kept() => {
             InstanceState::Starting
         }
@@ -86,7 +86,7 @@ pub(in super::super) fn instance_state(
     })
 }
 
-/// Whether an instance of each service answers, whichever its release. Warm instances do not count.
+/// Whether every service has a serving instance, of any release. Warm instances do not count.
 pub(in super::super) fn is_serving(view: &View<'_>) -> bool {
     let serving: BTreeSet<&ServiceName> = (view.journal.instances.iter())
         .filter(|instance| instance_state(view, instance) == Some(InstanceState::Serving))
@@ -108,8 +108,8 @@ fn is_healthy(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
     instance_state(view, instance) == Some(InstanceState::Serving) && proven
 }
 
-/// Whether an instance that has served before has answered since it was last started, and has
-/// lasted if it died before that.
+/// Whether an instance that has served before has passed a probe since its last start. If that
+/// start followed a death, the instance must also have stayed up for `min_healthy`.
 fn is_proven(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
     match view.process(instance) {
         Process::Up { since, passed: true, .. } => {
@@ -121,8 +121,8 @@ fn is_proven(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
     }
 }
 
-/// Whether a current instance is on its way back after its process was killed, or the machine was
-/// restarted: that it does not answer yet tells nothing of its release.
+/// Whether a current instance is coming back after its process was killed or the machine rebooted.
+/// Its missing answers are not yet held against its release.
 fn is_resuming(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
     let observed = view.observed(instance);
     let start_timeout = instance.settings.settings.health.start_timeout.0;
@@ -134,15 +134,17 @@ fn is_resuming(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool 
         }
 }
 
-/// How far the pipeline has come with what is desired, and when that changes by time alone.
+/// The pipeline's progress toward the desired state, and the time at which it changes without any
+/// other event.
 pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
     let Some(release) = view.desired.release() else {
-        // With the last instance the link goes.
+        // The link to the active release is removed after the last instance.
         let gone = view.journal.instances.is_empty() && view.journal.active.is_none();
         return (if gone { Progress::Stopped } else { Progress::Stopping }, None);
     };
     let mut alarm = Alarm::new(view);
-    // For the alarm alone: without a probe, the state of one that died changes when it has lasted.
+    // This only sets the alarm: the state of a warm instance that died and has no probe changes
+    // once it has stayed up long enough.
     for warm in view.staying().filter(|instance| instance.role == Role::Warm) {
         is_proven(view, warm, &mut alarm);
     }

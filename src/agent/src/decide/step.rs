@@ -1,4 +1,4 @@
-//! What a decision may be. Pure data.
+//! The decisions that the convergence rules can return. Pure data.
 
 use std::collections::BTreeMap;
 
@@ -10,51 +10,52 @@ use swell_model::{
 /// What is wrong with a new instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Fault {
-    /// Its process ended without being asked to.
+    /// The process exited without being asked to.
     Died,
     /// No probe passed within `start_timeout`.
     NeverAnswered,
-    /// It answered, then no longer.
+    /// The instance passed a probe and later stopped answering.
     StoppedAnswering,
-    /// It answers now and then, and did not become healthy in time.
+    /// The instance passes only some probes, and did not become healthy in time.
     Unsteady,
 }
 
-/// One thing to do. Numbers are ids of instances.
+/// One action for the agent to take. The numbers are instance ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) enum Step {
     /// Records that the policy refuses the desired release.
     Refuse,
-    /// Begins to bring the secrets of the desired release to the disk, or else the release.
+    /// Starts fetching the secrets of the desired release or, if those are present, its files.
     Fetch,
     /// Records and starts a new instance of the desired release.
     Start { service: ServiceName, ports: BTreeMap<PortName, u16> },
     /// The service cannot be started, because it has no port.
     NoPort { service: ServiceName, port: PortName },
-    /// The service cannot be started, because an instance that left does not end and has its ports.
+    /// The service cannot be started, because a leaving instance holds its ports and does not exit.
     Blocked { service: ServiceName, by: u64 },
-    /// Starts an instance again whose process is gone.
+    /// Restarts an instance whose process is gone.
     Restart(u64),
     /// Records a failure with its details; new instances that started beside and never served
     /// leave.
     Fail { id: u64, fault: Fault },
-    /// New instances become current; the rest leaves, or stays warm.
+    /// Makes the new instances current. The others leave or stay warm.
     Switch,
     /// Lets an instance leave: it drains, then stops.
     Leave(u64),
     /// Takes back an instance that is warm, or leaving and still running, because its release is
     /// desired again.
     Return(u64),
-    /// Keeps an instance warm that was taken back, now that its release is to run beside another.
+    /// Makes an instance that was taken back warm again, because its release is now to run beside
+    /// another.
     KeepWarm(u64),
     /// Makes a kept instance current without a switch. The current instance of its service leaves,
     /// which frees a port.
     Reinstate(u64),
     /// Lets a leaving instance drain, now that its departure is confirmed.
     Drain(u64),
-    /// Asks an instance to end.
+    /// Asks an instance to exit.
     Stop(u64),
-    /// Clears what an instance left whose process is gone.
+    /// Cleans up after an instance whose process is gone, and removes it from the journal.
     Forget(u64),
     /// Records that no release is active, now that nothing runs.
     Retire,
@@ -63,8 +64,8 @@ pub(in super::super) enum Step {
 }
 
 impl Step {
-    /// The instance that alone is to blame when the step cannot be taken: its process, say, hangs
-    /// in the kernel and does not die.
+    /// The instance that is solely to blame if this step fails, for example because its process
+    /// hangs in the kernel and cannot be killed.
     pub fn of_one(&self) -> Option<u64> {
         match self {
             Step::Forget(id) | Step::Restart(id) => Some(*id),
@@ -77,6 +78,6 @@ impl Step {
 #[derive(Debug, PartialEq, Eq)]
 pub(in super::super) enum Next {
     Do(Step),
-    /// Nothing before this moment, in monotonic milliseconds, unless something happens.
+    /// Nothing is to be done before this time, in monotonic milliseconds, unless an event arrives.
     Wait(Option<u64>),
 }

@@ -1,4 +1,4 @@
-//! A made-up target on which every step is taken at once, for the tests of the modules below.
+//! A simulated target on which every step takes effect at once, for the tests in the submodules.
 
 mod departures;
 mod failures;
@@ -50,7 +50,8 @@ fn service(start: Start, ports: &[u16]) -> DesiredService {
     DesiredService { settings, ports: [("http".parse().unwrap(), ports.to_vec())].into() }
 }
 
-/// Release `number`: `api` beside, and perhaps `worker` in place.
+/// Release `number`, with an `api` that starts beside and optionally a `worker` that starts in
+/// place.
 fn release(number: u64, with_worker: bool) -> DesiredRelease {
     let mut services: BTreeMap<ServiceName, DesiredService> =
         [("api".parse().unwrap(), service(Start::Beside, &[1, 2]))].into();
@@ -71,7 +72,8 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
     }
 }
 
-/// Release `number`: `api` beside, then `mailer` and `worker` in place.
+/// Release `number`, with an `api` that starts beside, and a `mailer` and a `worker` that start in
+/// place.
 fn release_with_two_in_place(number: u64) -> DesiredRelease {
     let mut release = release(number, true);
     release.services.insert("mailer".parse().unwrap(), service(Start::InPlace, &[8]));
@@ -118,9 +120,9 @@ struct World {
     broken: BTreeSet<u64>,
     /// Instances whose processes hang in the kernel.
     undead: BTreeSet<u64>,
-    /// Whether there is a server, and gateways that obey it.
+    /// Whether a server is reachable, with gateways that apply its routes.
     has_server: bool,
-    /// Instances that gateways send requests to, until they hear otherwise.
+    /// Instances that gateways send requests to, until they receive new routes.
     routed: BTreeSet<u64>,
     ports_elsewhere: BTreeSet<u16>,
     fetches: u32,
@@ -215,7 +217,7 @@ impl World {
             .collect()
     }
 
-    /// Servers and gateways hear how things stand, and confirm it.
+    /// Lets servers and gateways receive the current report and confirm it.
     fn publish(&mut self) -> bool {
         let view = self.view();
         let serving = self
@@ -231,7 +233,7 @@ impl World {
         !confirmed.is_empty()
     }
 
-    /// Takes all steps that there are at this moment; returns when the next may be.
+    /// Takes all steps that are due now. Returns the time at which the next one may be due.
     fn reconcile(&mut self) -> Option<u64> {
         for _ in 0..100 {
             match next(&self.view()) {
@@ -255,8 +257,8 @@ impl World {
             return self.steps.push(step);
         }
         let (was_serving, needed) = (self.serving_api(), self.needed_apis());
-        // One that was taken back and is no longer desired yields to the current one, whether that
-        // answers or not.
+        // An instance that was taken back and is no longer desired yields to the current instance,
+        // even if the current one does not answer.
         let yields = matches!(step, Step::Leave(id) | Step::KeepWarm(id) if self.journal.instance(id).unwrap().is_kept());
         match step.clone() {
             Step::Fetch => {
@@ -343,7 +345,7 @@ impl World {
             }
             Step::Remove(digest) => assert!(self.on_disk.remove(&digest)),
         }
-        // Only what nobody wants any more may cost an api that serves.
+        // A serving api may be lost only by stopping something that is no longer wanted.
         let may_stop = self.desired == Desired::Nothing || matches!(step, Step::Stop(_)) || yields;
         assert!(
             needed.is_subset(&self.needed_apis()),
@@ -370,7 +372,7 @@ impl World {
         };
     }
 
-    /// What must hold at every moment.
+    /// Asserts the invariants that must hold at every moment.
     fn check(&self) {
         let mut taken = BTreeSet::new();
         for instance in &self.journal.instances {
@@ -402,9 +404,9 @@ impl World {
         }
     }
 
-    /// Those that were asked to end do, what was asked for comes, and those that were found running
+    /// Completes pending work: stopping processes exit, the fetch finishes, and adopted instances
     /// answer their first probe.
-    fn apply_routes(&mut self) {
+    fn complete_pending(&mut self) {
         for instance in &self.journal.instances {
             if let Some(Observed {
                 process: Process::Up { passing_since, passed, failures, .. },
@@ -423,7 +425,7 @@ impl World {
         self.on_disk.extend(self.fetching.take());
     }
 
-    /// Whatever was broken works, also what runs.
+    /// Repairs everything that was broken, including running instances.
     fn mend(&mut self) {
         self.broken.clear();
         self.undead.clear();
@@ -435,7 +437,7 @@ impl World {
         }
     }
 
-    /// The agent starts again: what it had in memory is gone, what runs is adopted.
+    /// Restarts the agent, which loses its in-memory state and adopts the running instances.
     fn restart_agent(&mut self) {
         self.now += 1_000;
         self.fetching = None;
@@ -475,7 +477,7 @@ impl World {
                 Next::Do(step) => self.take(step),
                 Next::Wait(at) => {
                     self.now = at.unwrap_or(self.now);
-                    self.apply_routes();
+                    self.complete_pending();
                 }
             }
         }
@@ -486,11 +488,11 @@ impl World {
     fn rest(&mut self) {
         for _ in 0..2_000 {
             let at = self.reconcile();
-            self.apply_routes();
+            self.complete_pending();
             match (at, next(&self.view())) {
                 (_, Next::Do(_)) => {}
                 (_, Next::Wait(Some(at))) => self.now = at,
-                // What is reported may yet change with time alone.
+                // The reported progress may still change as time passes.
                 (_, Next::Wait(None)) => match progress(&self.view()).1 {
                     Some(at) => self.now = at,
                     None => return,

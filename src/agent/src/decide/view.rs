@@ -1,4 +1,4 @@
-//! What a decision depends on, and the questions that all rules ask of it. Pure.
+//! The inputs of a decision, and the queries on them that all rules share. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use swell_model::{
     rollout::assignment::{DesiredRelease, DesiredService},
 };
 
-/// So many probes in a row must fail until an instance that answered counts as unhealthy.
+/// Consecutive failed probes after which an instance that used to answer counts as unhealthy.
 pub const UNHEALTHY_AFTER_FAILURES: u32 = 3;
 
-/// What a target should run of one pipeline.
+/// The desired state of one pipeline on a target.
 #[derive(Debug, Clone, PartialEq)]
 pub(in super::super) enum Desired {
-    /// No server said yet: instances keep running.
+    /// No server has sent a desired state yet, so instances keep running.
     Unknown,
     /// No release is assigned: instances are stopped.
     Nothing,
@@ -32,8 +32,8 @@ impl Desired {
         }
     }
 
-    /// Whether both ask for the same instances to be started, whatever they keep running beside
-    /// those.
+    /// Whether both ask for the same instances to be started, ignoring the release that each keeps
+    /// warm.
     pub fn is_same_release(&self, other: &Self) -> bool {
         match other {
             Desired::Release(release) => self.is_release(release),
@@ -41,7 +41,7 @@ impl Desired {
         }
     }
 
-    /// Whether it is `release`, whatever each keeps running beside it.
+    /// Whether `release` is the desired one, ignoring the release that each keeps warm.
     pub fn is_release(&self, release: &DesiredRelease) -> bool {
         self.release().is_some_and(|own| {
             *own == DesiredRelease { beside: own.beside.clone(), ..release.clone() }
@@ -52,42 +52,42 @@ impl Desired {
 /// State of an instance's process. Times are monotonic milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Process {
-    /// There is none.
+    /// No process is running.
     Down {
-        /// When it may be started again.
+        /// The earliest time for a restart.
         restart_at: u64,
     },
     Up {
-        /// When it was started or adopted.
+        /// The time at which the process was started or adopted.
         since: u64,
-        /// When the first of the probes began that have passed without a failure; `None` after a
-        /// failure.
+        /// The start of the current streak of passing probes. `None` after a failed probe.
         passing_since: Option<u64>,
         /// Probes that failed in a row.
         failures: u32,
         /// Whether a probe ever passed.
         passed: bool,
-        /// Whether it was asked to end.
+        /// Whether the process was asked to exit.
         stopping: bool,
     },
 }
 
-/// What is observed of an instance and not recorded. Times are monotonic milliseconds.
+/// The state of an instance that is kept only in memory. Times are monotonic milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) struct Observed {
     pub process: Process,
-    /// Whether its last process ended by its own fault, as [`is_own_fault`](super::is_own_fault)
-    /// says. Otherwise it was stopped or killed, or never started, or the machine was.
+    /// Whether the last process exited by its own fault, according to
+    /// [`is_own_fault`](super::is_own_fault). False if the process was stopped, killed or never
+    /// started, or if the machine rebooted.
     pub died: bool,
-    /// How often in a row its process ended before it was stable, for whatever reason.
+    /// Consecutive times that the process exited before it was stable, for any reason.
     pub deaths: u32,
-    /// Whether what its departure waits for was confirmed in this incarnation of the agent.
+    /// Whether the instance's departure was confirmed during this incarnation of the agent.
     pub confirmed: bool,
-    /// When its drain began; of a meaning once the confirmation is recorded.
+    /// The time at which the drain began. Meaningful only once the confirmation is recorded.
     pub draining_since: u64,
-    /// When its process may next be cleared or started; later than now after a failed step.
+    /// The earliest time to clean up or start the process. A failed step moves it into the future.
     pub retry_at: u64,
-    /// How often in a row that failed.
+    /// Consecutive failures to clean up or start the process.
     pub failed_steps: u32,
 }
 
@@ -106,8 +106,8 @@ impl Observed {
         }
     }
 
-    /// Forgets the departure of an instance that is taken back. One without a process is started
-    /// now, and its end is not held against it.
+    /// Cancels the departure of an instance that is taken back. If it has no process, it is started
+    /// now, and its last exit does not count as a fault.
     pub fn take_back(&mut self, now: u64) {
         self.confirmed = false;
         if let Process::Down { .. } = self.process {
@@ -116,7 +116,7 @@ impl Observed {
     }
 }
 
-/// All that a decision depends on.
+/// All inputs of a decision.
 pub(in super::super) struct View<'a> {
     /// The time of the decision, in monotonic milliseconds.
     pub now: u64,
@@ -126,7 +126,7 @@ pub(in super::super) struct View<'a> {
     /// Whether the secrets of the desired release are still to be fetched.
     pub lacks_secrets: bool,
     pub journal: &'a Journal,
-    /// By the ids of instances.
+    /// The observed state of each instance, by instance id.
     pub observed: &'a BTreeMap<u64, Observed>,
     /// The releases that are unpacked.
     pub on_disk: &'a BTreeSet<Digest>,
@@ -134,7 +134,8 @@ pub(in super::super) struct View<'a> {
     pub lacks_layers: bool,
     /// Whether the desired release is being fetched.
     pub fetching: bool,
-    /// Before this nothing is fetched, started beside, or stopped for a successor in place.
+    /// The end of the backoff after a failure. Until then nothing is fetched, started beside an old
+    /// instance, or stopped for an in-place successor.
     pub hold_until: u64,
     /// Ports of the instances of other pipelines.
     pub ports_elsewhere: &'a BTreeSet<u16>,
@@ -153,7 +154,7 @@ impl<'a> View<'a> {
         self.journal.instances.iter().filter(|instance| instance.role != Role::Leaving)
     }
 
-    /// The instances that are neither leaving nor warm: progress is about these alone.
+    /// The instances that are neither leaving nor warm. Only these count toward progress.
     pub fn assigned(&self) -> impl Iterator<Item = &'a Instance> + use<'a> {
         self.staying().filter(|instance| instance.role != Role::Warm)
     }
@@ -175,10 +176,10 @@ impl<'a> View<'a> {
     }
 }
 
-/// The earliest moment at which something changes by time alone.
+/// Collects the earliest time at which a decision can change without any other event.
 pub(in super::super) struct Alarm {
     now: u64,
-    /// `None` while nothing does.
+    /// The earliest such time, or `None` if nothing is scheduled.
     pub at: Option<u64>,
 }
 
@@ -187,7 +188,7 @@ impl Alarm {
         Self { now: view.now, at: None }
     }
 
-    /// Whether `at` has come; remembers it otherwise.
+    /// Whether the time `at` has come. If not, the alarm remembers it.
     pub fn is_due(&mut self, at: u64) -> bool {
         if at > self.now {
             self.at = Some(self.at.map_or(at, |earlier| earlier.min(at)));

@@ -1,8 +1,8 @@
-//! Instances of an earlier release that run beside their successors: when they stay warm, return,
+//! Decides when instances of an earlier release that run beside their successors stay warm, return,
 //! or leave. Pure.
 //!
-//! A service has two ports, so a kept and a current instance leave no room for a third. The one
-//! that has the traffic stays.
+//! A service has two numbers for each port, so a kept instance and a current one leave no room for
+//! a third. The instance that has the traffic stays.
 
 use super::{
     status::{fault, instance_state},
@@ -33,8 +33,8 @@ pub(super) fn kept_instances(
     })
 }
 
-/// Takes a warm instance back. One that hangs is stopped first: what happened to it while it was
-/// warm is no failure of this attempt.
+/// Takes a warm instance back. A hung instance is stopped first, so that a fault from its warm
+/// period does not count as a failure of this attempt.
 fn take_back(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> Option<Step> {
     match view.process(instance) {
         _ if instance.role != Role::Warm => None,
@@ -54,16 +54,16 @@ fn displaces_current(view: &View<'_>, kept: &Instance, release: &DesiredRelease)
     };
     let answers =
         matches!(instance_state(view, kept), Some(InstanceState::Serving | InstanceState::Warm));
-    // The current release was given up: for the kept one, for a third beside the kept one, or for a
-    // third on the way back.
+    // The current release was abandoned in one of three ways: for the kept release, for a third
+    // release that keeps it warm, or for a third release during a rollback to it.
     let has_traffic = kept.was_started_for(release)
         || kept.is_kept_by(release)
         || (kept.role == Role::New && !current().any(|other| other.is_kept_by(release)));
     answers && has_traffic && !current().any(|other| other.release == release.release)
 }
 
-/// Sends the warm instance of a service away that lacks a port, unless another instance is about to
-/// free one.
+/// Makes the warm instance of a service leave when the service needs a port, unless another
+/// instance is about to free one.
 pub(super) fn give_way(view: &View<'_>, service: &ServiceName) -> Option<Step> {
     let warm = view
         .staying()

@@ -1,9 +1,9 @@
-//! One attempt of a task: prepares it, has it committed as started, runs its command under a shim,
-//! and reports its end.
+//! Runs one attempt of a task: prepares it, has the servers commit it as started, runs its command
+//! under a shim, and reports the result.
 //!
-//! Only the worker that got the answer to its own `start` launches the command, and it does so
-//! once. A worker that finds the attempt started never launches it: it adopts the shim, or reports
-//! that the end is unknown (invariant 13).
+//! Only the worker that received the answer to its own `start` request launches the command, and
+//! only once. A worker that finds the attempt already started never launches it. It adopts the
+//! shim, or reports that the result is unknown (invariant 13).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +45,7 @@ use swell_system::{crash, error_chain::chain, removal::remove_tree};
 
 /// Time between two reads of a command's output.
 const READ_EVERY: Duration = Duration::from_millis(25);
-/// The most frames of output in one read.
+/// Maximum frames of output in one read.
 const FRAMES_MAX: usize = 256;
 const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
@@ -62,7 +62,8 @@ impl Attempt {
         Self { console: context.consoles.open(key), context, key, folder }
     }
 
-    /// Works until the servers have the attempt's end or no longer want it, and removes its folder.
+    /// Runs the attempt until the servers have its result or no longer want it, and then removes
+    /// its directory.
     pub async fn run(self) {
         if let Some(exit) = self.carry_out().await {
             crash::point("agent::task_ended");
@@ -77,20 +78,20 @@ impl Attempt {
             return tracing::error!(task = %key.0, error = chain(&error), "failed to end what is left of a task");
         }
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || remove_tree(&folder)).await {
-            tracing::warn!(task = %key.0, %error, "failed to remove the folder of a task");
+            tracing::warn!(task = %key.0, %error, "failed to remove the directory of a task");
         }
         context.layers.keep(&format!("task/{}-{}", key.0, key.1), BTreeSet::new());
     }
 
-    /// None where there is nothing to report.
+    /// Runs or adopts the command and returns its result. `None` if there is nothing to report.
     async fn carry_out(&self) -> Option<TaskExit> {
         let spec = self.spec().await?;
         let images = spec.release.images().flat_map(layers::names).collect();
         self.context.layers.keep(&format!("task/{}-{}", self.key.0, self.key.1), images);
         let shim = self.folder.join("shim");
         if spec.is_started && spec.input.is_some() {
-            // Its input ended with the last agent, so even a command that succeeds may have done
-            // only a part.
+            // The command's input was cut off when the previous agent exited, so even a successful
+            // command may have done only part of its work.
             self.watch(None).await;
             return Some(TaskExit::Vanished);
         }
@@ -109,7 +110,8 @@ impl Attempt {
         };
         crash::point("agent::task_prepared");
         if call::<()>(&self.context, self.key, "start", &fastrand::u64(..)).await.is_err() {
-            // A cancel may have come between a start that was applied and its lost answer.
+            // The start may have been applied, its answer lost, and the attempt canceled before the
+            // retry.
             return Some(TaskExit::NotStarted(
                 "it was canceled before its command began".to_owned(),
             ));
@@ -122,13 +124,13 @@ impl Attempt {
         Some(self.watch(handle.ok()).await)
     }
 
-    /// The attempt by the latest state. None where it is over.
+    /// Fetches the attempt's specification from the latest state. `None` if the attempt is over.
     async fn spec(&self) -> Option<TaskSpec> {
         call(&self.context, self.key, "spec", &()).await.ok()
     }
 
-    /// Waits until the attempt is to stop. The session only hints at that, since its server may
-    /// lag.
+    /// Waits until the attempt must stop. The session's task list is only a hint, because its
+    /// server may lag.
     async fn until_unwanted(&self) {
         let mut assigned = self.context.assigned_tasks.subscribe();
         loop {
@@ -139,7 +141,7 @@ impl Attempt {
             if !is_listed && self.spec().await.is_none_or(|spec| spec.is_stopping) {
                 return;
             }
-            // A list that stays wrong never changes, so the servers are asked again.
+            // A stale list may never change, so ask the servers again after a timeout.
             tokio::time::timeout(Duration::from_secs(10), assigned.changed()).await.ok();
         }
     }
@@ -175,7 +177,7 @@ impl Attempt {
         run_blocking(move || {
             make_folder(&folder, &unpacked).map_err(|error| {
                 Refusal::new(
-                    format!("failed to make its folder: {error}"),
+                    format!("failed to make its directory: {error}"),
                     "check this target's disk",
                 )
             })
@@ -223,7 +225,8 @@ impl Attempt {
         Ok((shim, secrets))
     }
 
-    /// Follows the command's output until it ends, and stops the command when that is wanted.
+    /// Follows the command's output until it exits, and stops the command if the attempt is no
+    /// longer wanted.
     async fn watch(&self, handle: Option<ShimHandle>) -> TaskExit {
         let shim = self.folder.join("shim");
         let mut reader = SpoolReader::open(&shim, 0);
@@ -250,7 +253,7 @@ impl Attempt {
         while self.read(&mut reader) {}
         match runtime::status(&shim).await {
             Ok(ShimStatus::Exited(record)) => exit_of(record),
-            // Before the report, which may let another attempt begin.
+            // Kill leftover processes before the report, which may let another attempt begin.
             _ => {
                 runtime::clear(&shim)
                     .await
@@ -296,15 +299,15 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
 }
 
-/// Makes the folder of an attempt that has not started, with the named pipe of its input. Where the
-/// pipeline has the release `unpacked`, the attempt gets hard links to its files, which stay if the
-/// pipeline removes them. Blocking.
+/// Creates the directory of an attempt that has not started, including the named pipe for its
+/// input. If the pipeline has the release in `unpacked`, the attempt gets hard links to its files,
+/// which survive if the pipeline removes the release. Blocking.
 fn make_folder(folder: &Path, unpacked: &Path) -> io::Result<()> {
     remove_tree(folder)?;
     let (shim, linked) = (folder.join("shim"), folder.join("linked"));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&shim)?;
-    // The pipeline renames a release before it removes files, so one that is still there afterward
-    // was whole.
+    // The pipeline renames a release before deleting its files. If the release still exists after
+    // linking, the copy is complete.
     if link_tree(unpacked, &linked).is_ok() && unpacked.is_dir() {
         fs::rename(&linked, folder.join("release"))?;
     }

@@ -1,5 +1,5 @@
-//! The requests of one attempt to the servers. Each is repeated until a server decides, and may be
-//! repeated without harm.
+//! The requests that a task attempt sends to the servers. Each is idempotent, and is retried until
+//! a server gives a final answer.
 
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use swell_model::ids::TaskId;
 use swell_system::error_chain::chain;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// The first and the longest pause after no server has answered.
+/// The initial and the maximum delay before a retry when no server has answered.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
-/// The longest answer: a release with its settings, or the values of its secrets.
+/// Maximum size of a response, which holds a release with its settings or the values of its
+/// secrets.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
 
 /// A server's final refusal.
@@ -58,7 +59,7 @@ async fn send<T: DeserializeOwned>(
         _ if response.content_length().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) => {
             Err("its answer is too long".to_owned())
         }
-        // Without the parser's message, which may quote a secret.
+        // Drop the parser's message, because it may quote a secret.
         StatusCode::OK => rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
             .map(Ok)
             .map_err(|_| "its answer is damaged".to_owned()),

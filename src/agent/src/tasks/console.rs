@@ -18,7 +18,7 @@ use swell_model::{
     task::messages::{OutputPart, TaskExchange},
 };
 
-/// A reader who has all output waits so long for more.
+/// How long a reader that has seen all output waits for more.
 const READ_WITHIN: Duration = Duration::from_secs(2);
 
 /// The console of one attempt.
@@ -30,7 +30,7 @@ pub struct Console {
 
 #[derive(Default)]
 struct InputPipe {
-    /// The named pipe that the command reads, until it is opened.
+    /// The path of the named pipe that the command reads. `None` once the pipe is open.
     path: Option<PathBuf>,
     /// The open pipe, on which a write never blocks.
     file: Option<File>,
@@ -43,11 +43,13 @@ impl Console {
         lock(&self.input).path = Some(path);
     }
 
-    /// Takes as many of `bytes` as the pipe does, and returns the number of all bytes taken.
+    /// Writes as many of `bytes` as the pipe accepts. Returns the total number of input bytes
+    /// accepted so far.
     fn write(&self, offset: u64, bytes: &[u8], is_last: bool) -> Option<u64> {
         let input = &mut *lock(&self.input);
         if let Some(path) = &input.path {
-            // This fails until the shim reads the pipe, so no byte and no end of input is lost.
+            // Opening fails until the shim reads the pipe, so neither input nor its end can be
+            // lost.
             input.file = Some(
                 File::options()
                     .write(true)
@@ -88,8 +90,8 @@ impl Consoles {
         match exchange {
             TaskExchange::Read { offset, .. } => {
                 let mut output = console.output.subscribe();
-                // The wait ends early once the attempt has, and with it the last owner of the
-                // console.
+                // Drop this reference, so that the wait ends early when the attempt ends and drops
+                // the last one.
                 drop(console);
                 timeout(READ_WITHIN, output.wait_for(|output| output.end() > offset))
                     .await

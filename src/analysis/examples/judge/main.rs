@@ -1,4 +1,5 @@
-//! Tries the judge on seeded rollouts, beside two simpler rules. `cargo xtask judge` runs it.
+//! Evaluates the judge on simulated rollouts with fixed seeds, and compares it with two simpler
+//! rules. `cargo xtask judge` runs this program.
 //!
 //! Prints a section of docs/internals/benchmark-tables.md, and writes the plot to the file that its
 //! argument names.
@@ -15,13 +16,13 @@ use crate::{
 const GOOD_RUNS: u64 = 300;
 const BAD_RUNS: u64 = 100;
 
-/// How one rule did in all runs of a scenario.
+/// The results of one rule over all runs of a scenario.
 struct Score {
     rolled_back_percent: f64,
     paused_percent: f64,
-    /// The median, in which a rollout that was never stopped counts with all its users.
+    /// Median number of harmed users. A rollout that was never stopped counts with all its users.
     harmed_users: usize,
-    /// The median; `None` if most rollouts were never stopped.
+    /// Median time until the rollout was stopped. `None` if most rollouts were never stopped.
     seconds: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
-//! Draws the scores as two bar charts in SVG. Knows nothing of how they were found.
+//! Draws the scores as two bar charts in SVG.
 
 use crate::{Row, Score, rollout::RULES};
 
-/// One for each rule. They stay distinct for readers who are color-blind.
+/// One color for each rule. Color-blind readers can tell them apart.
 const COLORS: [&str; 3] = ["#0b6fb8", "#e69f00", "#9aa3ad"];
 
 const WIDTH: f64 = 920.0;
@@ -23,7 +23,7 @@ fn bar(x: f64, y: f64, width: f64, color: &str) -> String {
     )
 }
 
-/// `value` gives a bar's length and its label.
+/// Draws one bar chart. `value` gives a bar's length and its label.
 fn chart(
     left: f64,
     [title, subtitle]: [&str; 2],
@@ -49,7 +49,7 @@ fn chart(
     svg
 }
 
-/// The whole picture, on a white background so that it also reads on a dark page.
+/// The whole picture. It has a white background, so that it stays legible on a dark page.
 pub fn svg(good: &[Row], bad: &[Row]) -> String {
     let height = TOP + CHART_HEIGHT + 52.0;
     let mut svg = format!(

@@ -1,4 +1,4 @@
-//! One simulated rollout, watched by three rules at once. Knows nothing of how the traffic is made.
+//! One simulated rollout, which three rules watch at the same time.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::traffic::{Request, Scenario, Traffic};
 /// The rules, in the order of [`run`]'s result.
 pub const RULES: [&str; 3] = ["judge", "plain rule each minute", "Kayenta's rule each minute"];
 
-/// The weight and the share of changed targets.
+/// For each step, the new release's weight and the share of changed targets, both in millionths.
 const STEPS: [(u32, u32); 3] = [(50_000, 500_000), (250_000, 500_000), (500_000, 1_000_000)];
 
 const BAKE_SECONDS: u64 = 300;
@@ -20,7 +20,7 @@ const OVERTIME_SECONDS: u64 = 60;
 const WARM_UP_SECONDS: u64 = 10;
 const BASELINE_SECONDS: u64 = 60;
 
-/// The length of one point in Kayenta's series.
+/// The time that one point in Kayenta's series covers.
 const POINT_SECONDS: u64 = 10;
 
 /// How a rule stopped a rollout.

@@ -1,4 +1,4 @@
-//! The simulated service: its users, its two targets, and what goes wrong. Knows nothing of the
+//! The simulated service: its users, its two targets, and its faults. It is independent of the
 //! judge.
 
 use fastrand::Rng;
@@ -8,7 +8,7 @@ const REQUESTS_PER_SECOND: f64 = 100.0;
 const ERROR_RATE: f64 = 0.01;
 const LATENCY_MS: f64 = 50.0;
 
-/// Something that misleads a judge, although both releases are equally good.
+/// A disturbance that can mislead a judge, although both releases are equally good.
 #[derive(Clone, Copy, PartialEq)]
 enum Noise {
     None,
@@ -22,16 +22,16 @@ enum Noise {
 #[derive(Clone, Copy)]
 enum Defect {
     None,
-    /// This share of the requests fails in addition.
+    /// This additional share of the requests fails.
     Errors(f64),
-    /// This share of the requests takes so many times as long.
+    /// The first value is the share of requests that are slowed down, and the second is the factor.
     Slow(f64, f64),
 }
 
 /// A kind of rollout that is tried with many seeds.
 pub struct Scenario {
     pub name: &'static str,
-    /// Empty where the name says it all.
+    /// Empty if the name needs no explanation.
     pub description: &'static str,
     users: usize,
     noise: Noise,
@@ -104,17 +104,18 @@ pub struct Request {
     pub is_harmed: bool,
 }
 
-/// Makes the requests of one rollout.
+/// Generates the requests of one rollout.
 pub struct Traffic<'a> {
     scenario: &'a Scenario,
     random: Rng,
     people: Vec<Person>,
     phase: f64,
-    /// For the old and the new instance of each target.
+    /// End of the current stall, for the old and the new instance of each target.
     stalled_until_ms: [[u64; 2]; 2],
 }
 
-/// Close to a standard normal variable, with somewhat heavier tails (logistic).
+/// Draws from a logistic distribution, which is close to the standard normal one but has somewhat
+/// heavier tails.
 fn bell(random: &mut Rng) -> f64 {
     let uniform = random.f64().max(1e-12);
     0.55 * libm::log(uniform / (1.0 - uniform))
@@ -158,8 +159,8 @@ impl<'a> Traffic<'a> {
         mut latency_ms: f64,
     ) -> Request {
         let random = &mut self.random;
-        // Of 20,000 users, the most active one sends 4 % of the requests, and the top hundredth
-        // sends 22 %.
+        // Of 20,000 users, the most active one sends 4 % of the requests, and the top 1 % send 22
+        // %.
         let draw = random.f64();
         let person = &self.people[(draw * draw * draw * self.people.len() as f64) as usize];
         let arm = shares.arm(person.user);

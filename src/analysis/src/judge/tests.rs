@@ -16,7 +16,7 @@ const GOOD: Behavior = (0.002, 50.0);
 #[derive(Clone, Copy)]
 struct Bake {
     rules: Rules,
-    /// With 0, each request is a user of its own.
+    /// Number of distinct users. With 0, each request comes from a new user.
     users: usize,
     seconds: u64,
 }
@@ -29,14 +29,15 @@ fn bake(shares: Shares, users: usize) -> Bake {
     }
 }
 
-/// As on a busy machine, 3 % of the requests wait 150 ms longer.
+/// Draws one outcome. As on a busy machine, 3 % of the requests take 150 ms longer.
 fn outcome(random: &mut fastrand::Rng, (failures, ms): Behavior) -> Outcome {
     let ms = ms * (0.8 + 0.4 * random.f64()) + if random.f64() < 0.03 { 150.0 } else { 0.0 };
     Outcome { failed: random.f64() < failures, latency_us: Some((ms * 1000.0) as u64) }
 }
 
 impl Bake {
-    /// The second in which the release was found worse, or the last one, and the finding then.
+    /// Runs the bake until the release is found worse or the bake ends. Returns that second and the
+    /// finding.
     fn run(self, seed: u64, new: impl Fn(u64) -> Behavior) -> (u64, Finding) {
         let mut random = fastrand::Rng::with_seed(seed);
         let users: Vec<u64> = (0..self.users).map(|_| random.u64(..)).collect();
@@ -67,8 +68,8 @@ impl Bake {
         (self.seconds, finding)
     }
 
-    /// The seconds within which at least 16 of 20 bakes find the symptom. Of 200 users, too few may
-    /// be in the new arm.
+    /// The number of seconds within which at least 16 of 20 bakes find the symptom. Not all 20 are
+    /// required, because with only 200 users too few may be in the new arm.
     fn seconds_to_find(self, symptom: Symptom, new: Behavior) -> u64 {
         let found = |(seconds, finding)| {
             if finding == Finding::Worse(symptom) { seconds } else { u64::MAX }
@@ -169,7 +170,7 @@ fn few_requests_are_not_judged() {
     );
 }
 
-/// The finding after one request a second, with `users` in turn.
+/// The finding after `seconds` of one request per second, sent by `users` in turn.
 fn finding_after(
     seconds: u64,
     shares: Shares,
@@ -219,7 +220,7 @@ fn detectable_error_rate_is_found_in_most_bakes() {
     assert!(at_rate >= 33 && at_a_third <= 20, "{rate}: {at_rate}, {at_a_third}");
 }
 
-/// A minute in which only one busy user of the new arm fails.
+/// The finding after a minute in which only one busy user of the new arm has failures.
 fn finding_with_one_failing_user(baseline_errors: u64) -> Finding {
     let baseline = Totals { requests: 1000, errors: baseline_errors, ..Totals::default() };
     let mut recorder = Recorder::new(CANARY, Limits::default(), 0, baseline, START_MS);

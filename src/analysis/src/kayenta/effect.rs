@@ -1,4 +1,5 @@
-//! How large the difference between two series is. Knows nothing of whether chance explains it.
+//! Measures the size of the difference between two series. It does not test whether the difference
+//! is significant.
 
 use crate::statistics::share_of_greater_pairs;
 
@@ -14,7 +15,7 @@ pub enum Measure {
 }
 
 impl Measure {
-    /// `control` must be sorted.
+    /// Computes the effect size. `control` must be sorted.
     pub(super) fn of(self, experiment: &[f64], control: &[f64]) -> f64 {
         let (new, old) = (mean(experiment), mean(control));
         match self {

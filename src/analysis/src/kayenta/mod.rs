@@ -1,8 +1,7 @@
-//! Compares two series of a metric by the rule of Spinnaker's Kayenta. Does not know where the
-//! series come from.
+//! Compares two series of a metric by the rule of Spinnaker's Kayenta.
 //!
-//! The rule assumes independent points and a single look. Points from overlapping windows make it
-//! fail good releases.
+//! The rule assumes that the points are independent and that it is evaluated only once. Points from
+//! overlapping windows make it fail good releases.
 
 mod effect;
 mod shift;
@@ -14,13 +13,13 @@ use serde::{Deserialize, Serialize};
 pub use self::effect::Measure;
 use self::{effect::mean, shift::Shift};
 
-/// The fewest points on each side with which [`compare`] can say [`Comparison::Worse`].
+/// Minimum number of points on each side for [`compare`] to return [`Comparison::Worse`].
 pub const POINTS_MIN: usize = 5;
 
-/// The ratio of the means that [`compare`] demands.
+/// Minimum ratio of the means that [`compare`] counts as a change.
 const EFFECT_MIN: f64 = 1.2;
 
-/// The change of a metric that is bad.
+/// The direction in which a change of the metric is bad.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Direction {
     Increase,
@@ -45,8 +44,8 @@ pub fn compare(experiment: &[f64], control: &[f64], direction: Direction) -> Com
         return Comparison::NoData;
     }
     let effect = Effects { decrease: 1.0 / EFFECT_MIN, increase: EFFECT_MIN };
-    // A ratio says nothing about the direction of a change once a mean is negative, so the ranks
-    // alone decide then.
+    // If a mean is negative, the ratio does not show the direction of the change. The ranks alone
+    // decide in that case.
     let has_ratio = mean(&experiment) >= 0.0 && mean(&control) >= 0.0;
     let allowed = if has_ratio {
         effect
@@ -61,7 +60,7 @@ pub fn compare(experiment: &[f64], control: &[f64], direction: Direction) -> Com
     }
 }
 
-/// The way in which two series are told apart.
+/// The test that decides whether two series differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     MannWhitney,
@@ -69,7 +68,7 @@ pub enum Algorithm {
     MeanInequality,
 }
 
-/// The effect sizes from which a change counts.
+/// The minimum effect sizes at which a change counts.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Effects {
     pub decrease: f64,
@@ -113,18 +112,18 @@ impl Default for Config {
     }
 }
 
-/// Where the experiment lies, seen from the control.
+/// How the experiment compares with the control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     Pass,
     High,
     Low,
     NoData,
-    /// There is no data for a metric that must have some and is not critical.
+    /// The metric requires data but has none, and it is not critical.
     RequiredDataMissing,
 }
 
-/// What a person should be told about a class.
+/// The explanation that is shown with a class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     MissingData,

@@ -53,8 +53,8 @@ fn normal_quantile(share: f64) -> f64 {
     least_where(|z| libm::erfc(-z / SQRT_2) / 2.0 >= share)
 }
 
-/// The least number for which a condition holds that also holds for all greater numbers. Bisects
-/// the bits, so it takes 64 steps.
+/// The smallest number for which `holds` is true. `holds` must stay true for all greater numbers.
+/// The search bisects the bit patterns, so it takes 64 steps.
 fn least_where(holds: impl Fn(f64) -> bool) -> f64 {
     let number = |index: i64| f64::from_bits(index.unsigned_abs()).copysign(index as f64);
     let mut high = f64::INFINITY.to_bits() as i64;

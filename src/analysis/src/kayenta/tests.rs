@@ -1,4 +1,4 @@
-//! Cases of our own, and those of Kayenta's unit tests where the shared test data is present.
+//! Our own test cases, and the cases of Kayenta's unit tests if the shared test data is present.
 
 use std::{fs, path::PathBuf};
 
@@ -150,7 +150,7 @@ fn cases_of_kayenta_get_their_expected_results() {
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata")
     });
     let Ok(files) = fs::read_dir(folder.join("kayenta")) else {
-        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no folder kayenta");
+        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no directory kayenta");
         eprintln!(
             "SKIPPED: there is no ../shared/testdata/kayenta, and GROUNDSWELL_TESTDATA is not set"
         );

@@ -1,4 +1,4 @@
-//! The view of a rollout, against the rules.
+//! Tests that the view of a rollout agrees with the model's rules.
 
 use super::*;
 use crate::wait::waits_for;

@@ -1,5 +1,5 @@
-//! The bytes of a build's cache. `snapshot` makes one stream of some paths, and `objects` cuts that
-//! into chunks for the content store.
+//! The storage format of build caches. `snapshot` turns a set of paths into one stream, and
+//! `objects` cuts that stream into chunks for the content store.
 
 pub mod objects;
 pub mod snapshot;

@@ -1,8 +1,9 @@
-//! The objects of a cache in the content store: chunks that end where their content says, so that
-//! caches share what is equal, and an index of them. Knows nothing of files.
+//! The objects of a build cache in the content store: chunks, and an index that lists them. Chunk
+//! boundaries are content-defined, so caches share the chunks that they have in common.
 //!
-//! Each begins with a header that names its pipeline. So a server can tell of any digest whether a
-//! runner may have it, and an index that a runner made up leads to no other content.
+//! Each object begins with a header that identifies its pipeline. The header lets a server decide
+//! for any digest whether a runner may read it. An index that a runner forged therefore gives no
+//! access to other content.
 
 use std::{
     collections::BTreeSet,
@@ -19,14 +20,15 @@ use swell_model::digest::Digest;
 /// The first bytes of every object.
 pub const MAGIC: &[u8] = b"swellca1";
 
-/// Least, usual and most bytes of a chunk before compression. Each chunk costs a request and a sync
-/// on several servers.
+/// Minimum, average and maximum size of a chunk before compression, in bytes. Each chunk costs a
+/// request and a sync on several servers.
 const CHUNK_BYTES: (usize, usize, usize) = (256 << 10, 1 << 20, 4 << 20);
 
-/// The largest object, in bytes: a chunk that does not compress, or an index of 120,000.
+/// Maximum size of an object, in bytes. It fits an incompressible chunk, or an index of 120,000
+/// chunks.
 pub const OBJECT_BYTES_MAX: usize = CHUNK_BYTES.2 + (64 << 10);
 
-/// A build waits while its cache is compressed.
+/// A fast level, because a build waits while its cache is compressed.
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// The bytes with which all objects of `owner` begin.
@@ -39,14 +41,14 @@ fn body(object: &[u8]) -> io::Result<&[u8]> {
     body.ok_or_else(|| io::Error::other("an object is not part of a cache"))
 }
 
-/// Cuts a stream into chunks, each as its object.
+/// Cuts a stream into chunks, and encodes each chunk as an object.
 pub fn chunks(owner: Digest, stream: impl Read) -> impl Iterator<Item = io::Result<Vec<u8>>> {
     StreamCDC::new(stream, CHUNK_BYTES.0, CHUNK_BYTES.1, CHUNK_BYTES.2).map(move |chunk| {
         Ok([header(owner), zstd::bulk::compress(&chunk?.data, COMPRESSION_LEVEL)?].concat())
     })
 }
 
-/// The stream that was cut into these objects.
+/// Reassembles the stream that was cut into these objects.
 pub fn joined(objects: impl Iterator<Item = io::Result<Vec<u8>>>) -> impl Read {
     Joined { objects, chunk: io::Cursor::default() }
 }
@@ -66,21 +68,21 @@ impl<I: Iterator<Item = io::Result<Vec<u8>>>> Read for Joined<I> {
     }
 }
 
-/// The object that stands for a whole cache.
+/// The object that lists the chunks of a cache.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CacheIndex {
-    /// Disk space of its files, in bytes.
+    /// Disk space that the cached files take, in bytes.
     pub disk_bytes: u64,
     pub chunks: Vec<Digest>,
 }
 
 impl CacheIndex {
-    /// Encodes it behind the header of `owner`.
+    /// Encodes the index as an object that begins with the header of `owner`.
     pub fn to_object(&self, owner: Digest) -> io::Result<Vec<u8>> {
         Ok([header(owner), rmp_serde::to_vec(self).map_err(io::Error::other)?].concat())
     }
 
-    /// Decodes an object of any owner.
+    /// Decodes an index from its object, without checking the owner.
     pub fn from_object(object: &[u8]) -> io::Result<Self> {
         rmp_serde::from_slice(body(object)?).map_err(io::Error::other)
     }
@@ -106,7 +108,8 @@ pub async fn size_if_begins_with(
     Ok((head.concat() == prefix).then_some(stored.size))
 }
 
-/// An index with all chunks that it lists. None if it is lost or is no index.
+/// Returns the digests of an index and of all chunks that it lists. Returns `None` if the object is
+/// lost or is not an index.
 pub async fn objects_of(
     store: &dyn ContentStore,
     index: Digest,

@@ -1,10 +1,11 @@
-//! Some paths of a workspace as one stream, and back. Blocking. Both the tree and the stream are a
-//! stranger's: no link is followed, and only folders, plain files and symbolic links are made,
-//! without owners, special bits or attributes.
+//! Serializes selected paths of a workspace into one stream, and extracts such a stream. Blocking.
+//! Both the tree and the stream are untrusted, so no link is followed. Extraction creates only
+//! directories, regular files and symbolic links, without owners, special mode bits or attributes.
 //!
-//! Unlike an artifact it keeps times, by which build tools tell what is fresh, and links that lead
-//! anywhere, as those of a Python environment do. All names and times come first and all contents
-//! after them, so that files which were only written anew give the same chunks.
+//! Unlike an artifact, a snapshot keeps modification times, which build tools use to decide what is
+//! up to date. It also keeps links to any target, which a Python environment needs. All names and
+//! times come first in the stream, followed by all contents. Files that were rewritten with the
+//! same content therefore produce the same chunks.
 
 use std::{
     collections::{BTreeMap, btree_map},
@@ -29,10 +30,10 @@ use serde::{Deserialize, Serialize};
 use crate::tree::{ENTRIES_MAX, NAMES_BYTES_MAX, Root, check_path};
 use swell_model::units::ByteSize;
 
-/// The least space that an entry takes on a disk, in bytes.
+/// Minimum disk space that an entry takes, in bytes.
 const BLOCK_BYTES: u64 = 4096;
 
-/// More than the encoding adds to the names of an entry, in bytes.
+/// Upper bound on the bytes that the encoding adds to the names of an entry.
 const ENTRY_BYTES: u64 = 64;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ enum Entry {
     Link(Vec<u8>),
 }
 
-/// Entries by their paths, so each folder before what it holds, within bounds.
+/// A bounded list of entries, sorted by path so that each directory precedes its contents.
 #[derive(Default)]
 struct Listing {
     entries: BTreeMap<Vec<u8>, Entry>,
@@ -81,7 +82,7 @@ impl Listing {
         Ok(())
     }
 
-    /// Adds what is at `path`, and returns whether it is a folder.
+    /// Adds the entry at `path`, and returns whether it is a directory.
     fn visit(&mut self, root: &mut Root, path: &[u8]) -> io::Result<bool> {
         let Some((folder, name)) = unless_absent(root.parent(path))? else { return Ok(false) };
         let Some(stat) =
@@ -130,7 +131,7 @@ impl Listing {
     }
 }
 
-/// None where a path leads nowhere, or only through a link.
+/// Returns `None` if the path does not exist or can only be reached through a link.
 fn unless_absent<T>(result: Result<T, impl Into<io::Error>>) -> io::Result<Option<T>> {
     match result.map_err(Into::<io::Error>::into) {
         Err(error)
@@ -145,10 +146,11 @@ fn unless_absent<T>(result: Result<T, impl Into<io::Error>>) -> io::Result<Optio
     }
 }
 
-/// The stream of some paths below a folder, which must not change while it is read.
+/// The stream of selected paths under a directory. The directory must not change while the stream
+/// is read.
 pub struct Snapshot {
-    /// Disk space of its files, holes and hard links as if they were written out. Zero if none of
-    /// the paths exists.
+    /// Disk space of the files, in bytes. Sparse files and hard links count as if they were written
+    /// out in full. Zero if none of the paths exists.
     pub disk_bytes: u64,
     root: Root,
     head: Cursor<Vec<u8>>,
@@ -202,13 +204,13 @@ impl Read for Snapshot {
     }
 }
 
-/// Writes the stream of a [`Snapshot`] into `folder`. Whatever is there already stays, as in an
-/// overlay.
+/// Extracts the stream of a [`Snapshot`] into `folder`. Existing entries take precedence and are
+/// not overwritten.
 pub fn extract(stream: impl Read, folder: &Path, disk_bytes_max: u64) -> io::Result<()> {
     let (mut root, mut listing) =
         (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
     let mut stream = io::BufReader::with_capacity(1 << 20, stream);
-    // A byte of a name takes two at most.
+    // Each byte of a name is encoded in at most two bytes.
     let mut head = stream.by_ref().take(2 * NAMES_BYTES_MAX);
     while let Some((path, entry)) =
         rmp_serde::from_read::<_, Option<(Vec<u8>, Entry)>>(&mut head).map_err(io::Error::other)?

@@ -1,5 +1,5 @@
-//! The JSON of images, in OCI's and Docker's forms: indexes, manifests and configurations. Knows
-//! nothing of where they come from.
+//! The JSON documents of an image, in the OCI and Docker formats: indexes, manifests and
+//! configurations.
 
 use std::{collections::BTreeMap, fmt::Display};
 
@@ -29,10 +29,10 @@ use swell_model::{
 /// The largest document, in bytes, as in the distribution specification.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
-/// The most exposed ports that are kept. They are only used in hints.
+/// Maximum number of exposed ports to keep. The ports are only used in hints.
 const PORTS_MAX: usize = 16;
 
-/// The most indexes above a manifest.
+/// Maximum number of nested indexes above a manifest.
 const INDEXES_MAX: usize = 3;
 
 /// An index, which lists manifests, or a manifest, which has a configuration and layers.
@@ -85,8 +85,8 @@ struct RootFs {
 }
 
 impl Document {
-    /// Follows indexes to the manifest for `architecture`. Returns its configuration and then its
-    /// layers.
+    /// Follows indexes to the manifest for `architecture`. Returns the descriptor of its
+    /// configuration, followed by those of its layers.
     pub async fn blobs<F: Future<Output = Result<Self, ImageError>>>(
         mut self,
         architecture: &str,
@@ -129,8 +129,8 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     serde_json::from_slice(&read_small(store, digest, DOCUMENT_BYTES_MAX).await?).map_err(invalid)
 }
 
-/// Makes an image of a configuration and then its layers. Reads them all, so that no build is the
-/// first to find one damaged.
+/// Assembles an image from `blobs`: the configuration, followed by the layers. Reads every blob, so
+/// that damage is found here and not later by a build.
 pub(super) async fn assemble(
     store: &dyn ContentStore,
     blobs: &[Stored],

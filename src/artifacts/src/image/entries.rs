@@ -1,5 +1,5 @@
-//! Reads a tar, plain or compressed with gzip or Zstandard, in bounded memory. Blocking. Knows
-//! nothing of what is in it.
+//! Reads the entries of a tar archive in bounded memory. The archive may be plain or compressed
+//! with gzip or Zstandard. Blocking.
 
 use std::{
     cell::Cell,
@@ -13,17 +13,18 @@ use sha2::{Digest as _, Sha256};
 use crate::pieces::CONTENT_BYTES_MAX;
 use swell_model::digest::Digest;
 
-/// The most bytes before an entry, which the library holds in memory, and after the last.
+/// Maximum bytes of headers before an entry, which the tar library holds in memory. The same limit
+/// applies to the bytes after the last entry.
 const HEADER_BYTES_MAX: u64 = 2 << 20;
 
 /// One entry, from which its content is read.
 pub(super) type Entry<'a> = tar::Entry<'a, Metered>;
 
-/// Hashes what is read, and fails beyond what is allowed at the moment.
+/// A reader that hashes its bytes, and fails when more is read than `allowed` currently permits.
 pub(super) struct Metered {
     inner: Box<dyn Read>,
     allowed: Rc<Cell<u64>>,
-    /// The place at which the last entry's content ends.
+    /// The offset at which the content of the last entry ends.
     content_end: Rc<Cell<u64>>,
     total: u64,
     hash: Sha256,
@@ -55,7 +56,7 @@ impl Read for Metered {
     }
 }
 
-/// Calls `each` with every entry and its path from `/`. Returns the digest of the uncompressed tar.
+/// Calls `each` with every entry and its absolute path. Returns the digest of the uncompressed tar.
 pub(super) fn for_each<E: From<io::Error>>(
     bytes: impl Read + 'static,
     mut each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
@@ -85,7 +86,8 @@ pub(super) fn for_each<E: From<io::Error>>(
     Ok(Digest(rest.hash.finalize().into()))
 }
 
-/// Goes by the first bytes: `docker save` names no media types, and registries have wrong ones.
+/// Detects the compression from the first bytes. `docker save` records no media types, and
+/// registries report wrong ones.
 fn decompress(mut bytes: impl Read + 'static) -> io::Result<Box<dyn Read>> {
     let mut magic = [0; 4];
     bytes.read_exact(&mut magic)?;
@@ -97,7 +99,7 @@ fn decompress(mut bytes: impl Read + 'static) -> io::Result<Box<dyn Read>> {
     })
 }
 
-/// Makes `path` begin at `/`, without `.` and `..`. Fails if it leads above that.
+/// Normalizes `path` to an absolute path without `.` and `..`. Fails if the path escapes the root.
 pub(super) fn rooted(path: &Path) -> io::Result<PathBuf> {
     if path.as_os_str().len() > 4000 {
         return Err(io::Error::other("a path exceeds 4000 bytes"));

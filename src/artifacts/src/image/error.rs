@@ -2,13 +2,13 @@
 
 use crate::store::StoreError;
 
-/// Why an image is not in the content store.
+/// Why an image could not be added to the content store.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// It is no image, or none that builds can run in.
+    /// The data is not an image, or builds cannot run in this image.
     #[error("failed to read the image: {0}")]
     Invalid(String),
-    /// The registry did not deliver it.
+    /// The registry did not deliver the image.
     #[error("failed to pull the image: {0}")]
     Registry(String),
     #[error(transparent)]

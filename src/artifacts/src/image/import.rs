@@ -1,6 +1,6 @@
-//! Imports the tar of an OCI layout or of `docker save`. Its table of contents may come last, so
-//! each file is stored as it passes, and the sweep takes those that the image does not need.
-//! Nothing is written under a name that the archive chose.
+//! Imports an image from a tar in the OCI layout or from `docker save`. The table of contents may
+//! come last, so each file is stored as it arrives. The sweep later deletes the files that the
+//! image does not need. No file is written under a name that the archive chose.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,11 +29,11 @@ use swell_model::{
     image::{Image, ImageName},
 };
 
-/// The most entries of an archive. `docker save` has four for each layer.
+/// Maximum number of entries in an archive. `docker save` writes four for each layer.
 const ENTRIES_MAX: usize = 2000;
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// Annotations that hold the name of an image, the better one first.
+/// Annotations that hold the name of an image, in order of preference.
 const NAME_ANNOTATIONS: [&str; 2] =
     ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
@@ -69,8 +69,8 @@ impl Files {
     }
 }
 
-/// Stores the image in `archive`. Returns it with `name`, or else with the one that the archive
-/// gives it. Of several images it takes the one of that name.
+/// Stores the image in `archive`, and returns it with its name. The name is `name` if given, and
+/// otherwise comes from the archive. If the archive has several images, `name` selects one.
 pub async fn import(
     store: Arc<dyn ContentStore>,
     archive: ByteStream,
@@ -118,7 +118,7 @@ fn annotated_names(manifest: &Descriptor) -> Vec<String> {
     NAME_ANNOTATIONS.iter().filter_map(|key| manifest.annotations.get(*key)).cloned().collect()
 }
 
-/// Keeps the `images` called `name` if they have several names among them. Returns the name under
+/// If `images` have different names, keeps only the images called `name`. Returns the name under
 /// which to import.
 fn choose<T>(
     images: &mut Vec<T>,
@@ -174,7 +174,7 @@ fn store_file(store: &Arc<dyn ContentStore>, file: &mut impl Read) -> Result<Sto
     let stored = runtime.spawn(async move { store.put(content, None).await });
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
-        // A store that takes no more says why in its answer.
+        // If the store stops receiving, its result gives the reason.
         if file.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0
             || sender.blocking_send(Ok(chunk.into())).is_err()
         {

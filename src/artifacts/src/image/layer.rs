@@ -1,9 +1,9 @@
-//! Checks a layer, and applies it to the files of the layers below. Blocking. Knows nothing of how
-//! those are mounted.
+//! Checks an image layer, and applies it on top of the files of the lower layers. Blocking. The
+//! caller mounts the lower layers.
 //!
-//! A layer is read twice. The first time finds its digest, its size and its whiteouts, before
-//! anything is written. Whiteouts go first, since they hide only what is below, wherever they stand
-//! in the tar.
+//! A layer is read twice. The first pass finds its digest, size and whiteouts before anything is
+//! written. Whiteouts are applied first, because they hide only files of lower layers, regardless
+//! of their position in the tar.
 
 use std::{
     collections::HashSet,
@@ -31,22 +31,23 @@ use crate::pieces::CONTENT_BYTES_MAX;
 use swell_model::digest::Digest;
 
 const WHITEOUT: &[u8] = b".wh.";
-/// The rest of the name of the whiteout that hides everything in its folder.
+/// The name of the opaque whiteout, without the whiteout prefix. An opaque whiteout hides
+/// everything in its directory.
 const OPAQUE: &[u8] = b".wh..opq";
 
-/// Disk space that is counted for each file, folder and link beside its content.
+/// Disk space counted for each file, directory and link in addition to its content, in bytes.
 const INODE_BYTES: u64 = 4096;
 const INODES_MAX: u64 = 2_000_000;
-/// The most bytes of all paths of a layer, of which some are kept in memory.
+/// Maximum total length of the paths in a layer, in bytes. Some of the paths are kept in memory.
 const PATH_BYTES_MAX: usize = 256 << 20;
 
-/// The owner of files whose own is not among the 65,536 ids of a container.
+/// The owner given to a file whose own owner is outside the 65,536 ids of a container.
 const NOBODY: u32 = 65_534;
 
 /// A layer that was checked.
 #[derive(Debug, Default)]
 pub struct LayerPlan {
-    /// The most disk space that its entries take.
+    /// Upper bound on the disk space of the layer's entries, in bytes.
     pub disk_bytes: u64,
     whiteouts: Vec<PathBuf>,
 }
@@ -58,7 +59,7 @@ impl LayerPlan {
         let (mut plan, mut previous, mut inodes, mut path_bytes) =
             (Self::default(), PathBuf::from("/"), 0, 0);
         let found = entries::for_each(layer, |path, entry| {
-            // Folders on the way need no entries of their own.
+            // Parent directories take space too, even if the tar has no entries for them.
             let shared =
                 path.iter().zip(previous.iter()).take_while(|(one, other)| one == other).count();
             let new = (path.iter().count() - shared).max(1) as u64;
@@ -91,9 +92,9 @@ impl LayerPlan {
         Ok(plan)
     }
 
-    /// Applies the same layer to `/`, following links as the image's own programs would. So the
-    /// root of this thread must be the image's. Returns the disk space that it takes, and fails
-    /// beyond `bytes_max`.
+    /// Applies the checked layer to `/`, following links as the image's own programs would. The
+    /// root directory of this thread must therefore be the image's root. Returns the disk space
+    /// that the layer takes, and fails if that exceeds `bytes_max`.
     pub fn apply_to_root(self, layer: impl Read + 'static, bytes_max: u64) -> io::Result<u64> {
         self.whiteouts.iter().try_for_each(|path| hide(path).map_err(at(path)))?;
         let mut writer = Writer {
@@ -103,7 +104,7 @@ impl LayerPlan {
             folders: Vec::new(),
         };
         entries::for_each(layer, |path, entry| writer.write(&path, entry).map_err(at(&path)))?;
-        // Last, since each entry changes the time of its folder.
+        // Set directory times last, because creating an entry changes the time of its directory.
         for (path, time) in writer.folders.iter().filter(|(path, _)| path.is_dir()) {
             set_time(path, time).map_err(at(path))?;
         }
@@ -120,7 +121,8 @@ fn hidden_by(path: &Path) -> Option<&[u8]> {
 }
 
 fn hide(whiteout: &Path) -> io::Result<()> {
-    // Not through a link: the layer may put a folder in its place, and means that one.
+    // Do not follow links. The layer may replace the link with a directory, and the whiteout then
+    // refers to that directory.
     let folder = whiteout.parent().filter(|folder| {
         folder.is_dir() && folder.canonicalize().is_ok_and(|real| real == *folder)
     });
@@ -133,8 +135,8 @@ fn hide(whiteout: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes whatever is at `path`. It moves no folder, which an overlay refuses for those of lower
-/// layers.
+/// Removes whatever is at `path`. Never renames a directory, because overlayfs refuses that for
+/// directories of lower layers.
 fn remove(path: &Path) -> io::Result<()> {
     let mut pending = vec![path.to_owned()];
     while let Some(path) = pending.pop() {
@@ -160,7 +162,7 @@ fn remove(path: &Path) -> io::Result<()> {
 struct Writer {
     disk_bytes: u64,
     bytes_max: u64,
-    /// Files that this layer has, by their paths without links.
+    /// Digests of the canonical paths of the files that this layer has written.
     written: HashSet<Digest>,
     folders: Vec<(PathBuf, TimeSpec)>,
 }
@@ -188,7 +190,7 @@ impl Writer {
             }
             EntryType::Symlink => symlink(target, path)?,
             EntryType::Link => return self.link(&rooted(&target)?, path),
-            // Devices and pipes: a container has its own /dev.
+            // Skip devices and pipes. A container has its own /dev.
             _ => return Ok(()),
         }
         set_attributes(path, entry)?;
@@ -200,7 +202,8 @@ impl Writer {
         Ok(self.written.insert(Digest::of(file.canonicalize()?.as_os_str().as_bytes())))
     }
 
-    /// Makes a hard link. One to a file of a lower layer copies that.
+    /// Creates a hard link. Linking to a file of a lower layer copies that file up, which takes
+    /// disk space.
     fn link(&mut self, target: &Path, path: &Path) -> io::Result<()> {
         let found = target.symlink_metadata()?;
         if found.is_file() && self.note_written(target)? {
@@ -213,8 +216,8 @@ impl Writer {
     }
 }
 
-/// Sets owner, mode and extended attributes, without those that give privileges or mean something
-/// to an overlay.
+/// Sets the owner, mode and extended attributes. Omits those that grant privileges or have a
+/// meaning to overlayfs.
 fn set_attributes(path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
     let header = entry.header();
     let id = |id: io::Result<u64>| Some(u16::try_from(id.unwrap_or(0)).map_or(NOBODY, u32::from));

@@ -1,9 +1,10 @@
-//! OCI images as bytes: from a file or a registry into the content store, and from there onto a
-//! disk. Knows nothing of mounts or state.
+//! Moves OCI images from a file or a registry into the content store, and from there onto a disk.
+//! Mounts and cluster state are handled elsewhere.
 //!
-//! - `import`, `registry`: the two ways in; `documents`: manifests and configurations, which both
-//!   read
-//! - `layer`: checks and unpacks one layer; `entries`: reads a tar that anybody may have made
+//! - `import`, `registry`: read an image from an archive or from a registry
+//! - `documents`: parses the manifests and configurations for both
+//! - `layer`: checks and unpacks one layer
+//! - `entries`: reads an untrusted tar
 
 mod documents;
 mod entries;

@@ -1,5 +1,5 @@
-//! Pulls an image from a registry that the server's operator has named. The one place that knows
-//! oci-client.
+//! Pulls an image from a registry that the server's operator has configured. This is the only
+//! module that uses oci-client.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -36,25 +36,26 @@ const ACCEPTED: &[&str] = &[
     IMAGE_MANIFEST_LIST_MEDIA_TYPE,
 ];
 
-/// Time for a manifest, and the longest silence within a layer.
+/// Timeout for fetching a manifest, and idle timeout while fetching a layer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const BLOB_WITHIN: Duration = Duration::from_secs(3600);
 
-/// A `[[registry]]` of a server's file.
+/// A `[[registry]]` table in a server's configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegistrySettings {
-    /// Host and port, as they stand before the first `/` of an image's name.
+    /// Host and port, as written before the first `/` of an image's name.
     pub host: String,
     /// Secret that holds `USER:PASSWORD`.
     pub login: Option<SecretName>,
-    /// Authorities to trust beside the system's, as PEM.
+    /// PEM file with certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
     #[serde(default)]
     pub plain_http: bool,
 }
 
-/// Stores the image `name` of `registry`. Blobs that the store has are not fetched.
+/// Pulls the image `name` from `registry` into the store. Blobs that the store already has are not
+/// fetched.
 pub async fn pull(
     store: &dyn ContentStore,
     registry: &RegistrySettings,
@@ -63,8 +64,8 @@ pub async fn pull(
     architecture: &str,
 ) -> Result<Image, ImageError> {
     let reference: Reference = name.as_str().parse().map_err(invalid)?;
-    // A first part without dot or port is taken for a user of Docker's own registry, which must not
-    // get the login.
+    // A first component without a dot or port is parsed as a user name on Docker Hub. Docker Hub
+    // must not receive this registry's login.
     if reference.registry() != registry.host {
         return Err(ImageError::Registry(format!(
             "write the host `{}` with its domain or port",
@@ -102,7 +103,7 @@ async fn client(registry: &RegistrySettings) -> Result<Client, ImageError> {
         connect_timeout: Some(ANSWER_WITHIN),
         ..ClientConfig::default()
     };
-    // Blocking: the client reads the system's authorities from disk.
+    // Creating the client blocks, because it reads the system's CA certificates from disk.
     tokio::task::spawn_blocking(move || Client::try_from(config).map_err(not_pulled)).await?
 }
 
@@ -125,7 +126,8 @@ struct Remote {
 }
 
 impl Remote {
-    /// Fetches a manifest or index. The client holds it to the digest that `reference` may have.
+    /// Fetches a manifest or index. If `reference` has a digest, the client verifies the document
+    /// against it.
     async fn document(&self, reference: Reference) -> Result<Document, ImageError> {
         let pulled =
             timeout(ANSWER_WITHIN, self.client.pull_manifest_raw(&reference, &self.auth, ACCEPTED))
@@ -143,7 +145,7 @@ impl Remote {
         {
             return Ok(stored);
         }
-        // By its digest alone: addresses that a manifest names for a layer are not followed.
+        // Fetch by digest only. URLs that a manifest lists for a layer are not followed.
         let text = digest.to_string();
         let content = self
             .client

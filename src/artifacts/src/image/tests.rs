@@ -1,5 +1,5 @@
-//! Archives and layers that are refused. Whole images are imported, pulled and built in by
-//! `tests/system/images.rs`.
+//! Tests that invalid archives and layers are refused. `tests/system/images.rs` covers importing
+//! and pulling whole images, and building in them.
 
 use std::{io::Cursor, sync::Arc};
 

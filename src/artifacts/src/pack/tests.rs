@@ -1,4 +1,5 @@
-//! Same tree, same bytes; and what cannot be packed is named.
+//! Tests that the same tree packs to the same bytes, and that errors name the entry that cannot be
+//! packed.
 
 use std::{
     fs,
@@ -94,7 +95,7 @@ fn entry_that_cannot_be_packed_is_named() {
     });
     assert!(error.contains("holds no file"), "{error}");
     let error = error_of(|dir| fs::create_dir_all(dir.join(vec!["d"; 140].join("/"))).unwrap());
-    assert!(error.contains("128 folders deep"), "{error}");
+    assert!(error.contains("128 directories deep"), "{error}");
 }
 
 #[test]
@@ -110,7 +111,8 @@ fn too_large_tree_is_refused_before_it_is_read() {
     assert!(error.contains("63 GiB") && error.contains("package less"), "{error}");
 }
 
-/// As many entries as there may be, and names as long as they may be, would take gigabytes.
+/// The maximum number of entries, each with a name of maximum length, would take gigabytes of
+/// memory.
 #[test]
 fn names_beyond_memory_bound_are_refused() {
     let dir = tempfile::tempdir().unwrap();
@@ -124,7 +126,7 @@ fn names_beyond_memory_bound_are_refused() {
             .folder(&top, &mut Vec::new())
             .map(|()| nodes)
     };
-    assert_eq!(collect(1208).unwrap().len(), 3, "file, link and its target, and a folder");
+    assert_eq!(collect(1208).unwrap().len(), 3, "file, link and its target, and a directory");
     for short in [100, 208, 1207] {
         let Err(PackError::TooManyNames(_)) = collect(short) else { panic!("{short}") };
     }
@@ -144,7 +146,7 @@ fn missing_folder_and_full_disk_are_errors() {
     assert!(matches!(pack(dir.path(), full, OPTIONS), Err(PackError::Write(_))));
 }
 
-/// A tree of files, links and folders, as paths with what is there.
+/// The kind of entry to create at a path of a test tree.
 #[derive(Debug, Clone)]
 enum Made {
     Folder,
@@ -170,8 +172,7 @@ fn trees() -> impl Strategy<Value = Vec<(Vec<u8>, Made)>> {
     prop::collection::vec((path, made), 1..12)
 }
 
-/// Makes the tree; paths that another entry blocks are passed over, the same ones in each order of
-/// `entries` only if they were unique.
+/// Creates the tree under `dir`. The entries must not conflict with one another.
 fn make(dir: &Path, entries: &[(Vec<u8>, Made)], mode: u32, age_secs: u64) {
     let time = SystemTime::now() - Duration::from_secs(age_secs);
     let anchor = dir.join("anchor");
@@ -193,7 +194,8 @@ fn make(dir: &Path, entries: &[(Vec<u8>, Made)], mode: u32, age_secs: u64) {
     }
 }
 
-/// Entries of which none is at or below another that is no folder.
+/// Drops conflicting entries, so that none lies at or under the path of an entry that is not a
+/// directory.
 fn consistent(mut entries: Vec<(Vec<u8>, Made)>) -> Vec<(Vec<u8>, Made)> {
     entries.sort_by(|a, b| a.0.cmp(&b.0));
     entries.dedup_by(|a, b| a.0 == b.0);

@@ -1,5 +1,5 @@
-//! What all segments share: blocks that are read one by one, and an index at the end that says
-//! where they are.
+//! The container format of all segments: blocks that can be read individually, and an index at the
+//! end that locates them.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -7,13 +7,13 @@
 //! | 1 | version of the format: 1 |
 //! | … | blocks, each one zstd frame |
 //! | … | the index, one zstd frame of MessagePack |
-//! | 4 | size of the compressed index, the most significant byte first |
+//! | 4 | size of the compressed index, big-endian |
 //! | 4 | size of the index |
 //! | 32 | SHA-256 of the compressed index |
 //! | 8 | `SWELLSEG` |
 //!
-//! The index holds place, sizes and SHA-256 of every block, so each part is checked when it is
-//! read, and a segment that was cut or changed is refused. Knows nothing of what the parts hold.
+//! The index holds the position, sizes and SHA-256 of every block. Each part is checked when it is
+//! read, so a truncated or modified segment is refused.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -27,13 +27,14 @@ const MAGIC: &[u8; 8] = b"SWELLSEG";
 const HEAD_BYTES: usize = MAGIC.len() + 1;
 const TAIL_BYTES: usize = 4 + 4 + 32 + MAGIC.len();
 
-/// zstd's default: records are small and alike, more effort gains little.
+/// zstd's default level. Records are small and similar, so a higher level gains little.
 const COMPRESSION_LEVEL: i32 = 3;
 
-/// The most bytes of a block or an index before compression: far more than a writer puts there.
+/// Maximum size of a block or an index before compression, in bytes. Writers stay far below it.
 const PART_BYTES_MAX: u32 = 64 << 20;
 
-/// The bytes that a reader asks for first: the index of most segments fits.
+/// Number of bytes that a reader first fetches from the end of a segment. The index of most
+/// segments fits in them.
 pub const END_BYTES: u64 = 64 << 10;
 
 /// Position, sizes and digest of a block.
@@ -62,7 +63,7 @@ impl Writer {
         self.0.len() as u64
     }
 
-    /// Appends a block and returns its place.
+    /// Appends a block and returns its location.
     pub fn block(&mut self, raw: &[u8]) -> Result<BlockPlace> {
         let offset = self.len();
         let (compressed, raw_bytes) = compress(raw)?;
@@ -98,7 +99,7 @@ fn compress(raw: &[u8]) -> Result<(Vec<u8>, u32)> {
     Ok((compressed.map_err(|error| SegmentError::Unwritable(error.to_string()))?, raw_bytes))
 }
 
-/// The place of the compressed index, read from the segment's end.
+/// The location of the compressed index, as recorded at the segment's end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexPlace {
     pub start: u64,
@@ -107,8 +108,7 @@ pub struct IndexPlace {
     digest: Digest,
 }
 
-/// Finds the index of `segment`, which has `size` bytes and ends with `end`. `head`: its first
-/// bytes.
+/// Locates the index of `segment`, which has `size` bytes and ends with the bytes `end`.
 pub fn find_index(segment: Digest, size: u64, end: &[u8]) -> Result<IndexPlace> {
     let damaged = |cause: &str| SegmentError::Damaged { segment, cause: cause.to_owned() };
     let (_, tail) = end
@@ -129,12 +129,12 @@ pub fn find_index(segment: Digest, size: u64, end: &[u8]) -> Result<IndexPlace> 
     Ok(IndexPlace { start, end, raw_bytes: number(raw_bytes), digest: Digest(index_digest) })
 }
 
-/// The number of bytes at the start that [`check_head`] looks at.
+/// The number of leading bytes that [`check_head`] needs.
 pub const fn head_bytes() -> u64 {
     HEAD_BYTES as u64
 }
 
-/// Checks what kind of object it is, and of which format.
+/// Checks that the object is a segment, and that its format is supported.
 pub fn check_head(segment: Digest, head: &[u8]) -> Result<()> {
     match head.split_last() {
         Some((&FORMAT, magic)) if magic == MAGIC => Ok(()),
@@ -148,7 +148,7 @@ pub fn check_head(segment: Digest, head: &[u8]) -> Result<()> {
     }
 }
 
-/// The index in `compressed`.
+/// Verifies and decodes a compressed index.
 pub fn read_index<T: DeserializeOwned>(
     segment: Digest,
     place: &IndexPlace,
@@ -161,7 +161,7 @@ pub fn read_index<T: DeserializeOwned>(
     })
 }
 
-/// The content of the block in `compressed`.
+/// Verifies and decompresses a block.
 pub fn read_block(segment: Digest, place: &BlockPlace, compressed: &[u8]) -> Result<Vec<u8>> {
     decompress(segment, place.digest, place.raw_bytes, compressed)
 }

@@ -1,9 +1,8 @@
-//! Segments of events: a range of the event log in its order, with an index by subject. Knows
-//! nothing of the event store.
+//! Segments of events. Each holds a range of the event log in order, with an index by subject.
 //!
-//! An event is written without the hash of what is before it; reading computes it again from the
-//! first hash of its block. So what was read is one chain with what its neighbors hold, or it is
-//! refused.
+//! An event is stored without the hash of its predecessors. Reading recomputes that hash from the
+//! first hash of the block. A block is refused unless its events form one hash chain with the
+//! neighboring blocks.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -21,11 +20,11 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// A block is complete when it has so many events, or bytes.
+/// A block is complete when it has this many events, or reaches its size limit.
 const BLOCK_EVENTS: u32 = 1024;
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// A segment is full when it has so many bytes: it is written in memory.
+/// A segment is full at this many bytes. The limit is needed because a segment is built in memory.
 const SEGMENT_BYTES_MAX: u64 = 32 << 20;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -42,9 +41,9 @@ struct EventsIndex {
     blocks: Vec<EventBlock>,
     /// The chain's hash up to and including the last event.
     head: Digest,
-    /// The blocks that hold events about a subject, by its name.
+    /// For each subject name, the blocks that hold events about that subject.
     subjects: Vec<(String, Vec<u32>)>,
-    /// The blocks that hold events that the audit lists.
+    /// The blocks that hold events listed in the audit log.
     people: Vec<u32>,
 }
 
@@ -53,7 +52,7 @@ struct EventsIndex {
 pub enum Wanted<'a> {
     All,
     About(&'a Subject),
-    /// Those that the audit lists.
+    /// The events listed in the audit log.
     Audited,
 }
 
@@ -67,11 +66,11 @@ impl Wanted<'_> {
     }
 }
 
-/// A segment of events and where the chain stands after it.
+/// A finished segment of events, with the state of the hash chain at its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SealedEvents {
     pub sealed: Sealed,
-    /// The last event in it.
+    /// The last event in the segment.
     pub up_to: EventSeq,
     /// The chain's hash up to and including that event.
     pub head: Digest,
@@ -98,8 +97,8 @@ pub struct EventsWriter {
 }
 
 impl EventsWriter {
-    /// Begins after an event with which the chain's hash is `previous` (zeros before the first of
-    /// all).
+    /// Begins a segment. `previous` is the chain's hash up to the preceding event, or zeros if
+    /// there is none.
     pub fn new(previous: Digest) -> Self {
         Self {
             output: Writer::new(),
@@ -125,15 +124,15 @@ impl EventsWriter {
         self.count
     }
 
-    /// Whether it should be finished, whatever follows.
+    /// Whether the segment should be finished now, even if more events follow.
     pub fn is_full(&self) -> bool {
         self.output.len() >= SEGMENT_BYTES_MAX
     }
 
-    /// Appends the event that comes next.
+    /// Appends the next event.
     ///
     /// # Errors
-    /// When it does not follow the one before it.
+    /// When the event does not follow the previous one.
     pub fn push(&mut self, event: &Event) -> Result<()> {
         if event.previous != self.head || self.count > 0 && event.seq <= self.last {
             return Err(SegmentError::Unwritable(format!(
@@ -200,7 +199,7 @@ impl EventsWriter {
         let index =
             EventsIndex { blocks: self.blocks, head: self.head, subjects, people: self.people };
         let bytes = self.output.finish(&index)?;
-        // The log index of the next segment's first event may be the last one's.
+        // The next segment's first event may have the same log index as this segment's last event.
         let range =
             (self.numbers.min().unwrap_or_default(), self.numbers.max().unwrap_or_default());
         let mut numbers = NumberRanges::default();
@@ -220,7 +219,7 @@ impl EventsWriter {
     }
 }
 
-/// The events in `raw`, with the hashes that are left out there.
+/// Decodes the events in `raw`, and recomputes the hashes that the stored form omits.
 fn decode(segment: Digest, raw: &[u8], previous: Digest, head: Digest) -> Result<Vec<Event>> {
     let damaged = |cause: String| SegmentError::Damaged { segment, cause };
     let mut events = Vec::new();
@@ -263,7 +262,7 @@ async fn block(
     reader.block(segment, place, move |raw| decode(digest, &raw, previous, head)).await
 }
 
-/// Events that were read, and how far.
+/// The events that a read returned, and the position that it reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventsRead {
     pub events: Vec<Event>,
@@ -271,8 +270,8 @@ pub struct EventsRead {
     pub up_to: EventSeq,
 }
 
-/// The segments below `roots` that may have `wanted` events after `after`, oldest first, and the
-/// last one, which says where the archive ends.
+/// Returns the segments under `roots` that may have `wanted` events after `after`, oldest first.
+/// The result includes the newest segment, which shows where the archive ends.
 async fn after(
     reader: &mut SegmentReader,
     roots: Vec<SegmentSummary>,
@@ -291,12 +290,12 @@ async fn after(
     Ok(segments)
 }
 
-/// The oldest sealed events after `cursor` that are `wanted`, at most `limit`. `roots`: the
-/// segments of events that state names. Returns less where the limits of `reader` are reached, at
-/// least one block of events.
+/// Returns up to `limit` of the oldest sealed events after `cursor` that are `wanted`. `roots` are
+/// the event segments that the cluster's state refers to. If the limits of `reader` are reached,
+/// returns fewer events, but reads at least one block.
 ///
 /// # Errors
-/// When a segment cannot be read, or the limits do not suffice for one.
+/// When a segment cannot be read, or the limits do not suffice for one block.
 pub async fn events_after(
     reader: &mut SegmentReader,
     roots: Vec<SegmentSummary>,
@@ -362,9 +361,9 @@ fn blocks_of(index: &EventsIndex, wanted: Wanted<'_>) -> Vec<usize> {
     blocks.into_iter().flatten().map(|number| *number as usize).collect()
 }
 
-/// Whole blocks of sealed events before `before`, newest first, until they hold `limit` events.
-/// Reads only segments that overlap `window`. Returns fewer where the limits of `reader` are
-/// reached, and none only at the beginning of the archive.
+/// Returns sealed events before `before`, newest first. Reads whole blocks until it has `limit`
+/// events, and only from segments that overlap the time from `from` to `to`. Returns fewer events
+/// if the limits of `reader` are reached. An empty result means the beginning of the archive.
 ///
 /// # Errors
 /// When a segment cannot be read, or the limits do not suffice for one block.
@@ -413,9 +412,9 @@ pub struct NewestEvents {
     pub is_truncated: bool,
 }
 
-/// The newest sealed events about `subject`, at most `limit`: of those that happened between `from`
-/// and `to`. `roots`: the segments of events that state names. Returns less where the limits of
-/// `reader` are reached: the newest that were found until then.
+/// Returns up to `limit` of the newest sealed events about `subject`. Reads only segments that
+/// overlap `window`. `roots` are the event segments that the cluster's state refers to. If the
+/// limits of `reader` are reached, returns the events found so far.
 ///
 /// # Errors
 /// When a segment cannot be read.

@@ -1,5 +1,5 @@
-//! Reading parts of segments from the content store within limits: so many bytes, for so long.
-//! Decoding happens on threads that may block. Knows nothing of what the parts hold.
+//! Reads parts of segments from the content store, within a budget of bytes and time. Decoding runs
+//! on blocking threads.
 
 use std::{
     ops::Range,
@@ -17,12 +17,12 @@ use super::{
 use crate::store::{ContentStore, StoreError};
 use swell_model::{archive::SegmentSummary, digest::Digest, units::Millis};
 
-/// What one request may read of the archive.
+/// Limits on how much of the archive one request may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Compressed bytes. 64 MiB.
+    /// Maximum compressed bytes to read. The default is 64 MiB.
     pub bytes: u64,
-    /// From the start of the request to its last read. 5 s.
+    /// Maximum time from the start of the request to its last read. The default is 5 s.
     pub time: Duration,
 }
 
@@ -33,7 +33,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// For work that is bounded by what it is about, such as merging segments.
+    /// Generous limits for background work whose input is already bounded, such as merging
+    /// segments.
     pub fn of_background_work() -> Self {
         Self { bytes: u64::MAX, time: Duration::from_secs(600) }
     }
@@ -48,7 +49,7 @@ pub struct SegmentReader {
 }
 
 impl SegmentReader {
-    /// A reader with all of `limits` left.
+    /// Creates a reader with the full budget of `limits`.
     pub fn new(content: Arc<dyn ContentStore>, limits: Limits) -> Self {
         Self { content, limits, began: Instant::now(), read_bytes: 0 }
     }
@@ -92,7 +93,7 @@ impl SegmentReader {
         }
     }
 
-    /// The index of `segment`, given to `read` on a thread that may block.
+    /// Fetches the index of `segment`, and passes it to `read` on a blocking thread.
     pub(super) async fn index<T, U>(
         &mut self,
         segment: &SegmentSummary,
@@ -122,7 +123,7 @@ impl SegmentReader {
         .await
     }
 
-    /// A block of `segment`, given to `read` on a thread that may block.
+    /// Fetches a block of `segment`, and passes it to `read` on a blocking thread.
     pub(super) async fn block<T: Send + 'static>(
         &mut self,
         segment: &SegmentSummary,

@@ -1,5 +1,5 @@
-//! Segments that list other segments of their kind, and the way from those that state names to
-//! those that hold something. Knows nothing of what these hold.
+//! List segments, which list other segments of the same kind. Lists form a tree. The cluster's
+//! state refers to its roots, and its leaves hold the data.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,20 +9,20 @@ use swell_model::{
     digest::Digest,
 };
 
-/// How deep lists nest at the most: more than a million years of segments.
+/// Maximum nesting depth of lists. It suffices for more than a million years of segments.
 const DEPTH_MAX: usize = 12;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct ListIndex {
     kind: ArchiveKind,
-    /// Those with the latest content first.
+    /// The listed segments, newest content first.
     segments: Vec<SegmentSummary>,
 }
 
-/// Writes the list of `segments`, those with the latest content first. They are of one kind.
+/// Writes a list of `segments`. They must be of one kind, and ordered newest content first.
 ///
 /// # Errors
-/// Where there are none.
+/// When `segments` is empty.
 pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let none = || SegmentError::Unwritable("there is no segment to list".to_owned());
     let kind = segments.first().ok_or_else(none)?.kind;
@@ -54,10 +54,10 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     Ok(Sealed { summary, bytes })
 }
 
-/// The segments that the list `segment` names, those with the latest content first.
+/// Returns the segments in the list `segment`, newest content first.
 ///
 /// # Errors
-/// When it cannot be read.
+/// When the list cannot be read.
 pub async fn read(
     reader: &mut SegmentReader,
     segment: &SegmentSummary,
@@ -75,9 +75,9 @@ pub async fn read(
     reader.index(segment, check).await
 }
 
-/// The segments below `roots` that hold something and that `is_wanted`, those with the latest
-/// content first, where `roots` are. A list is read only where it `is_wanted` itself: its summary
-/// is about all that it lists.
+/// Returns the data segments under `roots` that satisfy `is_wanted`. If `roots` are ordered newest
+/// content first, so is the result. A list's summary covers everything in the list, so a list is
+/// read only if it satisfies `is_wanted` itself.
 ///
 /// # Errors
 /// When a list cannot be read.
@@ -106,11 +106,11 @@ pub async fn holding(
     Err(SegmentError::Damaged { segment, cause: "lists of segments nest too deep".to_owned() })
 }
 
-/// Every segment below `roots`, lists among them, `roots` left out: what has to be kept for the
-/// sake of state naming `roots`.
+/// Returns every segment under `roots`, including lists but excluding `roots` themselves. These
+/// segments must be kept as long as the cluster's state refers to `roots`.
 ///
 /// # Errors
-/// When a list cannot be read: then not all are known.
+/// When a list cannot be read, because the result would be incomplete.
 pub async fn below(reader: &mut SegmentReader, roots: Vec<SegmentSummary>) -> Result<Vec<Digest>> {
     let mut all = Vec::new();
     let mut lists: Vec<SegmentSummary> =

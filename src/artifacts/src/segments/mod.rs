@@ -1,11 +1,13 @@
-//! Segments of the archive: events and records that left state, as objects of the content store
-//! that are read by parts.
+//! Segments of the archive. Events and records that were removed from the cluster's state are kept
+//! in these objects of the content store, which can be read in parts.
 //!
-//! A segment is written once, whole, from memory; what it holds decides its bytes, so sealing the
-//! same again gives the same object. It says by itself whether it is complete and unchanged. Three
-//! kinds share one container ([`container`]): events ([`events`]), records by pipeline and number
-//! ([`records`]), and lists of other segments ([`list`]). Knows nothing of state or of when
-//! segments are written.
+//! A segment is built in memory and written once. Its content determines its bytes, so sealing the
+//! same content again gives the same object. A segment carries the checksums that show whether it
+//! is complete and unmodified.
+//!
+//! Three kinds share one format ([`container`]): events ([`events`]), records by pipeline and
+//! number ([`records`]), and lists of other segments ([`list`]). The callers decide when segments
+//! are written.
 
 mod container;
 pub mod events;
@@ -33,28 +35,28 @@ pub struct Sealed {
 /// Why a segment cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SegmentError {
-    /// It is not in the content store, or cannot be read from there.
+    /// The segment is not in the content store, or cannot be read from it.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It is not what a writer wrote.
+    /// The segment's bytes are not valid.
     #[error(
         "segment {segment} of the archive is damaged: {cause}; restore the object from another copy of the content store"
     )]
     Damaged { segment: Digest, cause: String },
-    /// A newer program wrote it.
+    /// A newer version of the program wrote the segment.
     #[error(
         "segment {segment} of the archive has format {format}, this program reads {FORMAT}; upgrade it"
     )]
     UnknownFormat { segment: Digest, format: u8 },
-    /// What was to be sealed does not fit a segment.
+    /// The data cannot be encoded as a segment.
     #[error("failed to write a segment of the archive: {0}")]
     Unwritable(String),
-    /// The read would take more of the archive, or longer, than one request may.
+    /// The read would exceed the bytes or the time allowed for one request.
     #[error(
         "the archive was read for {bytes} bytes and {took}, which is all that one request may; ask for less of it"
     )]
     OverLimit { bytes: u64, took: Millis },
-    /// The process is ending.
+    /// The process is shutting down.
     #[error("failed to read the archive: the server is stopping; ask another one, or again")]
     Ending,
 }

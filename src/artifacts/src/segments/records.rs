@@ -1,8 +1,8 @@
-//! Segments of records: builds, rollouts or releases, by pipeline and number, with an index by
-//! number where numbers are unique. Knows nothing of what a record is beside the name of its
-//! pipeline, its number and its time.
+//! Segments of records: builds, rollouts or releases, sorted by pipeline and number. Kinds whose
+//! numbers are unique across pipelines also get an index by number. Apart from its pipeline, number
+//! and time, a record is opaque here.
 //!
-//! The records of a pipeline lie together, so that its history is read in few blocks.
+//! The records of a pipeline are adjacent, so reading its history takes few blocks.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -20,28 +20,28 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// A block is complete when it has so many bytes.
+/// A block is complete when it has this many bytes.
 const BLOCK_BYTES: usize = 128 << 10;
 
-/// How many numbers one block of the index by number has.
+/// Entries in one block of the index by number.
 const NUMBERS_A_BLOCK: usize = 4096;
 
-/// A record as bytes, with what it is found by.
+/// An encoded record, with the keys by which it is looked up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedRecord {
     pub pipeline: PipelineName,
-    /// Of a build, rollout or release.
+    /// The number of the build, rollout or release.
     pub number: u64,
     pub created_at: Timestamp,
-    /// MessagePack with the fields' names.
+    /// The record in MessagePack, with field names.
     pub value: Vec<u8>,
 }
 
 impl ArchivedRecord {
-    /// `record` as bytes.
+    /// Encodes `record` for the archive.
     ///
     /// # Errors
-    /// When it holds something that MessagePack cannot.
+    /// When MessagePack cannot represent the record.
     pub fn new(
         pipeline: PipelineName,
         number: u64,
@@ -53,10 +53,10 @@ impl ArchivedRecord {
         Ok(Self { pipeline, number, created_at, value })
     }
 
-    /// The record itself.
+    /// Decodes the record. `segment` is the segment that it was read from.
     ///
     /// # Errors
-    /// When the bytes are another kind of record. `segment`: where it was read from.
+    /// When the bytes are another kind of record.
     pub fn decode<R: DeserializeOwned>(&self, segment: Digest) -> Result<R> {
         let damaged = |error: rmp_serde::decode::Error| SegmentError::Damaged {
             segment,
@@ -86,10 +86,10 @@ struct NumberBlock {
 struct RecordsIndex {
     kind: ArchiveKind,
     blocks: Vec<RecordBlock>,
-    /// The pipelines with records here, in order, with their least and greatest number.
+    /// The pipelines with records in this segment, sorted, each with its lowest and highest number.
     pipelines: Vec<(PipelineName, u64, u64)>,
-    /// Where each number is, in blocks of their own; none for releases, whose numbers each pipeline
-    /// has for itself.
+    /// The index by number, which is stored in separate blocks. Empty for releases, which are
+    /// numbered per pipeline.
     numbers: Vec<NumberBlock>,
 }
 
@@ -125,10 +125,10 @@ impl RecordsWriter {
         }
     }
 
-    /// Appends the record that comes next by pipeline and number.
+    /// Appends a record. Records must come in order of pipeline and number.
     ///
     /// # Errors
-    /// When it does not come after the one before it.
+    /// When the record does not sort after the previous one.
     pub fn push(&mut self, record: &ArchivedRecord) -> Result<()> {
         let (pipeline, number) = (&record.pipeline, record.number);
         match self.pipelines.last_mut() {
@@ -202,10 +202,10 @@ impl RecordsWriter {
     }
 }
 
-/// Writes `records` of one kind as a segment, in whatever order they come.
+/// Sorts `records`, which must be of one kind, and writes them as a segment.
 ///
 /// # Errors
-/// When there are none, or one twice.
+/// When there are no records, or a record occurs twice.
 pub fn write(kind: ArchiveKind, mut records: Vec<ArchivedRecord>) -> Result<Sealed> {
     records.sort_by(|a, b| a.key().cmp(&b.key()));
     let mut writer = RecordsWriter::new(kind);
@@ -236,7 +236,7 @@ fn decode(segment: Digest, raw: &[u8]) -> Result<Vec<ArchivedRecord>> {
     Ok(records)
 }
 
-/// The records of one segment, part by part.
+/// An opened segment of records, whose blocks are read on demand.
 struct Opened<'s> {
     segment: &'s SegmentSummary,
     index: RecordsIndex,
@@ -324,8 +324,8 @@ impl<'s> Opened<'s> {
         }))
     }
 
-    /// The records before `before` by pipeline and number, the last first, at most `limit`; only
-    /// those of `pipeline`, where it is given.
+    /// Returns up to `limit` records before `before`, in descending order of pipeline and number.
+    /// If `pipeline` is given, returns only its records.
     async fn before_key(
         &self,
         reader: &mut SegmentReader,
@@ -366,7 +366,7 @@ impl<'s> Opened<'s> {
         Ok(found)
     }
 
-    /// The records with numbers below `before`, the greatest first, at most `limit`.
+    /// Returns up to `limit` records with numbers below `before`, highest first.
     async fn before_number(
         &self,
         reader: &mut SegmentReader,
@@ -395,9 +395,9 @@ impl<'s> Opened<'s> {
     }
 }
 
-/// The record with `number` below `roots` as it was latest. `roots`: the segments of its kind that
-/// state names, those with the latest content first. `pipeline`: needed for releases; without it
-/// the index by number is used.
+/// Finds the latest version of the record with `number`. `roots` are the segments of its kind that
+/// the cluster's state refers to, newest content first. Releases need `pipeline`. Without it, the
+/// index by number is used.
 ///
 /// # Errors
 /// When a segment cannot be read, or the limits of `reader` are reached.
@@ -421,9 +421,9 @@ pub async fn find<R: DeserializeOwned>(
 /// Which archived records a list asks for, and in which order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
-    /// By number, the greatest first: below this one. Of one pipeline, where it is given.
+    /// Descending by number, starting below `before`. If `pipeline` is given, only its records.
     Number { pipeline: Option<PipelineName>, before: u64 },
-    /// By pipeline and number, the last first: before this one.
+    /// Descending by pipeline and number, starting below `before`.
     PipelineAndNumber { before: Option<(PipelineName, u64)> },
 }
 
@@ -431,12 +431,11 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordsRead<R> {
     pub records: Vec<R>,
-    /// The pipeline and number of the last record that was looked at; `None` at the end of the
-    /// archive.
+    /// The pipeline and number of the last record examined, or `None` at the end of the archive.
     pub more_after: Option<(PipelineName, u64)>,
 }
 
-/// Up to `limit` archived records in `order`. `roots`: as for [`find`].
+/// Returns up to `limit` archived records in `order`. See [`find`] for `roots`.
 ///
 /// # Errors
 /// When a segment cannot be read, or the limits of `reader` are reached.
@@ -454,8 +453,8 @@ pub async fn page<R: DeserializeOwned>(
         segment.numbers.min().is_some_and(|first| first < below)
     })
     .await?;
-    // With the place among those with the latest content: of two records with one number, the later
-    // one counts.
+    // Remember each segment's position, newest first. If two segments have the same record, the
+    // newer one wins.
     let mut segments: Vec<(usize, SegmentSummary)> = segments.into_iter().enumerate().collect();
     let in_order = matches!(order, Order::Number { .. });
     if in_order {
@@ -463,14 +462,14 @@ pub async fn page<R: DeserializeOwned>(
     }
     let mut found: BTreeMap<Reverse<(String, u64)>, Found> = BTreeMap::new();
     for (age, segment) in &segments {
-        // Every record that is still to be read comes after those that were found.
+        // Stop once all remaining segments have only lower numbers than the records found.
         let is_beyond = |least: u64| segment.numbers.max().is_some_and(|greatest| greatest < least);
         let least = found.values().nth(limit).map(|found| found.record.number);
         if in_order && least.is_some_and(is_beyond) {
             break;
         }
         let opened = Opened::new(reader, segment).await?;
-        // One more than asked for, so that it shows whether more follow.
+        // Read one extra record to learn whether more follow.
         let records = match order {
             Order::Number { pipeline: Some(pipeline), before } => {
                 opened
@@ -515,18 +514,18 @@ pub async fn page<R: DeserializeOwned>(
 /// A record and where it was found.
 #[derive(Debug, Clone)]
 struct Found {
-    /// Place of its segment: 0 for the one with the latest content.
+    /// Position of the record's segment, where 0 has the newest content.
     age: usize,
     segment: Digest,
     record: ArchivedRecord,
 }
 
-/// Writes all records of `segments` as one; of a record that several hold, the one of the first.
-/// `segments`: of one kind, those with the latest content first, small enough together to be in
-/// memory.
+/// Merges the records of `segments` into one segment. If several segments hold the same record, the
+/// first wins. `segments` must be of one kind, ordered newest content first, and small enough to
+/// fit in memory together.
 ///
 /// # Errors
-/// When one cannot be read.
+/// When a segment cannot be read.
 pub async fn merge(
     reader: &mut SegmentReader,
     kind: ArchiveKind,

@@ -1,5 +1,4 @@
-//! Segments return what was sealed, always with the same bytes, and refuse to be read when they are
-//! damaged.
+//! Tests that segments return what was sealed, are deterministic, and are refused when damaged.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +16,7 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// A store whose objects can be deleted at once, and its folder.
+/// A store whose objects can be deleted immediately, and its directory.
 async fn store_in_dir() -> (Arc<dyn ContentStore>, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let options = EmbeddedOptions { lease: Millis(0), ..EmbeddedOptions::default() };
@@ -28,8 +27,9 @@ fn seq(index: u64, ordinal: u32) -> EventSeq {
     EventSeq { index, ordinal }
 }
 
-/// Two events an index, from `first` up to and without `end`, chained from `previous`: about three
-/// builds in turn, and one rollout. A person caused one in two thousand.
+/// Two events for each log index in `first..end`, chained from `previous`. One is about one of
+/// three builds in turn, and the other about a rollout. One event in two thousand is caused by a
+/// person.
 fn chained(first: u64, end: u64, mut previous: Digest) -> Vec<Event> {
     let mut events = Vec::new();
     for index in first..end {
@@ -79,7 +79,7 @@ async fn put(store: &Arc<dyn ContentStore>, sealed: Sealed) -> SegmentSummary {
     sealed.summary
 }
 
-/// Longer than a request may take: on a busy machine, it is not time that is tested.
+/// Longer than a real request's time limit, so that a busy machine does not fail the tests.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn reader(store: &Arc<dyn ContentStore>) -> SegmentReader {
@@ -92,7 +92,7 @@ async fn three(store: &Arc<dyn ContentStore>) -> (Vec<SegmentSummary>, Vec<Event
     let head = all.last().unwrap().chain_hash();
     all.extend(chained(3000, 3010, head));
     let mut segments = Vec::new();
-    // The second begins within a log index.
+    // The second segment begins between two events of the same log index.
     for part in [&all[..2001], &all[2001..5990], &all[5990..]] {
         segments.insert(0, put(store, seal(part).sealed).await);
     }
@@ -227,7 +227,7 @@ fn pipeline(name: &str) -> PipelineName {
     name.parse().unwrap()
 }
 
-/// What tests archive in place of a build.
+/// A stand-in for an archived build.
 fn record(name: &str, number: u64, text: &str) -> ArchivedRecord {
     ArchivedRecord::new(pipeline(name), number, Timestamp(1000 * number), &(name, number, text))
         .unwrap()
@@ -244,7 +244,8 @@ fn numbers(read: &RecordsRead<Read>) -> Vec<u64> {
 async fn builds(store: &Arc<dyn ContentStore>) -> Vec<SegmentSummary> {
     let mut by_segment: Vec<Vec<ArchivedRecord>> = vec![Vec::new(); 6];
     for number in 0..3000_u64 {
-        // Neighbors are archived together, or a segment later.
+        // Most builds share a segment with their neighbors. Every seventh goes into the next
+        // segment.
         let segment = (number / 500 + u64::from(number % 7 == 0)).min(5);
         by_segment[segment as usize].push(record(
             ["a", "b", "shop"][(number % 3) as usize],
@@ -450,8 +451,8 @@ async fn read_beyond_its_limits_is_refused() {
     ));
 }
 
-/// Segments as they are in content stores: events, records, a list. Add lines for new formats;
-/// never change one once a release wrote it.
+/// Segments as existing content stores hold them: events, records and a list. Add lines for new
+/// formats. Never change a line once a released version has written that format.
 const GOLDEN: &str = include_str!("golden.txt");
 
 fn golden() -> Vec<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! What HTTP clients see, without a network.
+//! Tests of the HTTP responses, without a network.
 
 use proptest::prelude::*;
 

@@ -1,5 +1,5 @@
-//! Requests to an S3 bucket, by key. Large objects are written in parts, and a write that failed
-//! continues with the next part. Knows nothing of leases.
+//! Requests to an S3 bucket, by key. Large objects use multipart uploads, and a failed upload
+//! resumes after the parts that were confirmed. Leases are handled by the caller.
 
 use std::{
     collections::HashMap,
@@ -25,28 +25,28 @@ use super::{
 use swell_model::digest::Digest;
 use swell_system::error_chain::chain;
 
-/// Size of a part: the largest object has 8,192, and S3 allows 10,000.
+/// Size of a part, in bytes. The largest object has 8,192 parts, and S3 allows 10,000.
 const PART_BYTES: u64 = 8 << 20;
-/// Parts of one object that are sent at once.
+/// Number of parts of one object that are sent concurrently.
 const PARTS_AT_ONCE: usize = 4;
-/// Bytes of all writes together that are in memory.
+/// Maximum bytes that all writes together buffer in memory.
 const BUFFERED_BYTES_MAX: usize = 64 << 20;
-/// Unfinished writes that are remembered.
+/// Maximum number of unfinished uploads that are remembered for resuming.
 const UNFINISHED_MAX: usize = 256;
 
 /// Size and time of a key.
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub size: u64,
-    /// Since 1970, by the bucket's clock, in whole seconds.
+    /// Time of the last write since 1970, by the bucket's clock, in whole seconds.
     pub written_at: Duration,
 }
 
-/// The origin of the bytes of a write.
+/// Where a write gets its bytes.
 #[derive(Clone)]
 pub(super) enum Source {
     Disk(Embedded),
-    /// The same digest in another folder of the bucket.
+    /// The object with the same digest in another directory of the bucket.
     Folder(&'static str),
 }
 
@@ -57,7 +57,7 @@ struct Multipart {
     parts: Vec<CompletedPart>,
 }
 
-/// A bucket whose keys are a folder and a digest.
+/// A bucket in which each key consists of a directory and a digest.
 pub(super) struct Bucket {
     client: Client,
     name: String,
@@ -137,8 +137,8 @@ impl Bucket {
         request.send().boxed().await.map(drop).map_err(|error| self.failed(error))
     }
 
-    /// The time by the bucket's clock. Leases are compared with it, so that the servers' clocks do
-    /// not matter.
+    /// Returns the current time by the bucket's clock. Leases are compared with this time, so the
+    /// servers' clocks do not matter.
     pub async fn now(&self) -> Result<Duration> {
         self.touch("clock", Digest::default()).await?;
         Ok(self
@@ -153,7 +153,7 @@ impl Bucket {
         request.send().boxed().await.map(drop).map_err(|error| self.failed(error))
     }
 
-    /// Up to `limit` keys of a folder, those after `after`.
+    /// Lists up to `limit` keys of a directory, starting after `after`.
     pub async fn list(
         &self,
         folder: &str,
@@ -214,8 +214,7 @@ impl Bucket {
         Ok(chunks.boxed())
     }
 
-    /// Writes an object, which appears whole or not at all. The caller makes one write of a digest
-    /// at a time.
+    /// Writes an object atomically. The caller must not write the same digest concurrently.
     pub async fn write(&self, folder: &str, stored: Stored, source: Source) -> Result<()> {
         let key = self.key(folder, stored.digest);
         match source {
@@ -276,8 +275,8 @@ impl Bucket {
         Ok(upload)
     }
 
-    /// Forgets an upload that the bucket refuses, such as one that has expired, so that the next
-    /// write begins anew.
+    /// Forgets an upload that the bucket refuses, such as an expired one, so that the next write
+    /// starts over.
     fn upload_failed<E: std::error::Error + 'static>(
         &self,
         key: &str,

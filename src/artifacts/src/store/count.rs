@@ -1,25 +1,26 @@
-//! How much the store holds: counted after a start, shard by shard, while objects come and go
-//! already. Knows nothing of files.
+//! Counts the objects and bytes in the store. After a start, the count proceeds shard by shard
+//! while objects are already being added and removed.
 
 use super::{Stored, Totals};
 use swell_model::digest::Digest;
 
-/// How many shards there are, by the first byte of a digest.
+/// Number of shards. The first byte of a digest selects its shard.
 const SHARDS: u16 = 256;
 
-/// The totals of the shards that were counted. A change of an object is counted under the lock
-/// around this.
+/// The totals of the shards counted so far. Every change to an object is recorded while holding the
+/// lock around this value.
 #[derive(Default)]
 pub(super) struct Count {
     totals: Totals,
-    /// So many shards were counted, the first ones.
+    /// Number of shards counted so far. Shards are counted in order.
     shards: u16,
-    /// Whether the next shard has changed since its count began.
+    /// Whether the shard being counted has changed since its count began.
     is_disturbed: bool,
 }
 
 impl Count {
-    /// An object's size was `before` and is `now`; `None` while it is not there.
+    /// Records that an object's size changed from `before` to `now`. `None` means that the object
+    /// does not exist.
     pub fn change(&mut self, digest: Digest, before: Option<u64>, now: Option<u64>) {
         let shard = u16::from(digest.0[0]);
         self.is_disturbed |= shard == self.shards;
@@ -39,8 +40,8 @@ impl Count {
         u8::try_from(self.shards).ok()
     }
 
-    /// Adds the objects of the shard that [`Count::begin`] named. Returns whether they count:
-    /// nothing of it changed since.
+    /// Adds the objects of the shard that [`Count::begin`] returned. Returns false, and adds
+    /// nothing, if the shard has changed since.
     pub fn finish(&mut self, objects: &[Stored]) -> bool {
         if !self.is_disturbed {
             self.totals.bytes += objects.iter().map(|stored| stored.size).sum::<u64>();
@@ -71,11 +72,12 @@ mod tests {
     }
 
     proptest! {
-        /// Objects of three shards come, change and go between any two steps of the count.
+        /// Objects in three shards are added, changed and removed between any two steps of the
+        /// count.
         #[test]
         fn count_equals_what_is_there_whatever_changes_meanwhile(steps in vec((any::<bool>(), 0..3_u8, 0..3_u8, prop::option::of(1..9_u64)), 0..60)) {
             let (mut count, mut there) = (Count::default(), BTreeMap::new());
-            // What was listed of the shard that is being counted.
+            // The listing of the shard that is being counted.
             let mut listed: Option<Vec<Stored>> = None;
             let list = |there: &BTreeMap<Digest, u64>, shard: u8| -> Vec<Stored> {
                 there.iter().filter(|(digest, _)| digest.0[0] == shard).map(|(digest, size)| Stored { digest: *digest, size: *size }).collect()

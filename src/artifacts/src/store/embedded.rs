@@ -1,5 +1,5 @@
-//! The content store on a server's own disk: the async interface of [`super::layout`]. Knows
-//! nothing of other servers' copies.
+//! The content store on a server's own disk: the async interface of [`super::layout`]. Replication
+//! to other servers is built on top of it.
 
 use std::{
     fs::File,
@@ -25,10 +25,10 @@ use super::{
 };
 use swell_model::{digest::Digest, units::Millis};
 
-/// Bytes read at a time from an object: one buffer of it is in memory for each reader.
+/// Bytes read from an object at a time. Each reader holds one buffer of this size.
 const READ_BYTES: usize = 256 << 10;
 
-/// The store in one folder, which belongs to one process at a time. Cheap to clone.
+/// The store in one directory, which only one process may use at a time. Cheap to clone.
 #[derive(Clone)]
 pub struct Embedded {
     layout: Arc<Layout>,
@@ -48,14 +48,14 @@ impl Embedded {
             Arc::new(ReadThreads::start().map_err(io_error("start threads for", layout.dir()))?);
         let (layout, sending, next_put) = (Arc::new(layout), Arc::default(), Arc::default());
         let counted = Arc::downgrade(&layout);
-        // Its own thread, since a runtime would wait for it when it ends.
+        // Use a plain thread, because a runtime would wait for a blocking task at shutdown.
         let spawned =
             thread::Builder::new().name("content-count".to_owned()).spawn(move || count(&counted));
         spawned.map_err(io_error("start a thread for", layout.dir()))?;
         Ok(Self { layout, reads, sending, next_put, options })
     }
 
-    /// Folder of the store.
+    /// Directory of the store.
     pub fn dir(&self) -> &Path {
         self.layout.dir()
     }
@@ -71,12 +71,12 @@ impl Embedded {
         self.on_disk(move |layout| layout.purge(kept)).await
     }
 
-    /// Answers as [`ContentStore::delete_unused`] would, and deletes nothing.
+    /// Returns what [`ContentStore::delete_unused`] would return, without deleting anything.
     pub(super) async fn may_delete(&self, digest: Digest, unused_for: Millis) -> Result<bool> {
         self.on_disk(move |layout| layout.may_delete(digest, unused_for)).await
     }
 
-    /// Removes an object for good, leased or not.
+    /// Removes an object permanently, even if it is leased.
     pub(super) async fn discard(&self, digest: Digest) -> Result<()> {
         let aside = self.layout.put_file(self.next_put.fetch_add(1, Ordering::Relaxed));
         self.on_disk(move |layout| layout.discard(digest, &aside)).await
@@ -87,7 +87,7 @@ impl Embedded {
         self.layout.incarnation()
     }
 
-    /// Says of each object whether it is stored.
+    /// Returns, for each digest, whether the object is stored.
     pub(super) async fn has_each(&self, digests: Vec<Digest>) -> Result<Vec<bool>> {
         self.on_disk(move |layout| {
             digests.into_iter().map(|digest| Ok(layout.stat(digest)?.is_some())).collect()
@@ -141,7 +141,7 @@ impl Embedded {
         .boxed()
     }
 
-    /// Adds `content` to `sink`, and makes it an object.
+    /// Appends `content` to `sink`, and publishes the file as an object.
     async fn finish(
         &self,
         sink: Sink,
@@ -175,7 +175,7 @@ impl Embedded {
     }
 }
 
-/// Counts what the store holds, as long as it is in use.
+/// Counts the store's objects. Stops early if the store is dropped.
 fn count(layout: &Weak<Layout>) {
     while let Some(layout) = layout.upgrade() {
         match layout.count_next() {
@@ -196,7 +196,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// The next bytes. Blocking.
+    /// Reads the next bytes. Blocking.
     fn next(mut self) -> io::Result<(Bytes, Self)> {
         let length = usize::try_from(self.left).unwrap_or(READ_BYTES).min(READ_BYTES);
         let mut buffer = vec![0; length];
@@ -223,7 +223,8 @@ impl ContentStore for Embedded {
             let sink = drain(sink, content, self.options.stall).await?;
             self.on_disk(move |layout| {
                 let (size, digest) = (sink.size(), sink.digest());
-                // What is there may be synced, and somebody may depend on it: it stays.
+                // Keep an existing object. It may have been synced, and a caller may depend on
+                // that.
                 if !layout.lease(digest)? {
                     layout.appear(sink.path(), digest, size)?;
                     sink.keep();

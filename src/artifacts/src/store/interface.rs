@@ -1,5 +1,4 @@
-//! The trait of all content stores, with its types and errors. Knows nothing of where bytes are
-//! kept.
+//! The trait that all content stores implement, with its types and errors.
 
 use std::{collections::BTreeMap, fmt, io, ops::Range, path::PathBuf, str::FromStr};
 
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use swell_model::{content::Level, digest::Digest, units::Millis};
 use swell_system::disk_space::{NoSpace, SpaceError};
 
-/// Most objects of one listing.
+/// Maximum number of objects in one listing.
 pub(super) const LISTED_MAX: usize = 10_000;
 
 /// A stream of content. Chunks should stay below 1 MiB: a store buffers up to 1 MiB and one chunk.
@@ -33,23 +32,23 @@ pub struct Totals {
 /// Usage of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// What it holds; `None` until that was counted, which goes on for a while after a start.
+    /// The store's totals. `None` until they are counted, which takes a while after a start.
     pub totals: Option<Totals>,
-    /// Bytes still free on its disk.
+    /// Free space on the store's disk, in bytes.
     pub free_bytes: u64,
-    /// Bytes of its disk.
+    /// Capacity of the store's disk, in bytes.
     pub capacity_bytes: u64,
-    /// Level against the water marks.
+    /// How full the disk is, relative to the water marks.
     pub level: Level,
-    /// Objects on this disk that lack a copy elsewhere; `None` until they are counted, and in place
-    /// of a zero from before a change of the servers.
+    /// Number of objects on this disk that are missing a replica elsewhere. `None` until they are
+    /// counted. Also `None` if the last count was zero but the servers have changed since.
     pub missing_replicas: Option<u64>,
 }
 
-/// The store as one server has it.
+/// One server's report on its content store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerUsage {
-    /// `disks`, or the address of a bucket. All servers must have the same.
+    /// Either `disks` or the address of a bucket. All servers must use the same store.
     pub store: String,
     pub usage: Usage,
 }
@@ -61,17 +60,18 @@ pub enum Scrubbed {
     Intact,
     /// There is no such object.
     Missing,
-    /// It did not match its digest, or the disk fails to read it: then `found` is the default. It
-    /// is no longer served, and set aside for inspection.
+    /// The object does not match its digest, or the disk cannot read it. If it is unreadable,
+    /// `found` is the default digest. The object is no longer served, and is quarantined for
+    /// inspection.
     Corrupt { found: Digest },
 }
 
-/// The name of an upload that can be resumed: chosen by the client, 1 to 100 of `a-z 0-9 - _`, the
-/// digest's hexadecimal digits for example.
+/// The name of a resumable upload. The client chooses it, and may for example use the digest in
+/// hexadecimal. It has 1 to 100 characters from `a-z 0-9 - _`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct UploadId(pub(super) String);
 
-/// A text that cannot name an upload.
+/// A string that is not a valid upload name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` cannot name an upload; use 1 to 100 of `a-z 0-9 - _`")]
 pub struct UploadIdError(String);
@@ -96,7 +96,7 @@ impl fmt::Display for UploadId {
 /// Why an operation of a store failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// It has no such object.
+    /// The store has no such object.
     #[error("this store has no content {0}")]
     NotFound(Digest),
     /// The content received does not match the digest announced; it is discarded.
@@ -105,50 +105,50 @@ pub enum StoreError {
     )]
     Mismatch {
         expected: Digest,
-        /// The digest of what came.
+        /// Digest of the received content.
         found: Digest,
-        /// The bytes that came.
+        /// Size of the received content, in bytes.
         size: u64,
     },
-    /// It was stored or leased too recently to be deleted.
+    /// The object was stored or leased too recently to be deleted.
     #[error("{digest} may be in use for another {left}, so it was not deleted; try again later")]
     Leased {
         digest: Digest,
-        /// Until the lease ends.
+        /// Time until the lease ends.
         left: Millis,
     },
-    /// The object has no such bytes.
+    /// The requested range is not within the object.
     #[error("{digest} has {size} bytes, so it has no bytes {start} to {end}")]
     Range {
         digest: Digest,
         size: u64,
-        /// First byte asked for.
+        /// Start of the range, inclusive.
         start: u64,
-        /// First byte no longer asked for.
+        /// End of the range, exclusive.
         end: u64,
     },
-    /// An upload continues at another byte than the one given.
+    /// An upload cannot resume at the given offset.
     #[error("upload `{upload}` has {have} bytes, so it continues there and not at {given}")]
     Offset {
         upload: UploadId,
-        /// Bytes that it has.
+        /// Bytes of the upload that the store has.
         have: u64,
-        /// Where it was to go on.
+        /// The offset that the client gave.
         given: u64,
     },
     /// The same upload is being sent by another client.
     #[error("upload `{0}` is being sent over another connection; wait for that to end")]
     Busy(UploadId),
-    /// Other servers or the bucket do not answer. Says nothing of whether an object exists.
+    /// Other servers or the bucket do not answer. The object may or may not exist.
     #[error("failed to {action}: {cause}")]
     Unavailable { action: &'static str, cause: String },
-    /// The servers that answer lack the object, and a voter is silent.
+    /// No reachable server has the object, but a voter that does not answer may have it.
     #[error("only a server that does not answer may have this content: {0}")]
     HolderSilent(String),
-    /// Larger than any object may be.
+    /// The content exceeds the maximum size of an object.
     #[error("the content is larger than the {0} bytes an object may have")]
     TooLarge(u64),
-    /// The sender was silent for too long.
+    /// The sender sent nothing for too long.
     #[error("nothing was received for {0}; send again, an upload continues where it stopped")]
     Stalled(Millis),
     /// The sender's stream broke.
@@ -174,7 +174,7 @@ impl From<SpaceError> for StoreError {
 }
 
 impl StoreError {
-    /// Whether the same call may succeed later, unchanged.
+    /// Whether repeating the same call later may succeed.
     pub fn retryable(&self) -> bool {
         matches!(
             self,
@@ -196,36 +196,38 @@ impl StoreError {
 
 pub(super) type Result<T, E = StoreError> = std::result::Result<T, E>;
 
-/// Stores bytes by their SHA-256. What `put` and `put_resumable` acknowledged is durable;
-/// incomplete objects are never visible.
+/// Stores objects under their SHA-256. An object is durable once `put` or `put_resumable` has
+/// succeeded. Incomplete objects are never visible.
 pub trait ContentStore: Send + Sync + 'static {
     /// Stores a stream, and leases it as [`ContentStore::lease`] does. With `expected`, any other
     /// digest is refused. Idempotent.
     fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>>;
 
-    /// Like [`ContentStore::put`], without a digest expected and without waiting for the disk: a
-    /// power failure soon after may take it or damage it, so it is for what nobody depends on, and
-    /// whoever reads it checks its digest.
+    /// Like [`ContentStore::put`], but without an expected digest and without syncing to disk. A
+    /// power failure soon afterward may lose or damage the object. Use this only for content that
+    /// nothing depends on, and verify the digest when reading it.
     fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>>;
 
-    /// The bytes `range` of an object.
+    /// Reads a range of an object's bytes.
     fn get_range(&self, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>>;
 
-    /// The object, if it is stored.
+    /// Returns the object's digest and size, if it is stored.
     fn stat(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Stored>>>;
 
-    /// Protects the object from deletion for the time of a lease (an hour), and restores it if it
-    /// was deleted within the last hour. Returns false when it is not stored and must be put.
+    /// Protects the object from deletion for the duration of a lease (an hour). Restores the object
+    /// if it was deleted within the last hour. Returns false if it is not stored and must be put
+    /// again.
     fn lease(&self, digest: Digest) -> BoxFuture<'_, Result<bool>>;
 
-    /// Deletes the object, unless it is leased. For an hour [`ContentStore::lease`] restores it.
-    /// Returns false when it was not stored.
+    /// Deletes the object, unless it is leased. [`ContentStore::lease`] can restore it for an hour
+    /// afterward. Returns false if it was not stored.
     fn delete(&self, digest: Digest) -> BoxFuture<'_, Result<bool>>;
 
-    /// Like [`ContentStore::delete`], but also refuses what was put or leased within `unused_for`.
+    /// Like [`ContentStore::delete`], but also refuses an object that was put or leased within
+    /// `unused_for`.
     fn delete_unused(&self, digest: Digest, unused_for: Millis) -> BoxFuture<'_, Result<bool>>;
 
-    /// Up to `limit` objects (at most 10,000) by ascending digest, those after `after`.
+    /// Lists up to `limit` objects (at most 10,000) by ascending digest, starting after `after`.
     fn list(&self, after: Option<Digest>, limit: usize) -> BoxFuture<'_, Result<Vec<Stored>>>;
 
     /// Usage of this server's disk.
@@ -236,26 +238,28 @@ pub trait ContentStore: Send + Sync + 'static {
         BTreeMap::new()
     }
 
-    /// The level of all servers together, if enough of them answer.
+    /// How full the cluster's store is as a whole. `None` if too few servers answer.
     fn level(&self) -> Option<Level> {
         None
     }
 
-    /// Has a server that is about to leave pass on the objects that only it has. Fails after some
-    /// seconds while that goes on: ask again. A server that does not answer has nothing to pass on.
+    /// Asks a server that is about to leave to copy its objects to the other servers. Fails after a
+    /// few seconds if copying is still in progress, and the caller should then call again. Succeeds
+    /// if the server does not answer, because nothing can be copied from it.
     fn hand_over(&self, _server: u64) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Reads the object and sets it aside if it does not match its digest, or is unreadable on a
-    /// disk that works otherwise.
+    /// Verifies the object. Quarantines it if it does not match its digest, or if it is unreadable
+    /// although the disk otherwise works.
     fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>>;
 
-    /// Bytes that an upload has: where it continues; 0 before it begins.
+    /// Returns the number of bytes received for an upload, which is the offset at which it resumes.
+    /// Returns 0 for a new upload.
     fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>>;
 
-    /// Like [`ContentStore::put`] of the first `offset` bytes of an upload, followed by `rest`.
-    /// When the stream breaks, what was received is kept for a day.
+    /// Like [`ContentStore::put`], for content made of the first `offset` bytes of `upload`
+    /// followed by `rest`. If the stream breaks, the received bytes are kept for a day.
     fn put_resumable(
         &self,
         upload: UploadId,
@@ -265,12 +269,12 @@ pub trait ContentStore: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Stored>>;
 }
 
-/// Bytes in memory as a stream.
+/// Wraps in-memory bytes as a stream.
 pub fn stream_of(bytes: impl Into<Bytes>) -> ByteStream {
     futures::stream::iter([Ok(bytes.into())]).boxed()
 }
 
-/// A small object whole, such as a manifest: at most `bytes_max`. Its digest is checked.
+/// Reads a whole object of at most `bytes_max` bytes, such as a manifest, and verifies its digest.
 pub async fn read_small(store: &dyn ContentStore, digest: Digest, bytes_max: u64) -> Result<Bytes> {
     let stored = store.stat(digest).await?.ok_or(StoreError::NotFound(digest))?;
     if stored.size > bytes_max {
@@ -283,24 +287,25 @@ pub async fn read_small(store: &dyn ContentStore, digest: Digest, bytes_max: u64
     }
     let found = Digest::of(&whole);
     if found != digest {
-        // The next read then finds another copy.
+        // Quarantine the damaged copy, so that the next read finds another one.
         store.scrub(digest).await?;
         return Err(StoreError::Mismatch { expected: digest, found, size: whole.len() as u64 });
     }
     Ok(whole.freeze())
 }
 
-/// Whether an object that was stored is gone, damaged, or on no server that answers, so that one
-/// that can be made anew should be. Otherwise it is leased: see [`ContentStore::lease`].
+/// Whether a stored object is now missing, damaged, or on no reachable server. The caller should
+/// then recreate the object if it can. An object that is not lost gets leased; see
+/// [`ContentStore::lease`].
 pub async fn is_lost(store: &dyn ContentStore, digest: Digest) -> Result<bool> {
-    // What is damaged is set aside, and cannot be leased.
+    // Scrubbing quarantines a damaged object, so leasing it then returns false.
     match store.scrub(digest).and_then(|_| store.lease(digest)).await {
         Err(StoreError::Unavailable { .. } | StoreError::HolderSilent(_)) => Ok(true),
         leased => Ok(!leased?),
     }
 }
 
-/// Makes one page of the pages of several listings.
+/// Merges the pages of several listings into one page.
 pub(super) fn first_of(mut objects: Vec<Stored>, limit: usize) -> Vec<Stored> {
     objects.sort_by_key(|stored| stored.digest);
     objects.dedup_by_key(|stored| stored.digest);

@@ -1,8 +1,10 @@
-//! The files of the embedded store, and atomic changes of them. Blocking; knows nothing of streams.
+//! The files of the embedded store, and atomic changes to them. Blocking.
 //!
-//! `objects/ab/cdef…` (an object; its modification time is when it was last put or leased),
-//! `partial/` (uploads), `deleted/<hex>` (tombstones, with the bytes), `corrupt/<hex>` (what
-//! scrubbing set aside; only people remove it), `scrub-cursor`.
+//! - `objects/ab/cdef…`: an object. Its modification time is when it was last put or leased.
+//! - `partial/`: unfinished uploads.
+//! - `deleted/<hex>`: a tombstone, which still holds the bytes of a deleted object.
+//! - `corrupt/<hex>`: an object that scrubbing quarantined. Only an operator removes it.
+//! - `scrub-cursor`: the progress of scrubbing.
 
 use std::{
     fs::{self, File},
@@ -26,8 +28,8 @@ use swell_model::{
     units::{ByteSize, Millis},
 };
 
-/// Prefix of files in `partial/` that do not outlive their process: those of `put`, and expired
-/// tombstones. No upload can have such a name.
+/// Prefix of the files in `partial/` that are removed at the next start: temporary files of `put`,
+/// and expired tombstones. No upload name can have this prefix.
 const PUT_PREFIX: &str = ".put-";
 
 pub(super) struct Layout {
@@ -35,14 +37,15 @@ pub(super) struct Layout {
     options: EmbeddedOptions,
     /// When the store was opened, by the wall clock and by the monotonic one.
     opened: (SystemTime, Instant),
-    /// Held while an object appears or disappears, so that a lease and a deletion see each other.
-    /// Never over a long operation.
+    /// This lock is held while an object is added or removed, which serializes leases and
+    /// deletions. It is never held during a long operation.
     count: Mutex<Count>,
-    /// Number of damaged objects that were set aside since the store was opened.
+    /// Number of damaged objects quarantined since the store was opened.
     damaged: AtomicU64,
 }
 
-/// How often a shard that keeps changing is counted anew before nothing may change it meanwhile.
+/// Attempts to count a shard without the lock. If the shard changes during each of them, it is
+/// counted with the lock held.
 const COUNTS_MAX: usize = 3;
 
 /// Reads of an object that must all fail with `EIO` before it counts as damaged.
@@ -84,7 +87,7 @@ struct Hashed {
     inode: u64,
 }
 
-/// The digest of a file that the disk fails to read is the default one.
+/// Hashes a file. If the disk cannot read the file, the result has the default digest.
 fn hash_file(
     path: &Path,
     read: impl Fn(File) -> io::Result<(Digest, u64)>,
@@ -155,21 +158,21 @@ impl Layout {
         &self.dir
     }
 
-    /// A number that changes whenever objects may have been lost: with each start, and with each
-    /// damaged one.
+    /// A number that changes whenever objects may have been lost: at each start, and each time a
+    /// damaged object is found.
     pub(super) fn incarnation(&self) -> u64 {
         let opened = self.opened.0.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         (opened.as_nanos() as u64).wrapping_add(self.damaged.load(Ordering::Relaxed))
     }
 
-    /// Now, by the wall clock as it stood when the store was opened: a jump of that clock makes
-    /// nothing old at once.
+    /// The current time, computed as the wall time at opening plus the monotonic time since. A jump
+    /// of the wall clock therefore does not suddenly age the objects.
     fn now(&self) -> SystemTime {
         let (wall, monotonic) = self.opened;
         wall + monotonic.elapsed()
     }
 
-    /// Time since a file was last changed; zero where that lies ahead.
+    /// Time since a file was last modified, or zero if that time is in the future.
     fn age(&self, metadata: &fs::Metadata) -> Duration {
         metadata
             .modified()
@@ -183,7 +186,7 @@ impl Layout {
     }
 
     fn count(&self) -> MutexGuard<'_, Count> {
-        // The figures are consistent at all times, so a panic elsewhere does no harm.
+        // The counts are always consistent, so a poisoned lock is safe to use.
         self.count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -212,15 +215,15 @@ impl Layout {
             .map(|metadata| Stored { digest, size: metadata.len() }))
     }
 
-    /// Makes the synced file `partial`, whose digest was checked, an object. Replaces one that is
-    /// there: should that have rotted, it is healed.
+    /// Publishes the file `partial` as an object. The file must be synced and its digest verified.
+    /// An existing object is replaced, which repairs it if it was corrupt.
     pub(super) fn publish(&self, partial: &Path, digest: Digest, size: u64) -> Result<Stored> {
         self.appear(partial, digest, size)?;
         sync_folder(&self.shard(digest.0[0]))?;
         Ok(Stored { digest, size })
     }
 
-    /// The same without syncing: the object may be gone after a power failure.
+    /// Publishes `partial` without syncing, so the object may be lost in a power failure.
     pub(super) fn appear(&self, partial: &Path, digest: Digest, size: u64) -> Result<()> {
         let object = self.object(digest);
         self.touch(partial).map_err(io_error("set the time of", partial))?;
@@ -254,13 +257,14 @@ impl Layout {
         Ok(revived)
     }
 
-    /// Answers as [`Layout::delete`] would, and deletes nothing.
+    /// Returns what [`Layout::delete`] would return, without deleting anything.
     pub(super) fn may_delete(&self, digest: Digest, unused_for: Millis) -> Result<bool> {
         let Some(metadata) = metadata_if_there(&self.object(digest))? else { return Ok(false) };
         self.options.check_unused(digest, self.age(&metadata), unused_for).map(|()| true)
     }
 
-    /// Removes an object for good, leased or not, by way of the unused path `aside`.
+    /// Removes an object permanently, even if it is leased. The file is first renamed to the unused
+    /// path `aside`.
     pub(super) fn discard(&self, digest: Digest, aside: &Path) -> Result<()> {
         let object = self.object(digest);
         {
@@ -346,7 +350,7 @@ impl Layout {
         self.scrub_by(digest, hash::of)
     }
 
-    /// `read` returns the digest and the size of a file.
+    /// Scrubs an object, using `read` to compute the digest and size of its file.
     fn scrub_by(
         &self,
         digest: Digest,
@@ -357,8 +361,8 @@ impl Layout {
             return Ok(Scrubbed::Missing);
         };
         if found == Digest::default() {
-            // A disk that fails as a whole says nothing of one object, and may come back with all
-            // of them.
+            // If the whole disk is failing, a read error says nothing about this object. The disk
+            // may recover with all objects intact.
             self.check_writable()?;
         } else if found == digest {
             return Ok(Scrubbed::Intact);
@@ -368,7 +372,7 @@ impl Layout {
             let mut count = self.count();
             match metadata_if_there(&object)? {
                 None => return Ok(Scrubbed::Missing),
-                // A good copy replaced it meanwhile.
+                // A good copy has replaced the damaged file in the meantime.
                 Some(now) if now.ino() != inode => return Ok(Scrubbed::Intact),
                 Some(_) => fs::rename(&object, &aside).map_err(io_error("set aside", &object))?,
             }
@@ -412,16 +416,16 @@ impl Layout {
         Ok(metadata.is_some_and(|metadata| self.age(&metadata) >= kept.as_duration()))
     }
 
-    /// Puts a tombstone where no lease finds it, and returns that place. None where it was restored
-    /// or made anew since it was listed. Removing the file is left to the caller: that takes as
-    /// long as it is large, and nobody should wait for the lock meanwhile.
+    /// Moves an expired tombstone to where no lease can restore it, and returns the new path.
+    /// Returns `None` if the tombstone was restored or recreated since it was listed. The caller
+    /// removes the file, because removing a large file is slow and must not hold the lock.
     fn take_expired(&self, tombstone: &Path, kept: Millis) -> Result<Option<PathBuf>> {
         let _count = self.count();
         if !self.is_expired(tombstone, kept)? {
             return Ok(None);
         }
         let name = tombstone.file_name().unwrap_or_default().to_string_lossy();
-        // Should this process be killed now, the next one removes it there.
+        // If this process is killed now, the next one removes the file at startup.
         let taken = self.upload(&format!("{PUT_PREFIX}{name}"));
         fs::rename(tombstone, &taken).map_err(io_error("set aside", tombstone))?;
         Ok(Some(taken))
@@ -478,7 +482,7 @@ mod tests {
             if has_failed.replace(true) { hash::of(file) } else { Err(bad_sector.into()) }
         };
         assert_eq!(layout.scrub_by(digest, once).unwrap(), Scrubbed::Intact);
-        // Nothing can be written.
+        // Make every write fail.
         fs::remove_dir(dir.path().join("partial")).unwrap();
         assert!(layout.scrub_by(digest, |_| Err(bad_sector.into())).is_err());
         assert!(layout.stat(digest).unwrap().is_some());
@@ -519,7 +523,7 @@ mod tests {
 
         assert!(layout.delete(digest, Millis(0)).unwrap());
         let taken = layout.take_expired(&tombstone, Millis(0)).unwrap().unwrap();
-        // Others go on before it is removed.
+        // Other operations proceed before the file is removed.
         assert!(!layout.lease(digest).unwrap() && taken.exists());
         drop(Layout::open(dir.path(), options).unwrap());
         assert!(!taken.exists(), "a killed process leaves it to the next one");

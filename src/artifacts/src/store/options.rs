@@ -1,4 +1,4 @@
-//! The times and water marks of the embedded store.
+//! The timeouts, retention periods and water marks of the embedded store.
 
 use std::time::Duration;
 
@@ -11,27 +11,28 @@ use swell_model::{
     units::{ByteSize, Millis},
 };
 
-/// The table `[content]` of a server's file. The water marks are those of [`EmbeddedOptions`].
+/// The `[content]` table in a server's configuration file. See [`EmbeddedOptions`] for the water
+/// marks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContentSettings {
     pub low_water: Option<ByteSize>,
     pub high_water: Option<ByteSize>,
-    /// The bucket that takes the place of the servers' disks.
+    /// A bucket that stores the content instead of the servers' disks.
     pub s3: Option<S3Settings>,
 }
 
 /// Options of an embedded store. The defaults are meant for production.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EmbeddedOptions {
-    /// Time after being put or leased during which an object is not deleted: longer than a build
-    /// takes from finding it to naming it in state.
+    /// How long an object is protected from deletion after it is put or leased. This must exceed
+    /// the time between a build finding an object and the cluster's state referring to it.
     pub lease: Millis,
     /// Time during which a deleted object can be restored.
     pub tombstone: Millis,
     /// Time after which an idle upload is removed.
     pub upload: Millis,
-    /// Time that a sender may be silent.
+    /// Idle timeout for a sender.
     pub stall: Millis,
     /// Free space below which the oldest artifacts are deleted. By default a fifth of the disk, at
     /// most 16 GiB.
@@ -41,8 +42,8 @@ pub struct EmbeddedOptions {
 }
 
 impl EmbeddedOptions {
-    /// Refuses to delete an object that was put or leased `age` ago, if that is within its lease or
-    /// `unused_for`.
+    /// Fails if an object that was put or leased `age` ago must not be deleted yet, because `age`
+    /// is shorter than the lease or than `unused_for`.
     pub(super) fn check_unused(
         &self,
         digest: Digest,

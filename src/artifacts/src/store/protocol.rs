@@ -1,5 +1,5 @@
-//! The requests with which a server uses the disks of the others, and their answers. Knows nothing
-//! of where copies belong.
+//! The requests with which a server uses the other servers' disks, and their handlers. The
+//! placement of replicas is decided elsewhere.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -30,7 +30,8 @@ pub(super) const LIST: Request<(Option<Digest>, usize), Vec<Stored>> =
     Method::new("content/list", Channel::Bulk).timeout(LISTING_TIMEOUT).bytes_max(2 << 20);
 pub(super) const SCRUB: Request<Digest, Scrubbed> =
     Method::new("content/scrub", Channel::Bulk).timeout(Duration::from_secs(600));
-/// Has the other server fetch a copy from the one that asks, which bounds the time by the size.
+/// Asks the other server to fetch a copy from the caller. The caller applies a shorter timeout that
+/// depends on the object's size.
 const COPY: Request<Stored, ()> =
     Method::new("content/copy", Channel::Bulk).timeout(Duration::from_secs(24 * 3600));
 const READ: Request<Part, ()> = Method::new("content/read", Channel::Bulk);
@@ -40,11 +41,11 @@ const READ: Request<Part, ()> = Method::new("content/read", Channel::Bulk);
 pub(super) struct Deletion {
     pub digest: Digest,
     pub unused_for: Millis,
-    /// Whether it only asks what would happen.
+    /// Whether this is a dry run, which only reports the outcome.
     pub is_trial: bool,
 }
 
-/// The outcome of a deletion. The greatest of all servers' is that of the cluster.
+/// The outcome of a deletion. The outcome for the cluster is the maximum of the servers' outcomes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Deleted {
     Missing,
@@ -52,7 +53,7 @@ pub(super) enum Deleted {
     Leased { left: Millis },
 }
 
-/// Bytes of an object, or of an unfinished upload of it.
+/// A byte range of an object, or of an unfinished upload of that object.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Part {
     pub digest: Digest,
@@ -82,7 +83,8 @@ pub(super) async fn read_from(peers: &Peers, server: u64, part: Part) -> Result<
     }
 }
 
-/// Waits until `server` has an object of this server on its disk, checked and leased.
+/// Copies an object from this server to `server`. Returns once `server` has verified, stored and
+/// leased it.
 pub(super) async fn copy_to(peers: &Peers, server: u64, stored: Stored) -> Result<(), String> {
     let within = Duration::from_secs(30 + (stored.size >> 20));
     let copied = tokio::time::timeout(within, ask(peers, server, &COPY, &stored)).await;
@@ -107,7 +109,7 @@ pub(super) async fn delete_here(
     }
 }
 
-/// Lets other servers read from this disk, and so continue its uploads.
+/// Lets other servers read from this disk, which also lets them resume uploads that began here.
 pub(super) fn answer_reads(peers: &Peers, disk: &Embedded) {
     answer(peers, disk, &UPLOAD_OFFSET, |disk, _, name| async move {
         disk.upload_offset(upload_id(&name)?).await
@@ -139,7 +141,8 @@ pub(super) fn answer_copies(peers: &Peers, disk: &Embedded) {
     answer(peers, disk, &COPY, move |disk, source, Stored { digest, size }| {
         let (sources, turns) = (sources.clone(), Arc::clone(&turns));
         async move {
-            // Each holder offers its copy; the bytes travel once.
+            // Several holders may offer the same object. Taking turns ensures that it is
+            // transferred only once.
             let _turn = turns.take(digest).await;
             let is_intact = matches!(disk.scrub(digest).await, Ok(Scrubbed::Intact));
             if is_intact && disk.lease(digest).await? {

@@ -1,5 +1,5 @@
-//! A few threads of their own for reading objects, so that a fleet that fetches keeps nobody else's
-//! disk work waiting, however slow the disk is. Knows nothing of objects.
+//! A small dedicated thread pool for reading objects. Downloads by a whole fleet then cannot delay
+//! other disk work, however slow the disk is.
 
 use std::{
     io,
@@ -13,18 +13,19 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::{Result, StoreError};
 
-/// Reads at once: enough to keep a disk's queue filled.
+/// Number of concurrent reads. It is enough to keep a disk's queue full.
 const THREADS: usize = 8;
 
-/// Reads that wait for a thread; further ones wait to be queued.
+/// Maximum number of queued reads. Further reads wait to enter the queue.
 const QUEUED_MAX: usize = 1024;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The threads, which end when it is dropped.
+/// The thread pool. Its threads exit when it is dropped.
 pub(super) struct ReadThreads {
     jobs: mpsc::SyncSender<Job>,
-    /// Places in the queue and on the threads: whoever has one never waits to send.
+    /// One permit for each queue slot and each thread. The holder of a permit never blocks when it
+    /// sends a job.
     places: Arc<Semaphore>,
 }
 
@@ -43,10 +44,10 @@ impl ReadThreads {
         Ok(Self { jobs, places: Arc::new(Semaphore::new(QUEUED_MAX)) })
     }
 
-    /// Runs `read` on one of the threads and waits for it.
+    /// Runs `read` on one of the threads and waits for the result.
     ///
     /// # Errors
-    /// Those of `read`; and an error where it panicked.
+    /// When `read` fails or panics.
     pub async fn run<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T> + Send + 'static,
@@ -65,7 +66,7 @@ impl ReadThreads {
         let job = Box::new(move || {
             let result = read();
             drop(place);
-            // Nobody waits for it where the client is gone.
+            // Sending fails if the client has gone away, which is harmless.
             drop(answer.send(result));
         });
         self.jobs.try_send(job).map_err(|_| failed("the threads that read objects have ended"))?;

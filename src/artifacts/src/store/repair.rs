@@ -1,6 +1,9 @@
-//! Makes missing copies. Each server compares its own objects with the other disks and offers what
-//! they lack, so the debt is in no record that could be lost. Never deletes because another server
-//! did: garbage that returns goes with the next sweep.
+//! Creates missing replicas. Each server compares its own objects with the other servers' disks and
+//! offers the objects that they lack. Repair therefore needs no record of missing replicas, which
+//! could be lost.
+//!
+//! A server never deletes an object just because another server did. If repair brings garbage back,
+//! the next sweep deletes it again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,25 +24,27 @@ use super::{
 };
 use swell_model::{content::Placement, digest::Digest};
 
-/// Objects that are compared at once, and that may wait to be compared.
+/// Number of objects compared in one batch. It also limits the new objects that wait to be
+/// compared.
 const PAGE: usize = 5000;
-/// Objects that are copied at once.
+/// Number of objects that are copied concurrently.
 const COPIED_AT_ONCE: usize = 4;
-/// Interval of comparing all objects while there is no debt and no server changes.
+/// Interval between full passes while no replica is missing and no server changes.
 const PASS_EVERY: Duration = Duration::from_secs(3600);
-/// Least pause between passes while there is debt.
+/// Minimum pause between passes while replicas are missing.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// A pause is so many times as long as counting took, so that a larger store costs no larger share
-/// of the time.
+/// The pause between passes is this multiple of the time that counting took. A larger store then
+/// spends no larger share of its time on counting.
 const PAUSE_FACTOR: u32 = 50;
 
-/// The repair of this server's objects.
+/// Repairs the replicas of the objects on this server's disk.
 pub(super) struct Repair {
     servers: Arc<Servers>,
-    /// Sizes of new objects that may lack a copy. When it is full, all objects are compared.
+    /// New objects that may be missing a replica, with their sizes. If this map fills up, a full
+    /// pass follows.
     noted: Mutex<BTreeMap<Digest, u64>>,
-    /// Whether new objects were left over since the last pass began, which may not have counted
-    /// them.
+    /// Whether some new objects were left unrepaired since the last pass began. That pass may not
+    /// have counted them.
     needs_pass: AtomicBool,
 }
 
@@ -54,7 +59,7 @@ impl Repair {
         Self { servers, noted: Mutex::default(), needs_pass: AtomicBool::new(false) }
     }
 
-    /// Has the copies of an object checked soon.
+    /// Schedules a check of an object's replicas.
     pub fn note(&self, stored: Stored) {
         let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
         if noted.len() < PAGE {
@@ -62,7 +67,7 @@ impl Repair {
         }
     }
 
-    /// New objects do not wait for a pass, which may take hours.
+    /// Repairs new objects concurrently with the full passes, because a pass may take hours.
     pub async fn run(&self) -> Infallible {
         tokio::select! {
             never = self.repair_noted() => never,
@@ -115,8 +120,8 @@ impl Repair {
         }
     }
 
-    /// Compares and repairs all objects. Counts first, so that people see how much is to do.
-    /// Returns the time that counting took.
+    /// Compares and repairs all objects. Counts the missing replicas first, so that operators can
+    /// see how much work is left. Returns the time that counting took.
     async fn pass(&self) -> Result<Duration> {
         let mut after = None;
         let (has_work, counted_in) = self.count().await?;
@@ -144,8 +149,8 @@ impl Repair {
         Ok(after.map(|_| page))
     }
 
-    /// Publishes the backlog. Returns whether anything can be done now, and the time that listing
-    /// this disk took.
+    /// Counts and publishes the backlog. Returns whether any repair is possible now, and the time
+    /// that listing this disk took.
     async fn count(&self) -> Result<(bool, Duration)> {
         let topology = self.servers.topology();
         let (placement, id) = (&topology.placement, self.servers.peers.id());
@@ -189,7 +194,8 @@ impl Repair {
     async fn repair(&self, objects: Vec<Stored>) -> (u64, u64) {
         let (mut repaired, mut left, mut failure) = (0, 0, None);
         let settle = |mut copies: Copies| async move {
-            // Anew for each, so that a server that dies is not tried for a whole page.
+            // Get a fresh placement for each object, so that a server that dies is not tried for
+            // the rest of the page.
             let placement = self.servers.placement();
             let before = placement.missing(&copies.holders);
             let settled = self.settle(&placement, &mut copies).await;
@@ -209,7 +215,7 @@ impl Repair {
         (repaired, left)
     }
 
-    /// Makes the missing copies of an object, or drops this server's if there are too many.
+    /// Creates the missing replicas of an object, or deletes this server's copy if it is surplus.
     async fn settle(&self, placement: &Placement, copies: &mut Copies) -> Result<(), String> {
         let digest = copies.stored.digest;
         if placement.is_surplus(digest, &copies.holders, self.servers.peers.id()) {

@@ -1,6 +1,6 @@
-//! The content store over the disks of all servers. It asks them at once and goes on with the first
-//! answers that suffice, so that a silent server delays nobody. Where copies belong is the model's
-//! to say.
+//! The content store replicated over the disks of all servers. It asks the servers concurrently and
+//! proceeds as soon as enough have answered, so an unresponsive server causes no delay. The model
+//! crate decides where replicas belong.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,11 +24,11 @@ use super::{
 use swell_model::{content::COPIES, digest::Digest, units::Millis};
 use swell_peers::Peers;
 
-/// Uploads and leases whose last requests go on after the answer. Beyond it they are dropped, and
-/// repair makes the copies.
+/// Maximum number of uploads and leases whose remaining requests continue in the background after
+/// the call returns. Beyond this limit the requests are dropped, and repair creates the replicas.
 const TRAILING_MAX: usize = 64;
-/// Reads from other servers at once: half of the streams of a connection, so that slow readers
-/// never keep copies from being made.
+/// Maximum concurrent reads from other servers. This is half of a connection's streams, so slow
+/// readers never block replication.
 const REMOTE_READS_MAX: usize = 256;
 
 /// Three copies of each object on the servers' disks. Cheap to clone.
@@ -41,7 +41,8 @@ pub struct Replicated {
 }
 
 impl Replicated {
-    /// Offers `disk` to the other servers. [`Self::maintain`] must run beside it.
+    /// Creates the store and offers `disk` to the other servers. The caller must also run
+    /// [`Self::maintain`].
     pub fn new(disk: Embedded, peers: Peers, voters: Voters) -> Self {
         protocol::answer_copies(&peers, &disk);
         let servers = Servers::new(disk, peers, voters, "disks".to_owned());
@@ -55,7 +56,8 @@ impl Replicated {
         }
     }
 
-    /// Watches the other servers, repairs, purges and looks for damage, until it is dropped.
+    /// Watches the other servers, and repairs, purges and scrubs the store. Runs until it is
+    /// dropped.
     pub async fn maintain(self) -> Infallible {
         tokio::select! {
             never = self.servers.watch() => never,
@@ -104,7 +106,7 @@ impl Replicated {
         Ok(stored)
     }
 
-    /// Lets requests go on for which nobody waits.
+    /// Lets the remaining requests finish in the background.
     fn trail<A: Send + 'static>(&self, mut answers: Answers<A>) {
         if !answers.is_empty()
             && let Ok(place) = Arc::clone(&self.trailing).try_acquire_owned()
@@ -116,8 +118,8 @@ impl Replicated {
         }
     }
 
-    /// Fails if a voter is among the servers that failed to answer: it may have the only copy of an
-    /// object that nobody else has.
+    /// Checks that an object that was not found is really absent. Fails if a voter did not answer,
+    /// because that voter may have the only copy.
     fn check_absent(&self, failures: Vec<(u64, String)>) -> Result<()> {
         let voters = (self.servers.voters)();
         match failures.into_iter().find(|(server, _)| voters.contains(server)) {
@@ -165,7 +167,8 @@ impl Replicated {
         })))
     }
 
-    /// Fails if so many voters are silent that they may be all who know of a lease.
+    /// Deletes the object on every reachable server. Fails if a quorum of voters does not answer,
+    /// because those voters may be the only ones that know of a lease.
     async fn delete_everywhere(&self, deletion: Deletion) -> Result<Deleted> {
         let mut outcome = protocol::delete_here(self.servers.disk.clone(), deletion).await?;
         let mut silent = BTreeSet::from_iter(self.servers.peers.others());
@@ -262,7 +265,7 @@ impl ContentStore for Replicated {
                     None if holders.is_empty() => {
                         return self.check_absent(failures).map(|()| false);
                     }
-                    // Each disk guards its own copy, so one is enough to keep the object.
+                    // Each disk protects its own copy, so one lease is enough to keep the object.
                     None => break,
                 }
             }
@@ -285,7 +288,8 @@ impl ContentStore for Replicated {
                     .delete_everywhere(Deletion { digest, unused_for, is_trial: false })
                     .await?;
                 if matches!(outcome, Deleted::Leased { .. }) {
-                    // It was leased in between. This restores the copies that went.
+                    // The object was leased after the dry run. Leasing it again restores the
+                    // deleted copies.
                     self.lease(digest).await?;
                 }
             }
@@ -296,7 +300,7 @@ impl ContentStore for Replicated {
         })
     }
 
-    /// Leaves out the objects that only silent servers have.
+    /// Omits objects that exist only on unreachable servers.
     fn list(&self, after: Option<Digest>, limit: usize) -> BoxFuture<'_, Result<Vec<Stored>>> {
         Box::pin(async move {
             let mut objects = self.servers.disk.list(after, limit).await?;
@@ -310,7 +314,8 @@ impl ContentStore for Replicated {
         })
     }
 
-    /// Checks the copy that a read would get. The other servers replace one that is set aside.
+    /// Checks the copy that a read would get. If that copy is quarantined, the other servers
+    /// replace it.
     fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>> {
         Box::pin(async move {
             let here = self.servers.disk.scrub(digest).await?;

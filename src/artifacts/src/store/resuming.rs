@@ -1,4 +1,4 @@
-//! Reads a range over the network, and goes on where it broke off. Knows nothing of the source.
+//! Reads a range over the network, and resumes where it left off if the stream breaks.
 
 use std::{io, ops::Range, time::Duration};
 
@@ -6,10 +6,10 @@ use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 
 use super::{ByteStream, Result};
 
-/// Time that a source may be silent.
+/// Idle timeout for a source.
 const STALL: Duration = Duration::from_secs(20);
 
-/// Times that a source is opened again without a byte in between.
+/// Maximum number of consecutive reopens that deliver no bytes.
 const REOPENS_MAX: usize = 3;
 
 /// Returns exactly the bytes `range`, or an error. `open` is given the part that is still missing.
@@ -39,8 +39,8 @@ pub(super) async fn read_resuming(
                 reopens += 1;
                 source = open(range.clone()).await.map_err(io::Error::other)?;
             }
-            // A stream of HTTP that is dropped before its end is reset, and takes its connection
-            // along in HTTP/1.
+            // Read to the end. An HTTP stream that is dropped earlier is reset, which in HTTP/1
+            // also closes its connection.
             drop(tokio::time::timeout(STALL, source.next()).await);
             Ok(None)
         });

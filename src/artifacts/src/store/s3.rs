@@ -1,12 +1,13 @@
 //! The content store in an S3 bucket. An object is received and checked on this server's disk, then
 //! moved to the bucket.
 //!
-//! S3 changes no two keys at once. So a user writes the lease and then looks for the object, and a
-//! deletion moves the object aside and then looks at the lease again: one of them sees the other
-//! and restores it. The purge does so for a server that died in between.
+//! S3 cannot change two keys atomically, so a lease and a deletion can race. Leasing writes the
+//! lease and then looks for the object. Deleting moves the object to the deleted directory and then
+//! checks the lease again. At least one side sees the other and restores the object. If a server
+//! dies between the two steps, the purge restores the object.
 //!
-//! A cluster knows only its own content, so it deletes nothing while another one uses the prefix,
-//! such as one that was restored for a trial.
+//! A cluster knows only which content it needs itself. It therefore deletes nothing while another
+//! cluster uses the same prefix, such as a cluster that was restored to test a backup.
 
 use std::{collections::BTreeMap, convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
@@ -36,10 +37,10 @@ const CORRUPT: &str = "corrupt";
 /// An empty key for each cluster that uses the prefix, written with each purge.
 const CLUSTERS: &str = "clusters";
 
-/// Time after its last purge for which another cluster counts as using the prefix.
+/// How long after its last purge another cluster still counts as using the prefix.
 const SHARED_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// Interval of moving what was left on the disk.
+/// Interval at which objects left on the disk are moved to the bucket.
 const MOVE_EVERY: Duration = Duration::from_secs(30);
 const PAGE: usize = 1000;
 
@@ -53,12 +54,12 @@ pub struct S3Store {
 }
 
 impl S3Store {
-    /// Sends no request, so a server starts while the bucket is away. [`Self::maintain`] must run
-    /// beside it. `cluster` is the same for all servers of one generation of a cluster, and for no
-    /// others.
+    /// Creates the store without sending a request, so a server can start while the bucket is
+    /// unreachable. The caller must also run [`Self::maintain`]. `cluster` identifies one
+    /// generation of a cluster, and is the same on all of its servers.
     ///
     /// # Errors
-    /// When the settings or the file of credentials are wrong.
+    /// When the settings or the credentials file are invalid.
     pub fn new(
         settings: &S3Settings,
         cluster: Digest,
@@ -75,7 +76,8 @@ impl S3Store {
         })
     }
 
-    /// Watches the other servers, moves what is on the disk, and purges, until it is dropped.
+    /// Watches the other servers, moves objects from the disk to the bucket, and purges. Runs until
+    /// it is dropped.
     pub async fn maintain(self) -> Infallible {
         tokio::select! {
             never = self.servers.watch() => never,
@@ -89,9 +91,9 @@ impl S3Store {
         let mut backlog = self.servers.backlog.subscribe();
         loop {
             sleep(TICK).await;
-            // The level is known once a quorum uses this bucket. A server that alone was given it
-            // keeps its copies. One that is leaving no longer counts for that quorum, and must
-            // still hand over.
+            // The level is known once a quorum uses this bucket. Until then this server keeps its
+            // copies, because it may be the only one configured with the bucket. A leaving server
+            // no longer counts toward that quorum, but must still hand over.
             if (self.level().is_none() && !self.servers.is_leaving())
                 || self.servers.check_agreement().is_err()
             {
@@ -105,8 +107,9 @@ impl S3Store {
         }
     }
 
-    /// Moves the objects of failed uploads, of a restored backup, and from before the cluster had a
-    /// bucket. One that fails is left for the next call.
+    /// Moves all objects on this disk to the bucket. They come from failed uploads, from a restored
+    /// backup, or from before the cluster had a bucket. An object that cannot be moved is left for
+    /// the next call.
     async fn move_all(&self) -> Result<()> {
         let (disk, mut last_failed) = (&self.servers.disk, None);
         loop {
@@ -125,8 +128,8 @@ impl S3Store {
             for Stored { digest, .. } in page {
                 if let Err(error) = self.move_leftover(digest).await {
                     tracing::warn!(%digest, %error, "failed to move an object to the bucket");
-                    // What would fail for all objects ends the call: each attempt reads a whole
-                    // one.
+                    // Stop if the failure would affect every object, because each attempt reads a
+                    // whole object.
                     self.servers.check_agreement()?;
                     self.bucket.now().await?;
                     last_failed = Some(digest);
@@ -147,7 +150,7 @@ impl S3Store {
         let (disk, digest) = (&self.servers.disk, stored.digest);
         let _turn = self.turns.take(digest).await;
         self.bucket.touch(LEASES, digest).await?;
-        // Whoever had the turn before may have moved it.
+        // The task that had the previous turn may have moved the object already.
         if disk.stat(digest).await?.is_some() || self.bucket.head(OBJECTS, digest).await?.is_none()
         {
             self.bucket.write(OBJECTS, stored, Source::Disk(disk.clone())).await?;
@@ -165,8 +168,8 @@ impl S3Store {
         }
     }
 
-    /// Says that this cluster uses the prefix, removes deleted objects whose time is over, and
-    /// restores those that were leased while they were deleted.
+    /// Records that this cluster uses the prefix, and removes expired deleted objects. Restores
+    /// objects that were leased while they were being deleted.
     pub(super) async fn purge(&self) -> Result<()> {
         self.bucket.touch(CLUSTERS, self.cluster).await?;
         let (now, options, mut after) = (self.bucket.now().await?, self.servers.disk.options, None);
@@ -213,7 +216,7 @@ impl S3Store {
         Ok(self.bucket.head(folder, digest).await?.map(|head| Stored { digest, size: head.size }))
     }
 
-    /// Brings an object back if it was deleted. Returns whether it is there.
+    /// Restores an object if it was deleted. Returns whether the object now exists.
     async fn restore(&self, digest: Digest) -> Result<bool> {
         let _turn = self.turns.take(digest).await;
         if self.find(OBJECTS, digest).await?.is_some() {
@@ -293,7 +296,8 @@ impl ContentStore for S3Store {
             if self.move_leftover(digest).await? {
                 return Ok(true);
             }
-            // Nobody would remove the lease of an object that never was.
+            // Write no lease for an object that does not exist, because nothing would ever remove
+            // that lease.
             if self.stat(digest).await?.is_none() && self.find(DELETED, digest).await?.is_none() {
                 return Ok(false);
             }
@@ -331,7 +335,8 @@ impl ContentStore for S3Store {
 
     fn list(&self, after: Option<Digest>, limit: usize) -> BoxFuture<'_, Result<Vec<Stored>>> {
         Box::pin(async move {
-            // The disk first, so that an object that is moved meanwhile is in one of the two.
+            // List the disk first, so that an object that is moved meanwhile appears in at least
+            // one listing.
             let mut objects = self.servers.disk.list(after, limit).await?;
             let moved = self.bucket.list(OBJECTS, after, limit.min(LISTED_MAX)).await?;
             objects

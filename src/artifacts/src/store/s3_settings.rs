@@ -1,5 +1,4 @@
-//! The table `[content.s3]` of a server's file, and the client that it describes. Knows nothing of
-//! objects.
+//! The `[content.s3]` table in a server's configuration file, and the S3 client built from it.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -14,7 +13,7 @@ use aws_sdk_s3::{
 use serde::Deserialize;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for one request, which sends one part at most.
+/// Timeout for one request, which sends at most one part.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 const ATTEMPTS_MAX: u32 = 4;
 const RETRY_FIRST_AFTER: Duration = Duration::from_millis(100);
@@ -23,12 +22,12 @@ const RETRY_FIRST_AFTER: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct S3Settings {
-    /// URL of the server, unless it is Amazon's.
+    /// URL of the S3 server. Not needed for Amazon S3.
     pub endpoint: Option<String>,
-    /// By default `us-east-1`, which servers without regions expect.
+    /// The bucket's region. The default is `us-east-1`, which servers without regions expect.
     pub region: Option<String>,
     pub bucket: String,
-    /// Folder within the bucket, which belongs to this cluster alone.
+    /// Key prefix within the bucket. Only this cluster may use it.
     #[serde(default)]
     pub prefix: String,
     /// File with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`.
@@ -47,7 +46,7 @@ pub enum S3SettingsError {
 }
 
 impl S3Settings {
-    /// The address of the content, without a secret.
+    /// The address of the bucket and prefix. It contains no credentials.
     pub fn location(&self) -> String {
         format!(
             "{}/{}/{}",
@@ -57,7 +56,7 @@ impl S3Settings {
         )
     }
 
-    /// The beginning of all keys: empty, or ending in a slash.
+    /// The prefix of all keys. It is either empty or ends in a slash.
     pub(super) fn root(&self) -> String {
         self.prefix
             .split('/')
@@ -67,7 +66,7 @@ impl S3Settings {
     }
 
     fn check(&self) -> Result<(), S3SettingsError> {
-        // Keys then need no escaping as the source of a copy.
+        // With plain names, a key needs no escaping when it is the source of a copy.
         let is_plain = |name: &str| {
             !name.starts_with('.')
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
@@ -121,8 +120,8 @@ impl S3Settings {
             .behavior_version(BehaviorVersion::latest())
             .region(Region::new(self.region.clone().unwrap_or_else(|| "us-east-1".to_owned())))
             .credentials_provider(self.credentials()?)
-            // Other servers than Amazon's refuse the default checksums (aws-sdk-rust#1240). The
-            // signature covers each body's SHA-256.
+            // S3 servers other than Amazon's refuse the default checksums (aws-sdk-rust#1240). The
+            // signature already covers each body's SHA-256.
             .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
             .stalled_stream_protection(StalledStreamProtectionConfig::disabled())

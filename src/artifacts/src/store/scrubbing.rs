@@ -1,35 +1,38 @@
-//! Checks what is stored against its digests, a little at a time. Bytes rot on disks, and the
-//! artifact of an older release is read only when a rollback needs it.
+//! Verifies stored objects against their digests, a few at a time. Data on disks can rot, and the
+//! artifact of an older release is otherwise read only when a rollback needs it.
 
 use std::{convert::Infallible, time::Duration};
 
 use super::{ContentStore, Embedded, Level, Result, Totals};
 use swell_model::{digest::Digest, units::Millis};
 
-/// Interval of purges of what deletions left, and of checks.
+/// Interval between purges of deleted objects. Each purge is followed by a scrubbing step.
 pub(super) const PURGE_EVERY: Duration = Duration::from_secs(600);
 
-/// Interval of purges at a water mark. Space must show before the leader deletes more.
+/// Interval between purges while the disk is at a water mark. The freed space must become visible
+/// before the leader deletes more.
 const PURGE_FULL_EVERY: Duration = Duration::from_secs(10);
 
-/// Purges in which the whole store is checked, if the bounds below allow it: 30 days.
+/// Number of purges over which the whole store is scrubbed, if the bounds below allow it. This
+/// amounts to 30 days.
 const PURGES_PER_ROUND: u64 = 30 * 24 * 3600 / PURGE_EVERY.as_secs();
 
-/// Bounds of the bytes that are checked with each purge: 36 to 576 GiB a day.
+/// Bounds on the bytes scrubbed after each purge. They amount to 36 to 576 GiB a day.
 const SCRUBBED_BYTES_MIN: u64 = 256 << 20;
 const SCRUBBED_BYTES_MAX: u64 = 4 << 30;
 
-/// The file in the store's folder that names the object that was checked last. Empty between two
+/// The file in the store's directory that names the last object checked. It is empty between two
 /// rounds.
 const CURSOR_FILE: &str = "scrub-cursor";
 
 /// Objects that are listed at once.
 const PAGE: usize = 100;
 
-/// What checking an object costs at least, in bytes that could be read instead.
+/// The fixed cost of checking an object, expressed as the bytes that could be read in the same
+/// time.
 const OBJECT_BYTES_MIN: u64 = 64 << 10;
 
-/// Purges what deletions left on this server's disk, and looks for damage.
+/// Periodically purges deleted objects from this server's disk, and scrubs the stored ones.
 pub(super) async fn maintain(disk: &Embedded) -> Infallible {
     let mut cursor = load_cursor(disk).await;
     loop {
@@ -53,7 +56,7 @@ pub(super) fn bytes_per_purge(Totals { bytes, objects }: Totals) -> u64 {
         .clamp(SCRUBBED_BYTES_MIN, SCRUBBED_BYTES_MAX)
 }
 
-/// A file that is missing or damaged begins a new round.
+/// Reads the saved cursor. If its file is missing or damaged, a new round begins.
 pub(super) async fn load_cursor(disk: &Embedded) -> Option<Digest> {
     tokio::fs::read_to_string(disk.dir().join(CURSOR_FILE)).await.ok()?.parse().ok()
 }
@@ -71,9 +74,9 @@ pub(super) async fn advance(disk: &Embedded, cursor: Option<Digest>, bytes: u64)
     cursor
 }
 
-/// Checks the objects after `after`, in the order of their digests, until about `bytes` were read.
-/// Damaged ones are set aside, as [`ContentStore::scrub`] does. Returns the last one that was
-/// checked; `None` at the end of the store.
+/// Checks the objects after `after` in digest order, until about `bytes` have been read. Damaged
+/// objects are quarantined, as by [`ContentStore::scrub`]. Returns the last object checked, or
+/// `None` at the end of the store.
 ///
 /// # Errors
 /// When the store cannot be listed.
@@ -90,7 +93,7 @@ pub(super) async fn scrub_next(
         }
         for object in objects {
             if let Err(error) = store.scrub(object.digest).await {
-                // A bad sector must not keep the others unchecked.
+                // Continue, so that one bad sector does not leave the other objects unchecked.
                 tracing::error!(digest = %object.digest, %error, "failed to check content; see the server's disk");
             }
             after = Some(object.digest);

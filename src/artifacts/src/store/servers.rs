@@ -1,5 +1,5 @@
-//! The servers as a content store knows them: their reports, their unfinished uploads, and their
-//! leaving. The same for disks and buckets.
+//! The content store's view of the cluster's servers: their reports, their unfinished uploads, and
+//! the hand-over when one leaves. The replicated store and the S3 store both use it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,13 +23,14 @@ use swell_model::{
 };
 use swell_peers::{Channel, Method, Peers};
 
-/// Interval of asking the servers for their reports, and of looking for work.
+/// Interval at which the servers are polled for reports and pending work is checked.
 pub(super) const TICK: Duration = Duration::from_millis(500);
-/// Silence after which a server's copies are made again elsewhere: longer than a reboot.
+/// How long a server must be unreachable before its replicas are recreated elsewhere. This is
+/// longer than a reboot.
 const LOST_AFTER: Duration = Duration::from_secs(600);
 /// Time for which a server counts as leaving after it was last asked to hand over.
 const LEAVING_FOR: Duration = Duration::from_secs(600);
-/// Time for which one request waits for the hand-over.
+/// How long one request waits for the hand-over to finish.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(5);
 
 const REPORT: Request<(), Report> =
@@ -40,7 +41,7 @@ const HAND_OVER: Request<(), ()> =
 /// Returns the ids of the servers that vote, as this server knows them now.
 pub type Voters = Box<dyn Fn() -> BTreeSet<u64> + Send + Sync>;
 
-/// Answers of servers, in the order in which they come.
+/// Responses from servers, in order of arrival.
 pub(super) type Answers<A> = FuturesUnordered<BoxFuture<'static, (u64, Result<A, String>)>>;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -49,13 +50,13 @@ struct Report {
     incarnation: u64,
 }
 
-/// The last attempt to get a server's report.
+/// The outcome of the last attempt to get a server's report.
 enum Contact {
     Answered(Report),
     SilentSince(Instant),
 }
 
-/// The state of the servers that a count of the debt holds for.
+/// The state of the servers for which a count of missing replicas is valid.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Topology {
     pub placement: Placement,
@@ -67,12 +68,14 @@ pub(super) struct Topology {
 /// The work that is left for this server's disk.
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// The last count. [`Servers::debt`] says whether it still holds.
+    /// The result of the last count. [`Servers::missing_replicas`] decides whether it is still
+    /// valid.
     pub missing_replicas: Option<u64>,
-    /// The servers when that count began; `None` with a bucket, whose debt does not depend on them.
+    /// The state of the servers when the last count began. `None` with a bucket, where the count
+    /// does not depend on the servers.
     pub counted_for: Option<Topology>,
-    /// Objects that have no quorum without this server; `None` from when it is asked to hand over
-    /// until they are counted.
+    /// Number of objects that have no quorum without this server. `None` from the request to hand
+    /// over until they are counted.
     pub last_copies: Option<u64>,
     leaving_until: Option<Instant>,
 }
@@ -89,7 +92,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Begins to answer the other servers.
+    /// Creates this server's view, and starts answering requests from the other servers.
     pub fn new(disk: Embedded, peers: Peers, voters: Voters, store: String) -> Arc<Self> {
         protocol::answer_reads(&peers, &disk);
         let servers = Arc::new(Self {
@@ -126,7 +129,7 @@ impl Servers {
         })
     }
 
-    /// Keeps the reports fresh.
+    /// Polls all servers for their reports, until it is dropped.
     pub async fn watch(self: &Arc<Self>) -> Infallible {
         loop {
             let (id, others) = (self.peers.id(), self.peers.others());
@@ -174,15 +177,15 @@ impl Servers {
         servers.into_iter().map(ask_one).collect()
     }
 
-    /// The other servers, without those that were silent when they were last asked.
+    /// The other servers, except those that did not answer the last poll.
     pub fn answering(&self) -> Vec<u64> {
         let (mut others, contacts) = (self.peers.others(), self.contacts());
         others.retain(|server| !matches!(contacts.get(server), Some(Contact::SilentSince(_))));
         others
     }
 
-    /// The servers that keep copies. One that is leaving does not count itself, unless it is the
-    /// last voter.
+    /// The servers that keep replicas. If this server is leaving, it excludes itself unless it is
+    /// the last voter.
     pub fn placement(&self) -> Placement {
         self.placement_of(!self.is_leaving())
     }
@@ -221,9 +224,9 @@ impl Servers {
         Topology { placement: self.placement_of(!is_leaving), is_leaving, incarnations }
     }
 
-    /// As in [`Usage::debt`]. People take a server away on a zero, so that holds only for the
-    /// servers that it was counted for. Any other figure stays until the next count, so that a
-    /// server that comes and goes does not hide it.
+    /// The value for [`Usage::missing_replicas`]. Operators remove a server when they see zero, so
+    /// a zero is reported only while the servers are unchanged since the count. Any other number is
+    /// reported until the next count, so that a flapping server cannot hide it.
     pub fn missing_replicas(&self) -> Option<u64> {
         let topology = self.topology();
         let backlog = self.backlog.borrow();
@@ -241,8 +244,8 @@ impl Servers {
         Ok(Usage { missing_replicas: self.missing_replicas(), ..usage })
     }
 
-    /// Fails while half of the voters keep content elsewhere: they would not find what this server
-    /// stores.
+    /// Fails while at least half of the voters use a different store. Those voters would not find
+    /// the objects that this server stores.
     pub fn check_agreement(&self) -> Result<()> {
         let (voters, mut dissent) = ((self.voters)(), self.usage_by_server());
         dissent.retain(|server, content| voters.contains(server) && content.store != self.store);
@@ -258,7 +261,8 @@ impl Servers {
         }
     }
 
-    /// The most bytes that a server has of an upload, and that server.
+    /// Finds the server that has the most bytes of an upload. Returns the byte count and the
+    /// server's id.
     pub async fn longest_upload(&self, upload: &UploadId) -> Result<(u64, u64)> {
         let mut longest = (self.disk.upload_offset(upload.clone()).await?, self.peers.id());
         let mut answers = self.ask_each(self.answering(), &UPLOAD_OFFSET, upload.to_string());
@@ -268,7 +272,8 @@ impl Servers {
         Ok(longest)
     }
 
-    /// Finishes an upload on this disk, with its beginning from the server that has it.
+    /// Finishes an upload on this disk. If the upload began on another server, fetches the first
+    /// `offset` bytes from there.
     pub async fn receive(
         &self,
         upload: UploadId,

@@ -1,5 +1,5 @@
-//! The embedded store as its users see it: what was acknowledged is there, nothing half-written
-//! ever is.
+//! Tests of the embedded store through its interface. Acknowledged objects are present, and partly
+//! written ones are never visible.
 
 mod contract;
 mod replicated;
@@ -29,7 +29,7 @@ async fn store(dir: &Path) -> Embedded {
     Embedded::open(dir, EmbeddedOptions::default()).await.unwrap()
 }
 
-/// Objects may be deleted at once.
+/// A store without leases, whose objects can be deleted immediately.
 async fn unleased(dir: &Path) -> Embedded {
     Embedded::open(dir, EmbeddedOptions { lease: Millis(0), ..EmbeddedOptions::default() })
         .await
@@ -54,7 +54,7 @@ fn files_in(dir: &Path) -> usize {
     fs::read_dir(dir).unwrap().count()
 }
 
-/// What the store holds, once it is counted.
+/// Waits until the store is counted, and returns its totals.
 async fn totals(store: &dyn ContentStore) -> (u64, u64) {
     let counted = async {
         loop {
@@ -109,7 +109,7 @@ async fn incomplete_object_is_never_visible() {
     assert!(matches!(broken, StoreError::Incoming(_)));
     assert_eq!(store.list(None, 10).await.unwrap(), []);
     assert_eq!(totals(&store).await, (0, 0));
-    // Removing them happens aside; a restart has it done in any case.
+    // Partial files are removed in the background. A restart guarantees that they are gone.
     drop(store);
     self::store(dir.path()).await;
     assert_eq!(files_in(&dir.path().join("partial")), 0);
@@ -159,7 +159,8 @@ async fn leftovers_of_a_crash_are_removed() {
     assert_eq!(store.upload_offset("young".parse().unwrap()).await.unwrap(), 4);
     assert_eq!(store.upload_offset("old".parse().unwrap()).await.unwrap(), 0);
     assert_eq!(files_in(&partial), 1);
-    // Between the rename and the answer: the object is there, and putting it again is fine.
+    // Simulate a crash between the rename and the response. The object exists, and putting it again
+    // succeeds.
     fs::write(
         dir.path()
             .join("objects")
@@ -430,7 +431,7 @@ async fn full_disk_is_reported_and_leaves_nothing() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
-    /// Against a plain map: puts, deletions, leases and restarts in any order.
+    /// Compares the store with a plain map under puts, deletions, leases and restarts in any order.
     #[test]
     fn behaves_like_a_map(steps in prop::collection::vec((0u8..5, 0u8..6), 1..30)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

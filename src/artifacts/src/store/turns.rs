@@ -1,5 +1,5 @@
-//! Lets one task at a time transfer an object, so that the next finds the work done. Knows nothing
-//! of the transfer.
+//! A lock per object. Only one task transfers an object at a time, and the next task finds the work
+//! already done.
 
 use std::{
     collections::HashMap,
@@ -15,7 +15,7 @@ use swell_model::digest::Digest;
 pub(super) struct Turns(Mutex<HashMap<Digest, Weak<Semaphore>>>);
 
 impl Turns {
-    /// Waits for the turn, which lasts until the result is dropped.
+    /// Waits for the lock on `digest`. The lock is held until the result is dropped.
     pub async fn take(&self, digest: Digest) -> Option<OwnedSemaphorePermit> {
         let turn = {
             let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Writing a stream to a file in bounded batches, off the async threads. Knows nothing of objects.
+//! Writes a stream to a file in bounded batches, on blocking threads.
 
 use std::{
     collections::HashSet,
@@ -66,15 +66,15 @@ impl Drop for Claim {
     }
 }
 
-/// A file being written. It moves into the blocking work and back, so that what it holds lives as
-/// long as that work, even when the caller is gone.
+/// A file being written. Ownership moves into each blocking task and back. The sink's resources
+/// therefore live as long as that task, even if the caller is canceled.
 pub(super) struct Sink {
     file: File,
     path: PathBuf,
     hash: Sha256,
     size: u64,
     remove: bool,
-    /// Held by an upload that can be resumed.
+    /// The exclusive claim on the upload, if it is resumable.
     claim: Option<Claim>,
 }
 
@@ -90,8 +90,8 @@ impl Sink {
         Ok(Self { file, path, hash: Sha256::new(), size: 0, remove: true, claim: None })
     }
 
-    /// The first `offset` bytes of an upload, to be continued. The file stays, unless it is given
-    /// up.
+    /// Reopens an upload to continue after its first `offset` bytes. The file is kept unless
+    /// `give_up` is called.
     pub(super) fn resume(path: PathBuf, claim: Claim, offset: u64) -> Result<Self> {
         let opened =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path);
@@ -146,7 +146,7 @@ impl Sink {
         Digest(self.hash.clone().finalize().into())
     }
 
-    /// Keeps the file, which was renamed: there is nothing to remove.
+    /// Disables the removal on drop, after the file has been renamed.
     pub(super) fn keep(mut self) {
         self.remove = false;
     }
@@ -164,8 +164,7 @@ impl Drop for Sink {
                 tracing::warn!(%error, "failed to remove an unfinished upload, the next start will");
             }
         };
-        // Freeing the blocks of a large file takes a while; a caller that is gone drops this on an
-        // async thread.
+        // Removing a large file is slow, and a canceled caller drops the sink on an async thread.
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(remove)),
             Err(_) => remove(),
@@ -173,7 +172,8 @@ impl Drop for Sink {
     }
 }
 
-/// Writes all of `content` to `sink`. When the stream breaks, what was received before is written.
+/// Writes all of `content` to `sink`. If the stream breaks, the bytes received so far are still
+/// written.
 pub(super) async fn drain(mut sink: Sink, mut content: ByteStream, stall: Millis) -> Result<Sink> {
     let mut ended = None;
     while ended.is_none() {

@@ -1,5 +1,5 @@
-//! Creates entries on the disk, below one folder, without following or replacing anything. Must not
-//! judge names: they were checked.
+//! Creates entries on disk under one directory, without following links or replacing anything.
+//! Names are validated by the caller, and must not be validated here.
 
 use std::{
     fs::{self, File},
@@ -22,8 +22,8 @@ use super::{FileHeader, NO_FILE, NO_FOLDER, Place, Result, UnpackError, each_chu
 use crate::tree::{Root, as_path};
 use swell_system::disk_space;
 
-/// Up to this many files are synced one by one; more with one `syncfs`, which is then cheaper
-/// although it waits for others' data.
+/// Up to this many files are synced one by one. For more files, one `syncfs` is cheaper, although
+/// it also waits for other programs' data.
 pub(super) const SYNC_EACH_MAX: u64 = 512;
 
 /// The tree that is being made.
@@ -37,7 +37,7 @@ pub(super) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// Lays out in the empty folder `partial`; all of it may take `needed` bytes.
+    /// Starts a tree in the empty directory `partial`. The whole tree may need `needed` bytes.
     pub(super) fn open(partial: &'a Path, needed: u64) -> Result<Self> {
         let root = Root::open(partial).map_err(|source| UnpackError::Io {
             action: "open",
@@ -89,7 +89,8 @@ impl Place for Layout<'_> {
         let Ok((old_folder, old_name)) = self.root.parent(to) else {
             return Err(refused(path, NO_FILE));
         };
-        // A symbolic link that is safe where it stands would lead elsewhere from another depth.
+        // Allow hard links only to regular files. A symbolic link that is safe at its own depth
+        // could escape from another depth.
         let is_file = fstatat(old_folder.as_fd(), old_name, AtFlags::AT_SYMLINK_NOFOLLOW)
             .is_ok_and(|stat| stat.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFREG.bits());
         if !is_file {
@@ -104,14 +105,14 @@ impl Place for Layout<'_> {
 }
 
 impl Layout<'_> {
-    /// The folder that holds `path`: it must have come before.
+    /// Opens the parent directory of `path`, which must have appeared earlier in the archive.
     fn parent<'p>(
         &mut self,
         path: &'p [u8],
     ) -> Result<(std::sync::Arc<std::os::fd::OwnedFd>, &'p [u8])> {
         self.root.parent(path).map_err(|error| match error.raw_os_error().map(Errno::from_raw) {
             Some(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => refused(path, NO_FOLDER),
-            _ => self.io("open the folder of", path, error),
+            _ => self.io("open the directory of", path, error),
         })
     }
 
@@ -130,7 +131,7 @@ impl Layout<'_> {
         }
     }
 
-    /// Gives folders their modes and times, deepest first, and brings everything to the disk.
+    /// Sets the modes and times of the directories, deepest first, and syncs everything to disk.
     pub(super) fn finish(&mut self) -> Result<()> {
         self.folders.sort_unstable_by(|a, b| b.0.cmp(&a.0));
         let sync_all = self.files > SYNC_EACH_MAX;
@@ -158,8 +159,8 @@ impl Layout<'_> {
 }
 
 fn set_mtime(file: impl AsFd, secs: u64) -> io::Result<()> {
-    // Not every file system holds later times than 2106; a time beyond is a hostile one, and the
-    // last will do.
+    // Not every file system can store times after 2106. Only a hostile archive has such a time, so
+    // it is clamped.
     let time = TimeSpec::new(i64::from(u32::try_from(secs).unwrap_or(u32::MAX)), 0);
     Ok(futimens(file.as_fd(), &time, &time)?)
 }

@@ -13,7 +13,7 @@ enum Kind {
     Link,
 }
 
-/// Entries so far. The caller bounds their names.
+/// The entries seen so far. The caller limits the total length of their names.
 #[derive(Default)]
 pub(super) struct Seen(BTreeMap<Vec<u8>, Kind>);
 

@@ -1,4 +1,5 @@
-//! Hostile archives, made by hand: nothing of them may be left, inside or outside.
+//! Tests with handcrafted hostile archives. They must leave nothing behind, inside or outside the
+//! destination.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -18,7 +19,7 @@ const LIMITS: Limits = Limits {
     expected: None,
 };
 
-/// One entry, with whatever header: names are written as they are.
+/// One entry with an arbitrary header. Names are written without any checks.
 fn entry(kind: EntryType, path: &str, link: &str, mode: u32, content: &[u8]) -> Vec<u8> {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
@@ -56,7 +57,7 @@ fn archive(entries: &[Vec<u8>]) -> Vec<u8> {
     compressed(&[entries.concat(), vec![0; 1024]].concat())
 }
 
-/// A folder with something beside the place to unpack at.
+/// A temporary directory with other content next to the destination.
 fn place() -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("victim"), "untouched").unwrap();
@@ -76,7 +77,7 @@ fn refused(bytes: &[u8]) -> UnpackError {
     let (dir, dest) = place();
     let error = unpack(bytes, &dest, &LIMITS).unwrap_err();
     assert_untouched(dir.path());
-    // Whoever only looks into it is told the same.
+    // Inspecting the archive gives the same error.
     assert_eq!(inspect(bytes, &LIMITS).unwrap_err().to_string(), error.to_string());
     error
 }
@@ -128,7 +129,7 @@ fn link_that_leaves_the_root_is_refused() {
         let error = refused(&archive(&[file("ok"), folder("d/"), link("l", "ok"), hard]));
         assert!(matches!(error, UnpackError::Refused { .. }), "{target}: {error}");
     }
-    // Safe two folders down, a way out from the top.
+    // The link is safe two directories down, but escapes when it is hard-linked at the top.
     let moved = [
         folder("a/"),
         folder("a/b/"),
@@ -219,7 +220,7 @@ fn decompression_bomb_is_stopped() {
     let folders = (1..=45).map(|depth| folder(&format!("{}/", vec!["d"; depth].join("/"))));
     let names: Vec<_> = folders.chain((0..30).map(long)).collect();
     assert!(matches!(refused(&archive(&names)), UnpackError::TooManyNames(10_000)));
-    // A name of 64 MiB is not read into memory.
+    // A name of 4 MiB is not read into memory.
     let name = entry(EntryType::GNULongName, "././@LongLink", "", 0o644, &vec![b'n'; 4 << 20]);
     assert!(matches!(refused(&archive(&[name, file("f")])), UnpackError::Refused { .. }));
     for claimed in [9 << 20, 1 << 40, i64::MAX as u64, u64::MAX / 2] {
@@ -291,7 +292,7 @@ fn full_disk_is_reported_with_figures() {
     let large = archive(&[entry(EntryType::Regular, "large", "", 0o644, &testing::noise(3 << 20))]);
     let tar = zstd::decode_all(&large[..]).unwrap();
     let foreseen = Limits { expected: Some((Digest::of(&tar), tar.len() as u64)), ..LIMITS };
-    // Foreseen from the manifest, and met while writing.
+    // The lack of space is first predicted from the manifest, and then found only while writing.
     for limits in [foreseen, LIMITS] {
         let error = unpack(&large[..], &path.join("release"), &limits).unwrap_err();
         let UnpackError::NoSpace(error) = error else { panic!("{error}") };
@@ -312,7 +313,8 @@ fn sample() -> Vec<u8> {
     bytes
 }
 
-/// Whatever `bytes` are: either they are laid out, or nothing is left; nothing beside is touched.
+/// Asserts that `bytes` either unpack or leave nothing behind, and that nothing outside the
+/// destination is touched.
 fn harmless(bytes: &[u8]) {
     let (dir, dest) = place();
     let unpacked = unpack(bytes, &dest, &LIMITS);
@@ -354,7 +356,7 @@ proptest! {
         for (offset, which, byte) in changes {
             let at = headers[which % headers.len()];
             tar[at + offset] = byte;
-            // With a right checksum the damage reaches further.
+            // With a valid checksum, the damaged header reaches more of the code.
             let mut header = Header::from_byte_slice(&tar[at..at + 512]).clone();
             header.set_cksum();
             tar[at..at + 512].copy_from_slice(header.as_bytes());

@@ -18,7 +18,7 @@ use swell_model::rollout::RolloutState;
 pub struct PromoteArgs {
     /// Id of the rollout, such as r7
     pub id: String,
-    /// Go on although targets are not healthy
+    /// Continue even if targets are not healthy
     #[arg(long, requires = "why")]
     pub force: bool,
     /// Reason, recorded in the event log
@@ -109,7 +109,7 @@ pub async fn retry(context: &Context, args: RetryArgs) -> Result<Exit> {
 pub struct ApproveArgs {
     /// Id of the rollout, such as r7
     pub id: String,
-    /// Remark, recorded in the event log
+    /// Comment, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
 }
@@ -119,7 +119,7 @@ pub struct ApproveArgs {
 pub struct OverrideFreezeArgs {
     /// Id of the rollout, such as r7
     pub id: String,
-    /// The emergency, recorded in the event log
+    /// Description of the emergency, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: String,
 }
@@ -135,7 +135,8 @@ pub async fn override_freeze(context: &Context, args: OverrideFreezeArgs) -> Res
         .await
 }
 
-/// Takes one obstacle out of a waiting rollout's way, and says whether another is left.
+/// Sends an approval or a freeze override for a waiting rollout, and reports whether the rollout
+/// still waits for something else.
 async fn let_in(
     context: &Context,
     id: &str,
@@ -185,7 +186,7 @@ async fn done(
             format!("{}{waiting}\n", resource.sentence())
         }
     })?;
-    // A promotion past the last gate ends the rollout. An abort that ends one has done what was
-    // asked.
+    // Promoting past the last gate ends the rollout, so `promote` exits with the rollout's result.
+    // An abort that ends a rollout has succeeded, whatever the final state.
     Ok(resource.exit().filter(|_| action == "promote").unwrap_or(Exit::Done))
 }

@@ -29,13 +29,13 @@ use swell_model::{
 /// The shortest accepted prefix of a digest, in digits.
 const PREFIX_MIN: usize = 4;
 
-/// How many digests an ambiguous prefix is explained with.
+/// Number of matching digests that the error for an ambiguous prefix lists.
 const NAMED_MAX: usize = 2;
 
 /// Subcommands of `swell artifact`
 #[derive(Debug, clap::Subcommand)]
 pub enum ArtifactCommand {
-    /// Uploads an artifact built elsewhere and makes a release of it
+    /// Uploads an artifact that was built elsewhere, and creates a release from it
     Push(PushArgs),
     /// Lists the artifacts of a pipeline, newest first
     Ls(ListArgs),
@@ -62,12 +62,13 @@ pub enum ArtifactCommand {
 pub struct PushArgs {
     /// Name of the pipeline
     pub pipeline: String,
-    /// Folder to upload
+    /// Directory to upload
     pub dir: PathBuf,
-    /// Commit that the artifact was built from, in full
+    /// Full hash of the commit that the artifact was built from
     #[arg(long, value_name = "SHA")]
     pub commit: String,
-    /// Ref of the commit, such as refs/heads/main; a branch named in `auto` is deployed
+    /// Ref of the commit, such as refs/heads/main; a branch listed in `auto` is deployed
+    /// automatically
     #[arg(long = "ref", value_name = "REF")]
     pub git_ref: Option<String>,
     /// Pipeline file of that commit
@@ -94,7 +95,8 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
         ArtifactCommand::Key => provenance::key(context).await,
         ArtifactCommand::Verify(args) => provenance::verify(context, args).await,
         ArtifactCommand::Ls(args) => {
-            // The server lists them by digest, so all are read to find the newest.
+            // The server sorts artifacts by digest, so finding the newest requires reading all of
+            // them.
             let items = context
                 .client()?
                 .list_all(&["v1", "artifacts"], &[("pipeline", args.pipeline)])
@@ -159,7 +161,7 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
     }
 }
 
-/// The digest with the prefix `text`, which must be unique.
+/// Expands the prefix `text` to a full digest. Fails unless exactly one artifact matches.
 async fn whole_digest(client: &Client, text: &str) -> Result<String> {
     let bare = text.strip_prefix("sha256:").unwrap_or(text).to_ascii_lowercase();
     let whole = format!("sha256:{bare}");
@@ -213,7 +215,8 @@ async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit
     finish::started(context, client, ResourceKind::Build, build, &follow).await
 }
 
-/// The body of one try of an upload. It reads from the start, with its own file offset.
+/// Creates the request body for one try of an upload. Each body reads the file from the start, with
+/// its own offset.
 pub(super) fn body_of(file: &File) -> Result<reqwest::Body> {
     let again = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))?;
     Ok(reqwest::Body::wrap_stream(ReaderStream::with_capacity(
@@ -243,8 +246,9 @@ fn pipeline_file(path: &Path) -> Result<String> {
     }
 }
 
-/// The modification time of every file in the archive, in seconds since 1970: SOURCE_DATE_EPOCH,
-/// else the commit's if git knows it, else 0.
+/// The modification time of every file in the archive, in seconds since 1970. It is
+/// SOURCE_DATE_EPOCH if that is set, otherwise the commit's time if git knows the commit,
+/// otherwise 0.
 fn source_date(epoch: Option<String>, commit: &str) -> u64 {
     if let Some(time) = epoch.and_then(|text| text.parse().ok()) {
         return time;
@@ -261,8 +265,8 @@ fn source_date(epoch: Option<String>, commit: &str) -> u64 {
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-/// The upload, in an unnamed temporary file: the pipeline file, then the archive. Returns its size
-/// in bytes.
+/// Writes the upload to an unnamed temporary file: first the pipeline file, then the archive.
+/// Returns the file and its size in bytes.
 pub(super) fn packed(
     pack: fn(&Path, &mut dyn io::Write, u64) -> anyhow::Result<()>,
     dir: &Path,

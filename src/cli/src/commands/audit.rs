@@ -1,5 +1,5 @@
-//! `swell audit`: what people did and who was refused, as a table or for export, and the check of
-//! the hash chain.
+//! `swell audit`: lists or exports people's actions and refused requests, and verifies the hash
+//! chain of the event log.
 
 use serde_json::json;
 
@@ -24,8 +24,8 @@ use swell_model::{digest::Digest, event::EventSeq};
 pub struct AuditArgs {
     #[command(subcommand)]
     pub command: Option<AuditCommand>,
-    /// Subject of the entries, such as rollout/r7, or a kind, such as token/; separate several by
-    /// commas
+    /// List only entries about this subject, such as rollout/r7, or kind of subject, such as
+    /// token/; separate several with commas
     #[arg(long, short, value_name = "SUBJECT")]
     pub subject: Option<String>,
     /// Number of entries to list
@@ -42,9 +42,9 @@ pub enum AuditCommand {
         #[arg(long, value_name = "SEQ", default_value = "0.0")]
         after: EventSeq,
     },
-    /// Checks the hash chain of all events, and prints a checkpoint to keep elsewhere
+    /// Verifies the hash chain of all events, and prints a checkpoint to store outside the cluster
     Verify {
-        /// Checkpoint of an earlier run, through which the chain must still lead
+        /// Checkpoint printed by an earlier run; fail unless the chain still contains it
         #[arg(long, value_name = "SEQ@HASH", value_parser = checkpoint)]
         checkpoint: Option<(EventSeq, Digest)>,
     },
@@ -130,7 +130,8 @@ fn row(context: &Context, event: EventView) -> [String; 9] {
     ]
 }
 
-/// Follows the chain from the first event, through `earlier`, to the hash that state has.
+/// Verifies that the chain leads from the first event, through the checkpoint `earlier`, to the
+/// head hash in the server's state.
 async fn verify(
     context: &Context,
     client: &Client,
@@ -138,12 +139,12 @@ async fn verify(
 ) -> Result<()> {
     let broken = |detail: String| {
         Failure::new(Exit::Failed, "chain_broken", format!("the chain of events is broken: {detail}")).hint(
-            "events were changed or lost, or a backup was restored; keep the server's data folder, and compare with an export",
+            "events were changed or lost, or a backup was restored; keep the server's data directory, and compare with an export",
         )
     };
     if earlier.is_some() {
-        // `/v1/cluster` shows the server's state as it is, which may end before the checkpoint.
-        // This read makes it catch up.
+        // `/v1/cluster` answers from the server's local state, which may lag behind the checkpoint.
+        // This read forces the server to catch up first.
         client
             .refusing_stale()
             .get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())])

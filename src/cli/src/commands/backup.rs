@@ -25,15 +25,17 @@ use swell_model::{
     event::EventKind,
 };
 
-/// Events of the cluster after a backup's beginning, among which its end is looked for.
+/// Number of cluster events after the start of a backup that are searched for the event of its
+/// completion.
 const EVENTS_SEARCHED: usize = 5000;
-/// Age of the newest backup from which `swell doctor` warns: a weekly one is late.
+/// `swell doctor` warns when the newest backup is older than this. At this age a weekly backup is
+/// overdue.
 const BACKUP_AGE_MS_MAX: u64 = 8 * 24 * 3_600_000;
 
 /// Subcommands of `swell backup`
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupCommand {
-    /// Writes a recovery key, and beside it the public key that backups are encrypted to
+    /// Generates a recovery key, and the public key that backups are encrypted to
     Keygen {
         /// New file for the recovery key; the public key goes to FILE.pub
         file: PathBuf,
@@ -42,21 +44,21 @@ pub enum BackupCommand {
     Create {
         /// New file for the backup
         file: PathBuf,
-        /// File with public keys whose recovery keys open the backup; may be repeated
+        /// File of public keys; any matching recovery key can decrypt the backup; can be repeated
         #[arg(long, required = true, value_name = "FILE")]
         to: Vec<PathBuf>,
     },
     /// Checks every byte of a backup, without a server
     Verify(BackupFile),
-    /// Restores a backup into a temporary folder, and compares it with the running cluster
+    /// Restores a backup into a temporary directory, and compares it with the running cluster
     Rehearse {
         #[command(flatten)]
         backup: BackupFile,
-        /// Folder with room for the restored data
+        /// Directory with enough free space for the restored data
         #[arg(long = "in", default_value = "/var/tmp", value_name = "DIR")]
         below: PathBuf,
     },
-    /// Makes an empty data folder the only server of the cluster in a backup
+    /// Restores a backup into an empty data directory, whose server becomes the cluster's only one
     Restore {
         #[command(flatten)]
         backup: BackupFile,
@@ -68,8 +70,8 @@ pub enum BackupCommand {
 /// Subcommands of `swell cluster seal-key`
 #[derive(Debug, clap::Subcommand)]
 pub enum SealKeyCommand {
-    /// Saves the seal key unencrypted, for copies of a data folder that leave it out; backups hold
-    /// it already
+    /// Saves the seal key unencrypted, for copies of a data directory that omit it; backups already
+    /// contain it
     Export {
         /// New file for the key
         file: PathBuf,
@@ -106,7 +108,7 @@ pub async fn seal_key(
         format!("wrote the seal key to {}\n", file.display())
     })?;
     context.output.progress(
-        "keep it apart from copies of data folders; to use it, put it back as identity/seal.key",
+        "keep it apart from copies of data directories; to use it, put it back as identity/seal.key",
     );
     Ok(Exit::Done)
 }
@@ -156,8 +158,8 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
     context
         .output
         .progress(format!("restored in {}", human::duration(began.elapsed().as_millis() as u64)));
-    // The restored tables have the manifest's hashes, and the cluster recorded the manifest's own
-    // when it had those tables.
+    // The restored tables match the hashes in the manifest. The cluster recorded the manifest's
+    // digest when it created the backup, so that event proves that it once had these tables.
     let query =
         [("subject", "cluster".to_owned()), ("after", manifest.point.last_event.to_string())];
     let digest = manifest.digest().to_string();
@@ -185,7 +187,7 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
     )
 }
 
-/// Whether the cluster's CA has replaced another after `at`, by the cluster's clock.
+/// Whether the cluster's CA was rotated after `at`, by the cluster's clock.
 async fn is_rotated_since(client: &Client, at: u64) -> Result<bool> {
     let authority: AuthorityView = views::read(&client.get_once(&["v1", "cluster", "ca"]).await?)?;
     Ok(authority.number > 1 && authority.created_at > at)

@@ -12,7 +12,7 @@ use crate::{
 /// `swell build NAME`
 #[derive(Debug, clap::Args)]
 pub struct BuildArgs {
-    /// Name of the pipeline; or `show`, before the id of a build
+    /// Name of the pipeline to build, or the word `show` followed by the id of a build
     pub pipeline: String,
     /// Build to show with its phases, caches and network traffic, such as b42
     #[arg(conflicts_with_all = ["git_ref", "commit", "again"])]
@@ -20,14 +20,14 @@ pub struct BuildArgs {
     /// Branch or tag to build [default: the default branch]
     #[arg(long = "ref", value_name = "REF")]
     pub git_ref: Option<String>,
-    /// Commit to build, in full
+    /// Full hash of the commit to build
     #[arg(long, value_name = "SHA")]
     pub commit: Option<String>,
-    /// Build the commit again even if it has a build, or its inputs are unchanged
+    /// Build the commit even if it was built before or its inputs are unchanged
     #[arg(long)]
     pub again: bool,
-    /// Build a second time without caches, on another runner if there is one, and fail unless the
-    /// artifact is the same
+    /// Build a second time without caches, on another runner if possible, and fail unless both
+    /// artifacts are identical
     #[arg(long, conflicts_with = "detach")]
     pub verify: bool,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub struct BuildArgs {
 
 /// Requests the build and follows it.
 pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
-    // Not a subcommand, so that a pipeline may have that name.
+    // `show` is not a clap subcommand, so that a pipeline can be named "show".
     if let Some(id) = args.id {
         if args.pipeline != "show" {
             return Err(Failure::usage(format!("unexpected argument `{id}`"))

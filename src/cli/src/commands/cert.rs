@@ -24,7 +24,7 @@ const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways t
 
 const AUTHORITY_HINT: &str = "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
 
-/// The way out of an order that failed because of `why`.
+/// The hint for an order that failed with the message `why`.
 fn hint(why: &str) -> &'static str {
     if why.starts_with("failed to reach the authority") { AUTHORITY_HINT } else { ORDER_HINT }
 }
@@ -32,11 +32,12 @@ fn hint(why: &str) -> &'static str {
 /// Subcommands of `swell cert`
 #[derive(Debug, clap::Subcommand)]
 pub enum CertCommand {
-    /// Orders a certificate from an ACME authority, agrees to its terms, and renews it from then on
+    /// Orders a certificate from an ACME authority, accepts its terms, and renews the certificate
+    /// automatically
     Add(AddArgs),
     /// Lists certificates by host
     Ls,
-    /// Forgets a certificate, so that gateways stop serving it
+    /// Removes a certificate, so that gateways stop serving it
     Rm {
         /// Host name of the certificate
         host: HostName,
@@ -55,24 +56,24 @@ pub struct AddArgs {
     /// host]
     #[arg(long = "gateway", value_name = "NAME")]
     gateways: Vec<String>,
-    /// Directory of the ACME authority [default: that of Let's Encrypt]
+    /// Directory URL of the ACME authority [default: Let's Encrypt]
     #[arg(long, value_name = "URL")]
     authority: Option<String>,
-    /// PEM file of the certificate by which the authority's https is verified [default: the
-    /// system's]
+    /// PEM file of the CA certificate that verifies the authority's HTTPS [default: the system's
+    /// CAs]
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     authority_ca: Option<PathBuf>,
-    /// Address for the authority's notices
+    /// Email address for notices from the authority
     #[arg(long, value_name = "ADDRESS")]
     email: Option<String>,
-    /// Key id of an external account binding, which some authorities demand
+    /// Key id of an external account binding (EAB), which some authorities require
     #[arg(long, value_name = "ID", requires = "eab_secret")]
     eab_key_id: Option<String>,
-    /// Name of the secret with the key of that binding
+    /// Name of the secret that holds the EAB key
     #[arg(long, value_name = "NAME", requires = "eab_key_id")]
     eab_secret: Option<String>,
-    /// Do not wait for the order
+    /// Do not wait until the certificate is issued
     #[arg(long)]
     #[serde(skip)]
     detach: bool,

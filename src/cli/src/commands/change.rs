@@ -1,5 +1,8 @@
-//! The course of every edit, rename, removal, undeploy and drain: tries it, says what it does to
-//! dependents, asks where something stops or is lost, makes it, and waits until nothing is left.
+//! The shared steps of every edit, rename, removal, undeploy and drain.
+//!
+//! The command makes a dry run and prints the effects on dependent resources. It asks for
+//! confirmation if something would stop or be lost. It then makes the change, and waits until the
+//! affected instances and records are gone.
 
 use serde_json::{Value, json};
 
@@ -13,16 +16,16 @@ use crate::{
 use swell_api::lifecycle::{ImpactView, LeftoversView};
 use swell_model::units::Millis;
 
-/// The flags of commands that change what others depend on.
+/// The flags of commands that change a resource on which others may depend.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct ChangeArgs {
-    /// Say what would happen, and change nothing
+    /// Show what would happen, without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask for confirmation where something stops or is deleted
+    /// Do not ask for confirmation, even if something will be stopped or deleted
     #[arg(long, short)]
     pub yes: bool,
-    /// Stop waiting for the end after this time, with exit code 6; the work continues
+    /// Stop waiting after this time, with exit code 6; the work continues
     #[arg(long, default_value = "10m", value_name = "TIME")]
     pub timeout: Millis,
 }
@@ -37,7 +40,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Singular and plural, as the API has them.
+    /// The singular and plural names that API paths use.
     fn nouns(self) -> (&'static str, &'static str) {
         match self {
             Kind::Environment => ("environment", "environments"),
@@ -52,13 +55,13 @@ impl Kind {
 pub struct Change<'a> {
     kind: Kind,
     name: &'a str,
-    /// The imperative, which is also the action's name in the API.
+    /// The verb in the imperative, such as `rename`. It is also the action's name in the API.
     verb: &'static str,
     /// The words that follow the verb in sentences.
     object: String,
-    /// None for a removal.
+    /// The request body. `None` for a removal.
     body: Option<Value>,
-    /// The resource whose leftovers are waited for.
+    /// The resource whose remaining instances and records the command waits for.
     awaited: Option<(Kind, &'a str)>,
     /// The step that the user has to take afterwards.
     next: Option<String>,
@@ -78,7 +81,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Gives a resource the settings that `settings` has.
+    /// Changes the settings that `settings` contains.
     pub fn edit(kind: Kind, name: &'a str, settings: Value) -> Self {
         Self { awaited: None, ..Self::new("edit", kind, name, Some(settings)) }
     }
@@ -101,7 +104,7 @@ impl<'a> Change<'a> {
         Self { object: format!("{} to {to}", change.object), next: Some(next), ..change }
     }
 
-    /// Removes a resource for good.
+    /// Removes a resource permanently.
     pub fn remove(kind: Kind, name: &'a str) -> Self {
         Self::new("remove", kind, name, None)
     }
@@ -123,7 +126,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Takes the whole course.
+    /// Runs all steps: dry run, confirmation, the change itself, and the wait for cleanup.
     pub async fn run(self, context: &Context, flags: ChangeArgs) -> Result<Exit> {
         let (client, Self { verb, object, .. }) = (context.client()?, &self);
         let tried = self.send(&client, true).await.map_err(|failure| self.explained(failure))?;
@@ -140,7 +143,7 @@ impl<'a> Change<'a> {
         let asks = !flags.yes && impact.consequences.iter().any(|it| it.destructive);
         let announced = format!("about to {verb} {object}{}", lines.concat());
         if asks {
-            // Also with --quiet: nobody should agree to what they have not seen.
+            // Print the effects even with --quiet, so that the user sees what they are confirming.
             context.output.error_line(announced);
         } else if !lines.is_empty() {
             context.output.progress(announced);
@@ -182,7 +185,8 @@ impl<'a> Change<'a> {
         client.change(&path, &[("dry_run", is_dry_run.to_string())], self.body.as_ref()).await
     }
 
-    /// Adds the way without an outage to the refusal of a rename.
+    /// If a rename was refused because the resource is in use, adds a hint on how to rename without
+    /// an outage.
     fn explained(&self, failure: Failure) -> Failure {
         if self.verb != "rename" || failure.code() != "needed" || self.kind == Kind::Repository {
             return failure;
@@ -195,7 +199,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Asks until only unreachable targets are left, and returns the last answer.
+/// Polls until instances remain only on unreachable targets and cleanup has finished. Returns the
+/// last response.
 async fn await_leftovers(
     context: &Context,
     client: &Client,

@@ -14,7 +14,7 @@ use crate::{
 };
 use swell_api::event::EventView;
 
-/// Pages that are read for each page of changes that is asked for. The server's pages may be short
+/// Maximum number of pages to read per page of requested changes. The server's pages may be short
 /// or empty.
 const SEARCH_PAGES_MAX: usize = 40;
 
@@ -27,7 +27,7 @@ pub struct ChangesArgs {
     /// Latest time, in the same forms [default: now]
     #[arg(long, value_name = "TIME")]
     pub until: Option<PastTime>,
-    /// List only the changes by the person with this name
+    /// List only changes made by this person
     #[arg(long, value_name = "NAME")]
     pub by: Option<String>,
     /// List only the changes of this pipeline

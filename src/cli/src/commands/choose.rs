@@ -1,4 +1,5 @@
-//! Resolves omitted arguments, such as the environment, and asks where a choice is left.
+//! Fills in omitted arguments, such as the environment, and asks the user when several values are
+//! possible.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
@@ -13,12 +14,13 @@ use crate::{
 use swell_api::fleet::{DeploymentView, EnvironmentView};
 use swell_model::ids::ReleaseId;
 
-/// The environment that the user names: `--env`, else the setting.
+/// The environment that the user specified: with `--env`, or otherwise in the client's settings.
 pub fn named_environment(context: &Context, given: Option<String>) -> Option<String> {
     given.or_else(|| context.settings.value("environment").map(str::to_owned))
 }
 
-/// The environment to use: `--env`, else the setting, else the only one that exists.
+/// The environment to use. This is `--env` if given, otherwise the one in the client's settings,
+/// otherwise the only one that exists.
 pub async fn environment(
     context: &Context,
     client: &Client,
@@ -84,7 +86,7 @@ pub fn ask(question: &str) -> Result<String> {
     Ok(line.trim().to_owned())
 }
 
-/// Asks for confirmation, unless `--yes` gave it.
+/// Asks for confirmation, unless `--yes` was passed.
 pub fn confirm(question: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());

@@ -25,18 +25,18 @@ use swell_model::ids::ServerName;
 /// Subcommands of `swell cluster`
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
-    /// Founds a cluster in a data folder, on which `swell server` then runs
+    /// Creates a new cluster in a data directory, for `swell server` to run on
     Init(MemberArgs),
     /// Prints a token with which servers, agents, runners or gateways join
     Token(JoinTokenArgs),
     /// Shows or replaces the certificate authority (CA) of the cluster
     #[command(subcommand)]
     Ca(AuthorityCommand),
-    /// Shows the servers, who leads, and what to do about problems
+    /// Shows the servers, the leader, and any problems with advice on fixing them
     Status,
-    /// Takes the server at --addr out of the cluster for good
+    /// Permanently removes the server at --addr from the cluster
     Leave(ServerRemovalArgs),
-    /// Takes a server out of the cluster for good, running or not
+    /// Permanently removes a server from the cluster, whether or not it is running
     Remove {
         /// Name or id of the server
         server: ServerName,
@@ -48,12 +48,12 @@ pub enum ClusterCommand {
         /// Name or id of the server [default: any healthy voter]
         server: Option<ServerName>,
     },
-    /// Turns on the features of a new version, after which no server can go back
+    /// Enables the features of a new version; afterward no server can be downgraded
     RaiseFeatureLevel {
-        /// Level that `swell cluster status` suggests
+        /// Feature level to enable, as suggested by `swell cluster status`
         level: u32,
     },
-    /// Makes a stopped survivor the only server, after the majority was lost for good
+    /// Makes a stopped, surviving server the only one, after the majority was permanently lost
     Recover(recover::RecoverArgs),
     /// Manages the key that encrypts the secrets in the cluster's state
     #[command(subcommand)]
@@ -84,7 +84,7 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<Exit> {
     }
 }
 
-/// Exit code 9 without a leader or a healthy majority.
+/// Shows the cluster's status. Exits with code 9 if there is no leader or no healthy majority.
 async fn status(context: &Context) -> Result<Exit> {
     let client = context.client()?;
     let mut value = client.get(&["v1", "cluster"], &[]).await?;
@@ -94,7 +94,8 @@ async fn status(context: &Context) -> Result<Exit> {
     if let (Value::Object(fields), Value::Object(surveyed)) = (&mut value, surveyed) {
         fields.extend(surveyed);
     }
-    // A follower names its last leader until there is another.
+    // A follower keeps reporting its last leader until a new one is elected, so also check for a
+    // healthy majority.
     let works = cluster.leader.is_some()
         && cluster.stopped.is_none()
         && members.failure_tolerance.is_some();

@@ -1,4 +1,5 @@
-//! `swell cluster token` and `swell cluster ca`: how machines join, and whom they trust.
+//! `swell cluster token` and `swell cluster ca`: join tokens for machines, and the certificate
+//! authority that they trust.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -18,34 +19,34 @@ use swell_model::{fleet::CACHE_LABEL, principal::Role, units::Millis};
 /// Options of `swell cluster token`
 #[derive(Debug, clap::Args)]
 pub struct JoinTokenArgs {
-    /// Role of the machines that join with it
+    /// Role of the machines that join with this token
     #[arg(long, value_name = "ROLE", value_parser = Role::JOINING.map(Role::name))]
     pub role: String,
-    /// Number of machines that may join with it
+    /// Number of machines that may join with this token
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub uses: u32,
-    /// Time until it expires, at most 730d [default: 1h]
+    /// Time until the token expires, at most 730d [default: 1h]
     #[arg(long, alias = "lifetime", value_name = "DURATION")]
     pub ttl: Option<Millis>,
-    /// Region that agents may name, or * for any; repeat it for each region [default: default]
+    /// Region that agents may join, or * for any; repeat it for each region [default: default]
     #[arg(long = "region", value_name = "NAME")]
     pub regions: Vec<String>,
-    /// Zone that agents may name, or * for any; repeat it for each zone [default: default]
+    /// Zone that agents may join, or * for any; repeat it for each zone [default: default]
     #[arg(long = "zone", value_name = "NAME")]
     pub zones: Vec<String>,
-    /// Label that runners get, or that agents may give themselves, with * for any value; repeat it
-    /// for each label and value
+    /// Label that runners receive, or that agents may declare (* allows any value); repeat it for
+    /// each label and value
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
-    /// Address that agents may name; repeat it for each address [default: the one that each
-    /// connects from]
+    /// Address that agents may declare; repeat it for each address [default: the address that each
+    /// agent connects from]
     #[arg(long = "address", value_name = "IP")]
     pub addresses: Vec<IpAddr>,
     /// Let agents be regional caches, which can read every artifact that is deployed in their
     /// region
     #[arg(long)]
     pub cache: bool,
-    /// Environment whose routes gateways get; repeat it for each environment
+    /// Environment whose routes the gateways receive; repeat it for each environment
     #[arg(long = "env", short = 'e', value_name = "NAME")]
     pub environments: Vec<String>,
     /// Give gateways the routes of every environment
@@ -65,7 +66,7 @@ pub enum AuthorityCommand {
         #[arg(long)]
         pem: bool,
     },
-    /// Replaces the CA; machines follow by themselves, also those that are off
+    /// Replaces the CA; machines adopt the new one automatically, even those that are offline now
     Rotate {
         /// Reason, recorded in the event log
         #[arg(long, value_name = "TEXT")]

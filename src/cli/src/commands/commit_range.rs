@@ -1,24 +1,26 @@
-//! The commits between two releases, for `swell diff`. Their authors and subjects may be hostile.
+//! The commits between two releases, for `swell diff`. Commit authors and subjects are untrusted
+//! text.
 
 use serde_json::{Value, json};
 
 use crate::{client::Client, failure::Result, human, output::table, views};
 use swell_api::release::{CommitView, CommitsView, ReleaseView};
 
-/// The commits that the step from one release to another adds and drops.
+/// The commits that are added and dropped by going from one release to another.
 pub enum CommitRange {
     Known {
-        /// Id of the release that the step leads to.
+        /// Id of the destination release.
         to: String,
         added: CommitsView,
         dropped: CommitsView,
     },
-    /// They cannot be listed, for this reason.
+    /// The commits cannot be listed. The text gives the reason.
     Unknown(String),
 }
 
 impl CommitRange {
-    /// Asks in both directions: releases of different branches both add and drop commits.
+    /// Queries both directions, because going to a release of another branch can both add and drop
+    /// commits.
     pub async fn read(client: &Client, from: &ReleaseView, to: &ReleaseView) -> Result<Self> {
         if from.pipeline != to.pipeline {
             return Ok(Self::Unknown("the releases are of different pipelines".to_owned()));
@@ -31,7 +33,8 @@ impl CommitRange {
         })
     }
 
-    /// The result for `--json`. Both lists are empty where `unavailable` gives a reason.
+    /// The result for `--json`. If the commits cannot be listed, `unavailable` gives the reason and
+    /// both lists are empty.
     pub fn json(&self) -> Value {
         match self {
             Self::Known { added, dropped, .. } => json!({

@@ -13,7 +13,7 @@ pub struct CompletionArgs {
     pub shell: clap_complete::Shell,
 }
 
-/// Prints the script for the tree of commands, also with `--json`: a shell reads it.
+/// Prints the completion script. `--json` has no effect, because a shell reads the output.
 pub fn run(context: &Context, args: CompletionArgs, command: &mut clap::Command) -> Result<Exit> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, command, "swell", &mut script);

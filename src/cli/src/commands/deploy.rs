@@ -20,10 +20,10 @@ pub struct DeployArgs {
     /// Release to deploy, as shop@12 or 12 [default: the newest of the default branch]
     #[arg(long, value_name = "RELEASE")]
     pub release: Option<String>,
-    /// Deploy the release that runs in this environment
+    /// Deploy the release that currently runs in this other environment
     #[arg(long, value_name = "ENVIRONMENT", conflicts_with = "release")]
     pub from: Option<String>,
-    /// Deploy it although it was rolled back in another environment
+    /// Deploy the release even if it was rolled back in another environment
     #[arg(long, requires = "why")]
     pub force: bool,
     /// Deploy only if the plan still has this hash, printed by `swell plan`

@@ -72,7 +72,8 @@ fn shown(value: &Option<Value>) -> String {
     value.as_ref().map_or_else(|| "nothing".to_owned(), Value::to_string)
 }
 
-/// Compares the answers themselves, so that paths and values are spelled as the server spells them.
+/// Compares the raw JSON responses, so that paths and values appear exactly as the server writes
+/// them.
 fn changes(from: &Value, to: &Value) -> Vec<Change> {
     let mut changes = Vec::new();
     for (name, field) in [("commit", "commit"), ("ref", "git_ref"), ("artifact", "artifact")] {
@@ -98,7 +99,8 @@ fn changes(from: &Value, to: &Value) -> Vec<Change> {
     changes
 }
 
-/// Every value by its path of keys, such as `service.api.env.LOG`. Lists are compared whole.
+/// Flattens `value` into a map from dotted paths, such as `service.api.env.LOG`, to values. A list
+/// stays one value.
 fn flat(value: &Value) -> BTreeMap<String, Value> {
     let mut found = BTreeMap::new();
     let mut open = vec![(String::new(), value)];

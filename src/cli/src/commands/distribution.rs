@@ -1,12 +1,12 @@
-//! How artifacts spread, for `swell status` and `swell doctor`.
+//! The progress and problems of artifact distribution, for `swell status` and `swell doctor`.
 
 use serde_json::Value;
 
 use crate::{check::Check, client::Client, human, views};
 use swell_api::distribution::{PeerPortsView, SpreadView};
 
-/// The spread of a rollout's artifact, as JSON and as lines. None if it cannot be read, since a
-/// status is worth showing without it.
+/// How far a rollout's artifact has been distributed, as JSON and as text. Returns `None` if the
+/// request fails, because the rest of the status is still useful.
 pub async fn spread(client: &Client, rollout: &str) -> Option<(Value, String)> {
     let value = client.get_once(&["v1", "rollouts", rollout, "spread"]).await.ok()?;
     let SpreadView { summary, ports, .. } = views::read(&value).ok()?;
@@ -20,7 +20,8 @@ pub async fn spread(client: &Client, rollout: &str) -> Option<(Value, String)> {
     Some((value, text))
 }
 
-/// A warning for each fault of the peer ports, or one check that passed.
+/// One warning for each problem with the agents' peer ports, or a single passed check if there is
+/// none.
 pub async fn checks(client: &Client) -> Vec<Check> {
     const NAME: &str = "peer ports";
     match client

@@ -19,8 +19,9 @@ use swell_api::{
 };
 use swell_model::token::EXPIRY_WARNING;
 
-/// Runs `swell doctor`. Exit code 1 if a check failed. What builds and services need of this
-/// machine counts only for root, since nobody else can run them.
+/// Runs `swell doctor`, which exits with code 1 if a check failed. The machine's requirements for
+/// builds and services count only when root runs the command, because no other user can run builds
+/// or services.
 pub async fn run(context: &Context) -> Result<Exit> {
     let checks = match context.client() {
         Ok(client) => of_server(context, &client).await,
@@ -67,7 +68,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         context.settings.get("addr").map(|setting| setting.origin.to_string()).unwrap_or_default();
     let mut checks = Vec::new();
     let began = std::time::Instant::now();
-    // A server that is not ready answers 503; the first check is only that it answers.
+    // A server that is not ready answers 503. The first check only requires that it answers at all.
     let ready = client
         .stream(&["readyz"], &[("verbose", "1".to_owned())], reqwest::header::HeaderMap::new())
         .await;
@@ -126,7 +127,8 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     checks
 }
 
-/// A failed check for each deployment that is broken or never came to run, or one that passed.
+/// One failed check for each deployment that is broken or whose first deploy failed, or a single
+/// passed check if there is none.
 async fn services(client: &Client) -> Vec<Check> {
     let deployments = match choose::deployments(client, None).await {
         Ok(deployments) => deployments,
@@ -201,7 +203,8 @@ async fn token(context: &Context, client: &Client) -> Check {
     }
 }
 
-/// Fails while there is still time, so that no fleet falls off unnoticed.
+/// Checks when the next machine token expires. The check fails ahead of the expiry, so that a fleet
+/// does not lose its access unnoticed.
 fn machine_tokens(left_ms: u64) -> Check {
     let detail = format!("the next one expires in {}", human::duration(left_ms));
     if left_ms > EXPIRY_WARNING.0 {

@@ -38,21 +38,22 @@ pub enum EnvCommand {
     },
     /// Changes the selector or the policy of an environment
     Edit(EditArgs),
-    /// Sets what releases must meet to enter an environment; replaces all earlier demands
+    /// Sets the requirements that releases must meet to enter an environment, replacing earlier
+    /// ones
     Protect(protect::ProtectArgs),
-    /// Ends the protection of an environment
+    /// Removes the protection of an environment
     Unprotect {
         /// Name of the environment
         name: String,
     },
-    /// Manages the times in which no deploy begins
+    /// Manages freeze windows: scheduled times in which no deploy starts
     #[command(subcommand)]
     Window(protect::WindowCommand),
     /// Renames an environment that runs nothing
     Rename {
         /// Name of the environment
         name: String,
-        /// Name that it gets
+        /// New name of the environment
         new_name: String,
         #[command(flatten)]
         flags: ChangeArgs,
@@ -91,16 +92,18 @@ pub enum EnvCommand {
 pub struct CreateArgs {
     /// Name of the environment
     pub name: String,
-    /// Label that its targets have; repeat it for each label [default: every target]
+    /// Label that a target must have to belong to the environment; repeat it for each label
+    /// [default: every target]
     #[arg(long = "select", value_name = "NAME=VALUE", value_parser = key_value)]
     pub select: Vec<(String, String)>,
-    /// Least time of every bake, such as 5m
+    /// Minimum duration of every bake, such as 5m
     #[arg(long, value_name = "TIME")]
     pub min_bake: Option<Millis>,
-    /// Largest first wave: a number of targets such as 3, or a share such as 10%
+    /// Maximum size of the first wave: a number of targets such as 3, or a share such as 10%
     #[arg(long, value_name = "AMOUNT")]
     pub max_first_wave: Option<Amount>,
-    /// What follows a bake with too few requests to judge; `proceed` leaves it to the pipeline file
+    /// What to do after a bake with too few requests to judge; `proceed` lets the pipeline file
+    /// decide
     #[arg(long, value_name = "ACTION")]
     pub inconclusive: Option<Inconclusive>,
 }
@@ -118,19 +121,21 @@ pub enum Inconclusive {
 pub struct EditArgs {
     /// Name of the environment
     pub name: String,
-    /// Label that its targets have; repeat it for each label; replaces the whole selector
+    /// Label that a target must have to belong to the environment; repeat it for each label;
+    /// replaces the whole selector
     #[arg(long, group = "edits", value_name = "NAME=VALUE", value_parser = key_value)]
     pub select: Vec<(String, String)>,
     /// Select every target
     #[arg(long, group = "edits", conflicts_with = "select")]
     pub select_all: bool,
-    /// Least time of every bake, such as 5m; 0s lifts the limit
+    /// Minimum duration of every bake, such as 5m; 0s removes the limit
     #[arg(long, group = "edits", value_name = "TIME")]
     pub min_bake: Option<Millis>,
-    /// Largest first wave, such as 3 or 10%; 100% lifts the limit
+    /// Maximum size of the first wave, such as 3 or 10%; 100% removes the limit
     #[arg(long, group = "edits", value_name = "AMOUNT")]
     pub max_first_wave: Option<Amount>,
-    /// What follows a bake with too few requests to judge; `proceed` leaves it to the pipeline file
+    /// What to do after a bake with too few requests to judge; `proceed` lets the pipeline file
+    /// decide
     #[arg(long, group = "edits", value_name = "ACTION")]
     pub inconclusive: Option<Inconclusive>,
     #[command(flatten)]

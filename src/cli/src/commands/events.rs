@@ -13,8 +13,8 @@ use crate::{
 };
 use swell_api::{cluster::ClusterView, event::EventView};
 
-/// How many pages the search for the newest events reads, for each page of events that is asked
-/// for.
+/// Maximum number of pages that the search for the newest events reads, per page of requested
+/// events.
 const SEARCH_PAGES_MAX: usize = 100;
 
 /// Selection of events to print.
@@ -23,14 +23,14 @@ pub struct EventsArgs {
     /// Print new events as they happen
     #[arg(long, short)]
     pub follow: bool,
-    /// Subject of the events, such as rollout/r7, or a kind, such as build/; separate several by
-    /// commas
+    /// Print only events about this subject, such as rollout/r7, or kind of subject, such as
+    /// build/; separate several with commas
     #[arg(long, short, value_name = "SUBJECT")]
     pub subject: Option<String>,
     /// Start after this event, such as 120.3; 0.0 starts with the oldest
     #[arg(long, value_name = "SEQ")]
     pub after: Option<String>,
-    /// Number of events to print; without --after, the newest
+    /// Number of events to print; without --after, the newest ones are printed
     #[arg(long, short = 'n', default_value_t = 20, value_name = "N")]
     pub limit: usize,
 }
@@ -47,7 +47,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             query.push(("after", after.clone()));
             let (found, rest) =
                 client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
-            // A stream goes on by itself.
+            // With `--follow` the stream delivers the remaining events, so no warning is needed.
             if let Some(rest) = rest.as_ref().filter(|_| !args.follow) {
                 context
                     .output
@@ -121,9 +121,9 @@ pub async fn newest_index(client: &Client) -> Result<u64> {
     Ok(index.unwrap_or_default())
 }
 
-/// The newest `limit` events. The API lists forwards, so this starts a little before the end, and
-/// further back until it has enough. Where it gives up before the oldest event, also the log index
-/// up to which it has not searched.
+/// Returns the newest `limit` events. The API only lists forward, so the search starts shortly
+/// before the end and moves further back until it has enough. If it gives up before reaching the
+/// oldest event, it also returns the log index at which the unsearched part ends.
 pub async fn tail(
     client: &Client,
     query: &[(&str, String)],
@@ -149,8 +149,8 @@ pub async fn tail(
     }
 }
 
-/// The last `limit` events after the log index `from`. None where `pages_left` do not reach the
-/// newest.
+/// The last `limit` events after the log index `from`. Returns `None` if `pages_left` runs out
+/// before the newest event.
 async fn last_after(
     client: &Client,
     query: &[(&str, String)],
@@ -171,7 +171,7 @@ async fn last_after(
     Ok(pages.is_at_end().then_some(found))
 }
 
-/// An event on a line.
+/// Formats an event as one line.
 pub fn line(context: &Context, event: &EventView) -> String {
     let when = context.output.paint(Tone::Faint, &human::date_time(event.at, &context.zone));
     let change = match (&event.from, &event.to) {

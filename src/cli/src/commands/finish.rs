@@ -1,4 +1,5 @@
-//! The end of commands that start a build or rollout: follow it, or detach, and print the result.
+//! The last step of commands that start a build or rollout: follow it or detach, then print the
+//! result.
 
 use serde_json::Value;
 

@@ -26,13 +26,13 @@ pub enum FlagCommand {
     Ls {
         /// Name of the pipeline
         pipeline: String,
-        /// List only those in this environment
+        /// List only the flags in this environment
         #[arg(long, short = 'e', value_name = "NAME")]
         env: Option<String>,
     },
     /// Creates a flag or changes it; services see the change at once
     Set(SetArgs),
-    /// Takes back the last change of a flag
+    /// Undoes the last change of a flag
     Undo(FlagArgs),
     /// Removes a flag; services then use the default in their code
     Rm(FlagArgs),
@@ -59,10 +59,10 @@ pub struct FlagArgs {
 pub struct SetArgs {
     #[command(flatten)]
     pub flag: FlagArgs,
-    /// Turn it on for this share of the users [default: 100%]
+    /// Turn the flag on for this share of users [default: 100%]
     #[arg(long, group = "changes", value_name = "SHARE", num_args = 0..=1, default_missing_value = "100%", conflicts_with_all = ["off", "variants"])]
     pub on: Option<BasisPoints>,
-    /// Turn it off, except for listed users
+    /// Turn the flag off, except for users listed with --user
     #[arg(long, group = "changes", conflicts_with = "variants")]
     pub off: bool,
     /// A variant with its share, such as blue=50%; repeat it until the shares add up to 100%
@@ -71,7 +71,7 @@ pub struct SetArgs {
     /// A user who always gets one variant, such as ada=on; can be repeated
     #[arg(long = "user", group = "changes", value_name = "USER=VARIANT", value_parser = key_value)]
     pub users: Vec<(String, String)>,
-    /// Take a user off that list; can be repeated
+    /// Remove a user who was listed with --user; can be repeated
     #[arg(long, group = "changes", value_name = "USER")]
     pub unlist: Vec<String>,
 }

@@ -29,7 +29,7 @@ pub enum FleetCommand {
         /// Name of the target
         name: String,
     },
-    /// Excludes a target from rollouts, and from traffic while others serve
+    /// Excludes a target from rollouts, and from traffic as long as other targets can serve it
     Cordon {
         /// Name of the target
         name: String,
@@ -37,8 +37,7 @@ pub enum FleetCommand {
         #[arg(long, value_name = "TEXT")]
         why: String,
     },
-    /// Includes a cordoned target in rollouts and traffic again, and a drained one in its
-    /// environments
+    /// Returns a cordoned target to rollouts and traffic, or a drained target to its environments
     Uncordon {
         /// Name of the target
         name: String,
@@ -57,7 +56,7 @@ pub enum FleetCommand {
     Rename {
         /// Name of the target
         name: String,
-        /// Name that it gets
+        /// New name of the target
         new_name: String,
         #[command(flatten)]
         flags: ChangeArgs,
@@ -83,7 +82,7 @@ pub struct ListArgs {
     /// List only targets in zones with this name
     #[arg(long, value_name = "NAME")]
     pub zone: Option<String>,
-    /// List only connected targets, or with `false` only the others
+    /// List only connected targets, or only disconnected ones with `false`
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub connected: Option<bool>,
     /// Number of targets to list
@@ -152,7 +151,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     Ok(Exit::Done)
 }
 
-/// `shop@12`, or `shop@12 unhealthy (3 restarts)`.
+/// Formats a release on a target as `shop@12` or `shop@12 unhealthy (3 restarts)`.
 fn runs(context: &Context, running: &RunningView) -> String {
     let mut text = running.release.clone();
     if running.health != TargetHealth::Healthy {

@@ -1,4 +1,4 @@
-//! `swell forge`: the forges whose pushes pipelines follow.
+//! `swell forge`: manages the forges, such as GitHub, whose pushes trigger builds.
 
 use clap::builder::PossibleValuesParser;
 use serde::Serialize;
@@ -14,12 +14,12 @@ use swell_model::trigger::Provider;
 /// Subcommands of `swell forge`
 #[derive(Debug, clap::Subcommand)]
 pub enum ForgeCommand {
-    /// Registers a forge or replaces all of its settings; pipelines of its repositories then build
+    /// Registers a forge, or replaces all of its settings; pipelines of its repositories then build
     /// every branch
     Set(SetArgs),
     /// Lists the registered forges
     Ls,
-    /// Removes a forge, so that its pushes are followed no more
+    /// Removes a forge, so that Groundswell no longer follows its pushes
     Rm {
         /// Name of the forge
         name: String,
@@ -31,25 +31,26 @@ pub enum ForgeCommand {
 pub struct SetArgs {
     /// Name of the forge
     pub name: String,
-    /// Program that it runs
+    /// Software that the forge runs
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(Provider::ALL.map(Provider::name)))]
     pub provider: String,
-    /// Address of its front page, with which the sources of pipelines begin
+    /// Base URL of the forge; pipelines whose repository URLs begin with it belong to the forge
     #[arg(long, value_name = "URL")]
     pub url: String,
-    /// Organization, group or project to which it is limited
+    /// Apply only to the repositories of this organization, group or project
     #[arg(long, value_name = "NAME")]
     pub owner: Option<String>,
-    /// Host in its addresses for ssh, unless that of --url
+    /// Host name in the forge's ssh addresses, if it differs from the host in --url
     #[arg(long, value_name = "HOST")]
     pub ssh_host: Option<String>,
-    /// Address of its API, unless the usual one
+    /// URL of the forge's API, if it differs from the provider's usual one
     #[arg(long, value_name = "URL")]
     pub api_url: Option<String>,
-    /// Name of the secret that signs its webhooks; without one it is only polled
+    /// Name of the secret that signs the forge's webhooks; without it, repositories are only polled
     #[arg(long, value_name = "NAME")]
     pub hook_secret: Option<String>,
-    /// Name of the secret with a token, or USER:PASSWORD, that may write commit statuses
+    /// Name of the secret that holds a token, or USER:PASSWORD, with permission to write commit
+    /// statuses
     #[arg(long, value_name = "NAME")]
     pub token_secret: Option<String>,
 }

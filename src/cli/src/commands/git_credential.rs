@@ -1,5 +1,5 @@
-//! `swell git-credential`: gives git the token for the configured server (gitcredentials(7)), so
-//! that it stands in no address.
+//! `swell git-credential`: a credential helper (gitcredentials(7)) that gives git the token for the
+//! configured server. The token then does not have to appear in a remote's URL.
 
 use std::io::{self, BufRead as _, Read as _};
 
@@ -11,7 +11,7 @@ use crate::{
     failure::{Exit, Failure, Result},
 };
 
-/// The most bytes of git's request that are read.
+/// Maximum number of bytes read from git's request.
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
 
 /// Options of `swell git-credential`
@@ -21,7 +21,8 @@ pub struct GitCredentialArgs {
     operation: String,
 }
 
-/// Runs `swell git-credential`. Says nothing about another host, so that git asks its next helper.
+/// Runs `swell git-credential`. Prints nothing for any other host, so that git asks its next
+/// helper.
 pub fn run(context: &Context, args: GitCredentialArgs) -> Result<Exit> {
     let lines = io::stdin().lock().take(REQUEST_BYTES_MAX).lines().map_while(io::Result::ok);
     let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();

@@ -1,17 +1,17 @@
-//! The present health of deployments as text, for every command that shows it. The server judges;
-//! this only words it.
+//! Formats the current health of deployments, for every command that shows it. The server
+//! determines the health; this module only turns it into text.
 
 use super::or_dash;
 use crate::{context::Context, follow::failed_targets, human, traffic};
 use swell_api::fleet::DeploymentView;
 use swell_model::rollout::RolloutState;
 
-/// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each
-/// release has its number of them.
+/// The columns RELEASE, HEALTH and RESTARTS. Unless all targets run the stable release, each
+/// release is shown with its number of targets.
 pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
     let health = &deployment.health;
-    // A target is also healthy while its former instances serve, which says nothing for the release
-    // that it tries.
+    // A target also counts as healthy while its old instances serve, even if the new release is not
+    // ready. In that case, show how many targets are ready on each release.
     let releases = if health.healthy
         > health.versions.iter().map(|version| version.healthy).sum::<u64>()
         && !health.versions.is_empty()
@@ -43,13 +43,13 @@ pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
     [releases, state, health.restarts.to_string()]
 }
 
-/// `shop in production is down: 0 of 6 targets healthy; …`
+/// Formats a deployment's health, such as `shop in production is down: 0 of 6 targets healthy; …`.
 pub fn sentence(DeploymentView { pipeline, environment, health, .. }: &DeploymentView) -> String {
     format!("{pipeline} in {environment} is {}: {}", health.state.name(), health.summary)
 }
 
-/// A sentence on a deployment that has no release because its last rollout went back, with that
-/// rollout, unless another one is open.
+/// Describes a deployment that has no release because its last rollout was rolled back. Returns the
+/// sentence and that rollout's id, or `None` if another rollout is open.
 pub fn failed_first_deploy(deployment: &DeploymentView) -> Option<(String, &str)> {
     let DeploymentView {
         pipeline,
@@ -76,7 +76,8 @@ fn failed_first_deploy_lines(deployment: &DeploymentView) -> Option<String> {
         .map(|(text, rollout)| format!("{text}\n  details: swell why {rollout}\n"))
 }
 
-/// A few lines on each deployment that is broken or never came to run, to follow a table.
+/// A few lines about each deployment that is broken or whose first deploy failed, to print below a
+/// table.
 pub fn alerts(deployments: &[DeploymentView]) -> String {
     let mut out = String::new();
     for deployment in deployments.iter().filter(|deployment| deployment.health.state.is_broken()) {
@@ -98,7 +99,7 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
     out
 }
 
-/// A paragraph about the hold on automatic deploys. Empty where there is none.
+/// A paragraph about the hold on automatic deploys. Empty if there is no hold.
 fn hold_lines(DeploymentView { pipeline, environment, hold, .. }: &DeploymentView) -> String {
     let Some(hold) = hold else { return String::new() };
     let by = human::attribution(&hold.by, hold.why.as_deref());

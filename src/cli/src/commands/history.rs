@@ -14,8 +14,8 @@ use crate::{
 };
 use swell_api::{build::BuildView, rollout::RolloutView};
 
-/// Pages that are searched beyond four for each full one that `--limit` takes. The server looks at
-/// up to 500 entries for each.
+/// Base number of pages to search. Four more are added for each full page that `--limit` asks for.
+/// The server examines up to 500 entries per page.
 const SEARCHED_PAGES: usize = 40;
 
 /// `swell history [PIPELINE]`
@@ -50,8 +50,8 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     items.sort_by_key(|(at, ..)| std::cmp::Reverse(*at));
     items.truncate(args.limit);
     if items.is_empty() {
-        // An empty list of something that does not exist is an error; what was removed may still
-        // have a history.
+        // An unknown name is an error only if the list is empty, because a removed resource may
+        // still have a history.
         must_exist(&client, "pipelines", args.pipeline).await?;
         must_exist(&client, "environments", args.env).await?;
     }

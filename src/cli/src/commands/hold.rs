@@ -11,7 +11,7 @@ use crate::{
 /// Subcommands of `swell hold`.
 #[derive(Debug, clap::Subcommand)]
 pub enum HoldCommand {
-    /// Stops automatic deploys, as a rollback does; deploys by hand stay possible
+    /// Stops automatic deploys, as a rollback does; manual deploys stay possible
     Set {
         #[command(flatten)]
         place: Place,
@@ -19,7 +19,7 @@ pub enum HoldCommand {
         #[arg(long, value_name = "TEXT")]
         why: Option<String>,
     },
-    /// Resumes automatic deploys, from the next release on
+    /// Resumes automatic deploys, starting with the next release
     Lift(Place),
 }
 

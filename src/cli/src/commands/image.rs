@@ -20,13 +20,13 @@ use swell_model::image::ImageName;
 pub enum ImageCommand {
     /// Uploads an image from a file
     Import {
-        /// Tar of `docker save`, or an OCI layout as tar or folder; gzip and Zstandard are
-        /// understood
+        /// Output of `docker save`, or an OCI layout as a tar file or directory; may be compressed
+        /// with gzip or Zstandard
         file: PathBuf,
         #[command(flatten)]
         choice: ImageChoice,
     },
-    /// Copies an image from a registry that the servers' files name
+    /// Copies an image from a registry that is listed in the servers' configuration files
     Pull {
         /// Image in the registry, as HOST/REPOSITORY:TAG or HOST/REPOSITORY@DIGEST
         reference: ImageName,
@@ -35,7 +35,7 @@ pub enum ImageCommand {
     },
     /// Lists images by name
     Ls,
-    /// Removes a name, and the image with its last one
+    /// Removes an image name; removing the last name deletes the image
     Rm {
         /// Name of the image, or its digest to remove all its names
         image: ImageName,
@@ -45,11 +45,11 @@ pub enum ImageCommand {
 /// Flags of `swell image import` and `swell image pull`
 #[derive(Debug, clap::Args)]
 pub struct ImageChoice {
-    /// Name for `image` in swell.toml; it moves from the image that has it [default: the image's
-    /// own]
+    /// Name to use for `image` in swell.toml; another image with this name loses it [default: the
+    /// image's own name]
     #[arg(long, value_name = "NAME")]
     name: Option<ImageName>,
-    /// Kind of CPU of the runners and targets, such as arm64 [default: that of the server]
+    /// CPU architecture of the runners and targets, such as arm64 [default: the server's]
     #[arg(long, value_name = "ARCH")]
     arch: Option<String>,
 }
@@ -77,7 +77,8 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
         }
         ImageCommand::Pull { reference, choice } => {
             context.output.progress(format!("pulling {reference}"));
-            // As an upload, which lasts for as long as the server is alive.
+            // Send the pull as an upload, so that it can run for as long as the server answers
+            // probes.
             let image = client
                 .upload(&["v1", "image-pulls", reference.as_str()], &choice.query(), || {
                     Ok("".into())
@@ -99,7 +100,7 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Opens a file, or packs a folder. Returns its size in bytes too.
+/// Opens a file, or packs a directory into an archive. Also returns the size in bytes.
 async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
     let found = path.metadata().map_err(|error| file_error("read", &path, &error))?;
     if found.is_file() {
@@ -110,7 +111,7 @@ async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
     }
     if !path.join("index.json").is_file() {
         let detail =
-            format!("`{}` is neither a file nor the folder of an OCI layout", path.display());
+            format!("`{}` is neither a file nor the directory of an OCI layout", path.display());
         return Err(Failure::usage(detail)
             .hint("write the image to a file, as with `docker save -o FILE IMAGE`"));
     }

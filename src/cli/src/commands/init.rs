@@ -1,7 +1,7 @@
 //! `swell init`: writes a commented `swell.toml` for the current repository.
 //!
-//! - `guess`: how the project is built and started, by its files
-//! - `registries`: where its packages come from
+//! - `guess`: guesses from the project's files how it is built and started
+//! - `registries`: finds the hosts that the project's packages come from
 
 mod guess;
 mod registries;
@@ -88,7 +88,8 @@ fn branch(root: &Path) -> String {
     head.trim().strip_prefix("ref: refs/heads/").unwrap_or("main").to_owned()
 }
 
-/// A text or a list of texts in TOML, whose syntax for these is that of JSON.
+/// Formats a string or a list of strings as TOML. For these types, TOML has the same syntax as
+/// JSON.
 fn value(value: impl serde::Serialize) -> String {
     json!(value).to_string().replace("\",\"", "\", \"")
 }

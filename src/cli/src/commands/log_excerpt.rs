@@ -1,4 +1,5 @@
-//! `swell logs --errors` and `--search`: the lines of a build's log that the server picks.
+//! `swell logs --errors` and `--search`: prints an excerpt of a build's log, which the server
+//! selects.
 
 use crate::{
     client::Client,
@@ -13,10 +14,10 @@ use swell_api::log::{ExcerptLineView, ExcerptView};
 /// The flags of `swell logs` that ask for an excerpt.
 #[derive(Debug, clap::Args)]
 pub struct ExcerptArgs {
-    /// Fold a build's log: print only the lines around errors, and its end
+    /// Print only the lines around errors in a build's log, and the end of the log
     #[arg(long, group = "excerpt", conflicts_with_all = ["follow", "tail"])]
     pub errors: bool,
-    /// Print only the lines of a build's log that contain this text, in upper or lower case
+    /// Print only the lines of a build's log that contain this text, ignoring case
     #[arg(long, value_name = "TEXT", group = "excerpt", conflicts_with_all = ["follow", "tail"])]
     pub search: Option<String>,
     /// Lines to print before and after each match [default: 5 with --errors, 0 with --search]

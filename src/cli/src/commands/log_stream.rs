@@ -1,5 +1,5 @@
-//! Reads a log from the server and prints it as it arrives, in constant memory, also as JSON. Knows
-//! nothing of whose log it is.
+//! Reads a log from the server and prints it as it arrives, as text or JSON, in constant memory. It
+//! serves the logs of both builds and services.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ enum Form {
     Object,
 }
 
-/// Prints the log that `response` streams. `text_of` sees each entry first, may change it, and
-/// returns its text for people, or none to leave it out. A log that is followed ends after a long
-/// silence, so that its reader finds out whether the server is still there.
+/// Prints the log that `response` streams. `text_of` is called for each entry and may modify it. It
+/// returns the entry's text, or `None` to skip the entry. When following, this function returns
+/// after a long silence, so that the caller can check whether the server is still there.
 pub async fn print(
     output: &Output,
     mut response: reqwest::Response,
@@ -71,7 +71,8 @@ fn json(entry: &Value) -> Result<String> {
     Ok(serde_json::to_string(entry).map_err(std::io::Error::other)?)
 }
 
-/// The objects that the next bytes complete. `rest` holds the beginning of the one after them.
+/// Reads the next bytes and returns the objects that they complete. `rest` keeps the start of the
+/// following, incomplete object.
 async fn next_entries(
     response: &mut reqwest::Response,
     rest: &mut Vec<u8>,

@@ -1,5 +1,5 @@
-//! `swell login`: stores a token and the authorities for the servers of a cluster, after checking
-//! both with one of them.
+//! `swell login`: checks a token and the CA certificates against one server, and stores them for
+//! all configured servers of the cluster.
 
 use std::io::{self, IsTerminal as _, Read as _};
 

@@ -35,10 +35,12 @@ pub struct LogsArgs {
     /// Print new output as it is written
     #[arg(long, short)]
     pub follow: bool,
-    /// Begin with the last N lines, of each target [default: 100 of services, all of a build]
+    /// Start with the last N lines, per target for services [default: 100 for services, all for a
+    /// build]
     #[arg(long, short = 'n', value_name = "N")]
     pub tail: Option<u32>,
-    /// Begin with what services wrote in this time, such as 10m (up to 10,000 lines of each target)
+    /// Start with the services' output from this long ago, such as 10m (up to 10,000 lines per
+    /// target)
     #[arg(long, value_name = "TIME")]
     pub since: Option<Millis>,
     /// Environment of the services [default: the only one that the pipeline runs in]
@@ -129,12 +131,12 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
     Ok(Exit::Done)
 }
 
-/// A server counts an age from when it takes the request up, which may be after time-outs at other
-/// servers and an election.
+/// Extra time that is requested when a log is resumed. A server measures `since_ms` from when it
+/// handles the request, which may be delayed by timeouts at other servers and by an election.
 const RESUME_OVERLAP_MS: u128 = 120_000;
 
-/// A followed log that breaks is asked for again from before it was opened, and printed from where
-/// it broke.
+/// Prints the log of services. If a followed log is interrupted, it is requested again from before
+/// it was first opened, and lines that were already printed are skipped.
 async fn print_services(
     context: &Context,
     client: &Client,
@@ -170,8 +172,8 @@ async fn print_services(
     }
 }
 
-/// Every line begins with its origin, also after a carriage return, so that no service can speak
-/// for another.
+/// Formats one log entry. Every line begins with its origin, even after a carriage return, so that
+/// one service cannot forge the output of another.
 fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
     let printable = |text: &str| human::printable(text.trim_end_matches('\r'));
     let (at, target, service, text) = match views::read(entry)? {
@@ -200,7 +202,8 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
     let mut away_since: Option<Instant> = None;
     let path = ["v1", "builds", &args.id];
     loop {
-        // The state before the read: output written after it is read in the next round.
+        // Fetch the build's state before reading the log, so that output written after this state
+        // is read in the next round.
         let seen = tokio::select! {
             seen = client.get_once(&path) => seen,
             () = context.interrupt.pressed() => break,
@@ -224,7 +227,8 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
                     let has_next =
                         attempt_ended && args.attempt.is_none() && build.attempt_count > number;
                     let is_over = resource.ended() || (attempt_ended && args.attempt.is_some());
-                    // Until then, a log that is missing may still come.
+                    // Warn about a missing log only after the attempt has ended. Until then the log
+                    // may still appear.
                     if (has_next || is_over)
                         && let Err(failure) = &read
                     {

@@ -22,7 +22,8 @@ use swell_model::ids::ServerName;
 /// Options of `swell cluster leave` and `swell cluster remove`
 #[derive(Debug, clap::Args)]
 pub struct ServerRemovalArgs {
-    /// Go on even if the others are then no majority, or lack content or events that it has
+    /// Continue even if the remaining servers would have no majority, or lack content or events
+    /// that this server has
     #[arg(long)]
     force: bool,
 }
@@ -47,8 +48,8 @@ pub async fn remove(context: &Context, server: &str, args: ServerRemovalArgs) ->
     let state = if value["removed"] == true { "was removed" } else { "is leaving" };
     context.output.result(&value, || format!("server {server} {state}\n"))?;
     context.output.progress(
-        "Its process ends by itself. Then disable its unit and delete its data folder, which holds the cluster's keys.\n\
-         If somebody else may have that folder, revoke the tokens that this server created (`swell token ls`), then run \
+        "Its process ends by itself. Then disable its unit and delete its data directory, which holds the cluster's keys.\n\
+         If somebody else may have that directory, revoke the tokens that this server created (`swell token ls`), then run \
          `swell cluster ca rotate`.",
     );
     Ok(Exit::Done)
@@ -71,7 +72,7 @@ pub async fn raise_feature_level(context: &Context, level: u32) -> Result<Exit> 
     Ok(Exit::Done)
 }
 
-/// A table of the servers, then their problems and what to do.
+/// A table of the servers, followed by their problems and advice on fixing them.
 pub fn text(members: &MembersView, leader: Option<u64>) -> String {
     let row = |server: &MemberView| {
         [
@@ -126,7 +127,7 @@ fn content_text(members: &MembersView) -> String {
     )
 }
 
-/// A failed check for each server with a problem, or one that passed.
+/// One failed check for each server with a problem, or a single passed check if there is none.
 pub async fn checks(client: &Client) -> Vec<Check> {
     let members: MembersView = match client
         .get_once(&["v1", "cluster", "servers"])

@@ -1,4 +1,5 @@
-//! A file for each command or noun. Table of contents, and helpers that several of them use.
+//! The client commands, with one file for each command or group of subcommands. This file also has
+//! the helpers that several of them use.
 
 // Building and deploying.
 pub mod act;
@@ -35,7 +36,7 @@ pub mod test_results;
 pub mod ui;
 pub mod why;
 
-// Nouns.
+// Managing resources.
 pub mod artifact;
 pub mod backup;
 pub mod cluster;
@@ -107,13 +108,13 @@ fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
-/// `a=1,b=2`, or a dash.
+/// Formats labels as `a=1,b=2`, or as a dash if there are none.
 fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
     let labels: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     or_dash(Some(labels.join(",")))
 }
 
-/// A request body of the fields that have a value.
+/// Builds a request body from the fields that have a value.
 fn body<const N: usize>(fields: [(&str, Option<Value>); N]) -> Value {
     fields
         .into_iter()

@@ -31,7 +31,7 @@ use swell_model::{
 pub enum Filter<'a> {
     All,
     Pipeline(&'a str),
-    /// Those whose names contain this text.
+    /// The pipelines whose names contain this text.
     Search(&'a str),
 }
 
@@ -40,7 +40,7 @@ pub struct Overview {
     /// The result for `--json`, made of the server's answers.
     pub json: Value,
     view: OverviewView,
-    /// Those of all listed pipelines, by environment and then by pipeline.
+    /// The deployments of all listed pipelines, sorted by environment and then by pipeline.
     deployments: Vec<DeploymentView>,
     /// The text for an overview without deployments.
     nothing: String,
@@ -78,7 +78,7 @@ pub async fn run(
     Ok(exit)
 }
 
-/// Shows the overview after every change, until a request fails for good.
+/// Shows the overview after every change, until a request fails permanently.
 async fn watched(
     context: &Context,
     client: &Client,
@@ -87,13 +87,13 @@ async fn watched(
     let mut shown: Option<Value> = None;
     let mut shown_at = tokio::time::Instant::now();
     loop {
-        // A server that never answered is not waited for: its address may be wrong.
+        // Retry only if the server has answered before. Otherwise its address may be wrong.
         let overview = match shown.is_some() {
             true => poll::answer(context, || Overview::read(client, filter)).await?,
             false => Overview::read(client, filter).await?,
         };
-        // Figures change all the time. They alone repeat the overview only during a bake, and
-        // seldom.
+        // Traffic metrics change constantly. A change in metrics alone reprints the overview only
+        // during a bake, and at a limited rate.
         let has_figures = overview.view.rollouts.iter().any(traffic::is_baking);
         let is_due = has_figures && shown_at.elapsed() >= context.pace.heartbeat_every;
         let state = without_figures(overview.json.clone());
@@ -112,7 +112,7 @@ async fn watched(
     }
 }
 
-/// The overview without the fields that change with every request of a user, or with time alone.
+/// Removes the fields that change with every user request or with the passing of time.
 fn without_figures(mut overview: Value) -> Value {
     let figures = [
         ("deployments", "traffic"),
@@ -137,8 +137,8 @@ fn items(list: &mut Value) -> Vec<Value> {
 }
 
 impl Overview {
-    /// Takes one request, unless there are more open rollouts or environments than the server lists
-    /// in its answer.
+    /// Fetches the overview. This takes one request, unless there are more open rollouts or
+    /// environments than fit in the server's response.
     pub async fn read(client: &Client, filter: Filter<'_>) -> Result<Self> {
         let mut query = vec![("limit", PAGE_ITEMS.to_string())];
         let mut nothing =
@@ -229,7 +229,7 @@ impl Overview {
         out
     }
 
-    /// Whether the table of deployments, or an alert below it, says the same as `item`.
+    /// Whether the table of deployments, or an alert below it, already reports `item`.
     fn says(&self, item: &AttentionView) -> bool {
         let is_its = |one: &&DeploymentView| {
             one.pipeline == item.pipeline && Some(&one.environment) == item.environment.as_ref()
@@ -237,8 +237,8 @@ impl Overview {
         let Some(deployment) = self.deployments.iter().find(is_its) else { return false };
         match item.kind {
             AttentionKind::Broken => true,
-            // The row of an open rollout has its reason for waiting. That of an ended one lacks the
-            // cause.
+            // The row of an open rollout shows why it waits. For an ended rollout, the table does
+            // not show the cause.
             AttentionKind::NeedsDecision => {
                 self.view.rollouts.iter().any(|open| Some(&open.id) == item.rollout.as_ref())
             }
@@ -322,7 +322,7 @@ impl Overview {
             "LAST ROLLOUT",
             "QUARANTINED",
         ];
-        // After `swell undeploy`, a deployment only remembers what is quarantined.
+        // After `swell undeploy`, a deployment remains only to record its quarantined releases.
         let is_undeployed = |one: &DeploymentView| {
             !one.quarantined.is_empty()
                 && one.history.is_empty()
@@ -336,7 +336,7 @@ impl Overview {
     }
 }
 
-/// The open rollouts of the listed pipelines for which `view` had no room.
+/// Fetches the open rollouts of the listed pipelines that did not fit in `view`.
 async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Value>> {
     let mut open = client.list_all(&["v1", "rollouts"], &[("state", "open".to_owned())]).await?;
     open.retain(|rollout| {

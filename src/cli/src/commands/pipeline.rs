@@ -41,7 +41,7 @@ pub enum PipelineCommand {
     Rename {
         /// Name of the pipeline
         name: String,
-        /// Name that it gets
+        /// New name of the pipeline
         new_name: String,
         #[command(flatten)]
         flags: ChangeArgs,
@@ -64,13 +64,13 @@ pub struct CreateArgs {
     /// Repository hosted by Groundswell
     #[arg(long, value_name = "NAME")]
     pub repo: Option<String>,
-    /// Address of any other git repository
+    /// URL of an external git repository
     #[arg(long, value_name = "URL")]
     pub url: Option<String>,
     /// Path of the pipeline file in the repository
     #[arg(long, default_value = "swell.toml", value_name = "PATH")]
     pub file: String,
-    /// Number of its builds that may run at once
+    /// Maximum number of the pipeline's builds that run at once
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub concurrency: u32,
     /// Build every push, even if a newer one of the same branch is queued
@@ -80,17 +80,17 @@ pub struct CreateArgs {
     pub retention: RetentionArgs,
 }
 
-/// What a pipeline keeps; what is not named stays as it is.
+/// The retention settings of a pipeline. Omitted flags leave their settings unchanged.
 #[derive(Debug, clap::Args)]
 pub struct RetentionArgs {
     /// Number of newest releases whose artifacts are kept
     #[arg(long = "retention-releases", value_name = "N")]
     pub releases: Option<u32>,
-    /// Age up to which artifacts are kept, such as 30d
+    /// Keep artifacts that are younger than this, such as 30d
     #[arg(long = "retention-age", value_name = "TIME")]
     pub age: Option<Millis>,
-    /// Time after which ended builds, rollouts and releases move to the archive, such as 30d; logs
-    /// are deleted then
+    /// Time after which finished builds, rollouts and releases are archived and their logs deleted,
+    /// such as 30d
     #[arg(long = "retention-history", value_name = "TIME")]
     pub history: Option<Millis>,
 }
@@ -104,13 +104,13 @@ pub struct EditArgs {
     /// Repository hosted by Groundswell
     #[arg(long, group = "edits", value_name = "NAME")]
     pub repo: Option<String>,
-    /// Address of any other git repository
+    /// URL of an external git repository
     #[arg(long, group = "edits", value_name = "URL", conflicts_with = "repo")]
     pub url: Option<String>,
     /// Path of the pipeline file in the repository
     #[arg(long, group = "edits", value_name = "PATH")]
     pub file: Option<String>,
-    /// Number of its builds that may run at once
+    /// Maximum number of the pipeline's builds that run at once
     #[arg(long, group = "edits", value_name = "N")]
     pub concurrency: Option<u32>,
     /// Whether a newer push replaces a queued build of the same branch
@@ -276,7 +276,7 @@ fn text(context: &Context, pipeline: &PipelineView) -> String {
     ]) + &skipped_pushes(context, &pipeline.skipped_pushes)
 }
 
-/// A table of the pushes that led to no build, after an empty line; nothing where there are none.
+/// An empty line and a table of the pushes that started no build. Empty if there are none.
 pub fn skipped_pushes(context: &Context, pushes: &[SkippedPushView]) -> String {
     if pushes.is_empty() {
         return String::new();

@@ -24,7 +24,8 @@ pub async fn run(context: &Context, at: PastTime, pipeline: Option<String>) -> R
     let mut query = vec![("at", at.to_string())];
     query.extend(pipeline.map(|name| ("pipeline", name)));
     let mut items = context.client()?.list_all(&["v1", "placements"], &query).await?;
-    // The server lists them by pipeline, and the sort is stable.
+    // The server sorts by pipeline. This sort is stable, so that order is kept within each
+    // environment.
     items.sort_by(|a, b| a["environment"].as_str().cmp(&b["environment"].as_str()));
     let placements: Vec<PlacementView> = views::read_all(&items)?;
     context.output.progress(format!("at {shown} ({})", human::ago(at, now)));

@@ -53,8 +53,8 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
     Ok(if changes_nothing(&plan) { Exit::Done } else { Exit::Changes })
 }
 
-/// A rollback always changes something: the server plans one to the stable release only while a
-/// rollout is in progress.
+/// Whether the plan would change nothing. A rollback always changes something, because the server
+/// plans a rollback to the stable release only while a rollout is in progress.
 fn changes_nothing(plan: &PlanView) -> bool {
     plan.stable.as_ref() == Some(&plan.release) && plan.purpose != Purpose::Rollback
 }

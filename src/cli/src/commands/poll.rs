@@ -1,12 +1,11 @@
-//! The requests of a command that waits: they outlast a restart of the server. Knows nothing of
-//! what is waited for.
+//! Retries the requests of a waiting command, so that the command survives a restart of the server.
 
 use tokio::time::{Instant, sleep};
 
 use crate::{context::Context, failure::Result};
 
-/// The answer to `request`, which is repeated while no server answers or the fault is the server's,
-/// for at most `away_max`.
+/// Returns the response to `request`. Retries for at most `away_max` while no server answers or the
+/// server reports a fault of its own.
 pub async fn answer<T, F: Future<Output = Result<T>>>(
     context: &Context,
     request: impl Fn() -> F,

@@ -46,7 +46,7 @@ async fn running_rollout(
     pipeline: &str,
     environment: Option<String>,
 ) -> Result<String> {
-    // A mistyped name is an error, not a pipeline without a rollout.
+    // Report a mistyped name as an unknown pipeline, not as a pipeline without a rollout.
     client.get(&["v1", "pipelines", pipeline], &[]).await?;
     let deployments = choose::deployments(client, Some(pipeline)).await?.into_iter();
     let mut running: Vec<(String, String)> =

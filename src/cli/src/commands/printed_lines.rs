@@ -1,5 +1,5 @@
-//! Tells the lines of services that were printed from new ones, when their log is read again at
-//! another server. Knows nothing of how it is read.
+//! Tracks which log lines of services were already printed, so that they are not repeated when the
+//! log is read again, possibly from another server.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,15 @@ pub struct PrintedLines(BTreeMap<String, BTreeMap<u64, Newest>>);
 #[derive(Default)]
 struct Newest {
     at: u64,
-    /// Printed lines of that same time.
+    /// Number of printed lines with the timestamp `at`.
     count: u64,
-    /// Those of them that are still to come again; none once there was a new line.
+    /// How many of those lines are still expected again after a rewind. `None` once a new line has
+    /// arrived.
     repeated: Option<u64>,
 }
 
 impl PrintedLines {
-    /// Notes that lines come again from some earlier time on.
+    /// Records that the log is about to be read again from an earlier time.
     pub fn rewind(&mut self) {
         self.0
             .values_mut()
@@ -29,7 +30,7 @@ impl PrintedLines {
             .for_each(|newest| newest.repeated = Some(newest.count));
     }
 
-    /// Counts `entry` as printed. False if it was before.
+    /// Records `entry` as printed. Returns false if it was already printed.
     pub fn insert(&mut self, entry: &Value) -> bool {
         let (Some(target), Some(run), Some(at)) =
             (entry["target"].as_str(), entry["run"].as_u64(), entry["at"].as_u64())

@@ -1,5 +1,5 @@
-//! `swell env protect` and `swell env window`: what an environment demands of releases, and when it
-//! takes none.
+//! `swell env protect` and `swell env window`: the requirements that an environment places on
+//! releases, and its freeze windows.
 
 use serde_json::{Value, json};
 
@@ -13,14 +13,15 @@ use swell_model::units::Millis;
 pub struct ProtectArgs {
     /// Name of the environment
     pub name: String,
-    /// Take only releases that were built from this branch; a final * matches any rest; can be
+    /// Accept only releases built from this branch; a trailing * matches any suffix; can be
     /// repeated
     #[arg(long = "branch", group = "demands", value_name = "BRANCH")]
     pub branches: Vec<String>,
-    /// Take only releases that were healthy in this environment first
+    /// Accept only releases that were first healthy in this other environment
     #[arg(long, group = "demands", value_name = "ENVIRONMENT")]
     pub from: Option<String>,
-    /// The time for which they must have been healthy there [default: 0s]
+    /// Minimum time for which a release must have been healthy in the --from environment [default:
+    /// 0s]
     #[arg(long, requires = "from", value_name = "TIME")]
     pub healthy_for: Option<Millis>,
     /// Number of people who must approve each rollout [default: 1 with --approver, else 0]
@@ -30,8 +31,8 @@ pub struct ProtectArgs {
     /// developer]
     #[arg(long = "approver", group = "demands", value_name = "NAME")]
     pub approvers: Vec<String>,
-    /// A developer who may use `swell run`, set flags and undeploy there, as admins may; can be
-    /// repeated
+    /// A developer who, like admins, may use `swell run`, set flags and undeploy in this
+    /// environment; can be repeated
     #[arg(long = "operator", group = "demands", value_name = "NAME")]
     pub operators: Vec<String>,
 }
@@ -53,20 +54,20 @@ impl ProtectArgs {
 /// Subcommands of `swell env window`.
 #[derive(Debug, clap::Subcommand)]
 pub enum WindowCommand {
-    /// Adds a time in which no deploy begins; rollbacks stay possible
+    /// Adds a freeze window, in which no deploy starts; rollbacks stay possible
     Add {
         /// Name of the environment
         environment: String,
         /// Name of the window, such as weekend
         name: String,
-        /// Its beginning: a local time such as 2027-12-24T12:00, or a cron expression such as "0
-        /// 18 * * FRI"
+        /// Start of the window: a local time such as 2027-12-24T12:00, or a cron expression such as
+        /// "0 18 * * FRI"
         #[arg(long, value_name = "WHEN")]
         from: String,
-        /// Its end, of the same kind as --from
+        /// End of the window, in the same form as --from
         #[arg(long, value_name = "WHEN")]
         until: String,
-        /// Time zone of both, such as Europe/Berlin
+        /// Time zone of --from and --until, such as Europe/Berlin
         #[arg(long, value_name = "ZONE", default_value = "UTC")]
         time_zone: String,
     },

@@ -1,5 +1,5 @@
-//! `swell artifact pull`, `key` and `verify`: takes an artifact out of the cluster with its
-//! provenance, and checks both anywhere.
+//! `swell artifact pull`, `key` and `verify`: downloads an artifact with its provenance, and
+//! verifies both on any machine.
 
 use std::{
     fs::File,
@@ -25,7 +25,7 @@ use swell_security::{
     provenance::{ENVELOPE_BYTES_MAX, open_envelope},
 };
 
-/// The ending that in-toto adds to a file's name for its attestations.
+/// The extension that in-toto appends to a file's name for its attestations.
 const EXTENSION: &str = "intoto.jsonl";
 
 /// `swell artifact verify FILE`
@@ -39,13 +39,13 @@ pub struct VerifyArgs {
     /// Signed provenance of the archive [default: FILE.intoto.jsonl]
     #[arg(long, value_name = "FILE")]
     provenance: Option<PathBuf>,
-    /// Pipeline that must have built it
+    /// Require that this pipeline built the artifact
     #[arg(long, value_name = "NAME")]
     pipeline: Option<String>,
-    /// Commit that it must be built from, in full
+    /// Require that the artifact was built from this commit, given as a full hash
     #[arg(long, value_name = "SHA")]
     commit: Option<CommitId>,
-    /// Bill of materials that the same build must have made
+    /// Require that the same build produced this software bill of materials
     #[arg(long, value_name = "FILE")]
     sbom: Option<PathBuf>,
 }
@@ -96,7 +96,7 @@ pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit>
     Ok(Exit::Done)
 }
 
-/// Runs `swell artifact verify`, which asks no server.
+/// Runs `swell artifact verify`, which needs no server.
 pub async fn verify(context: &Context, args: VerifyArgs) -> Result<Exit> {
     let statement = tokio::task::spawn_blocking(move || checked_statement(args))
         .await

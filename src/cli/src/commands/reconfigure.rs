@@ -44,7 +44,7 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Makes the release and follows its rollout.
+/// Creates the release and follows its rollout.
 pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
     let client = context.client()?;
     let environment = choose::environment(context, &client, args.env).await?;

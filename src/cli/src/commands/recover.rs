@@ -1,5 +1,5 @@
-//! `swell cluster recover` and `swell backup restore`: say what a new generation means, ask, and
-//! begin it.
+//! `swell cluster recover` and `swell backup restore`: both start a new generation of the cluster.
+//! They explain the consequences and ask for confirmation first.
 
 use serde_json::json;
 
@@ -25,7 +25,7 @@ const OF_RECOVERY: &str = "
 pub struct RecoverArgs {
     #[command(flatten)]
     pub server: MemberArgs,
-    /// Say what would happen, and change nothing
+    /// Show what would happen, without changing anything
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation
@@ -33,7 +33,7 @@ pub struct RecoverArgs {
     pub yes: bool,
 }
 
-/// Restores `backup`, or without one recovers.
+/// Restores `backup`. Without a backup, recovers the cluster from the server's own data directory.
 pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArgs) -> Result<Exit> {
     let (verb, consequences) =
         if backup.is_some() { ("restore", OF_RESTORE) } else { ("recover", OF_RECOVERY) };
@@ -70,17 +70,17 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
     })?;
     if begun.missing_objects > 0 {
         context.output.warn(format!(
-            "this folder lacks {} that the cluster needs; push and build again what fails",
+            "this directory lacks {} that the cluster needs; push and build again what fails",
             human::count(begun.missing_objects, "object")
         ));
     }
     context
         .output
-        .progress("start it with `swell server`, then let others join on empty folders: `swell cluster token --role server`");
+        .progress("start it with `swell server`, then let others join on empty directories: `swell cluster token --role server`");
     Ok(Exit::Done)
 }
 
-/// Does `work` on a thread that may block. `code` is that of its failure.
+/// Runs `work` on a thread that may block. `code` is the error code to report if it fails.
 pub async fn locally<T: Send + 'static>(
     context: &Context,
     code: &str,

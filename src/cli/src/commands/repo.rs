@@ -34,11 +34,11 @@ pub enum RepoCommand {
         #[command(flatten)]
         flags: ChangeArgs,
     },
-    /// Renames a hosted repository; its pipelines follow
+    /// Renames a hosted repository, and updates the pipelines that build it
     Rename {
         /// Name of the repository
         name: String,
-        /// Name that it gets
+        /// New name of the repository
         new_name: String,
         #[command(flatten)]
         flags: ChangeArgs,
@@ -50,9 +50,10 @@ pub enum RepoCommand {
         #[command(flatten)]
         flags: ChangeArgs,
     },
-    /// Protects branches from force pushes and deletion; the default branch begins protected
+    /// Protects branches from force pushes and deletion; the default branch is protected from the
+    /// start
     Protect(ProtectionArgs),
-    /// Allows force pushes to branches and their deletion again; takes an administrator
+    /// Allows force pushes and deletion of branches again; requires an administrator
     Unprotect(ProtectionArgs),
     /// Lists hosted repositories
     Ls,
@@ -68,7 +69,7 @@ pub enum RepoCommand {
 pub struct ProtectionArgs {
     /// Name of the repository
     name: String,
-    /// Name of a branch, or the beginning of names and *, such as 'release/*'
+    /// Name of a branch, or a prefix followed by *, such as 'release/*'
     branch: String,
 }
 

@@ -1,5 +1,5 @@
-//! `swell restart`: replaces the instances of a pipeline by new ones of the same release, and
-//! follows that to its end.
+//! `swell restart`: replaces a pipeline's instances with new ones of the same release, and follows
+//! the restart until it ends.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ use swell_model::{rollout::RestartState, units::Millis};
 pub struct RestartArgs {
     /// Name of the pipeline
     pub pipeline: String,
-    /// Environment to restart it in [default: the only one that the pipeline runs in]
+    /// Environment to restart the pipeline in [default: the only one that the pipeline runs in]
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
-    /// Restart it only on this target [default: all that are not cordoned]
+    /// Restart only on this target [default: all targets that are not cordoned]
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,
     /// Reason, recorded in the event log
@@ -86,7 +86,7 @@ fn superseded() -> Failure {
     .hint("`swell events` says how it ended")
 }
 
-/// Keeps `value`, a deployment, up to date until its restart has ended.
+/// Polls the deployment in `value`, and keeps `value` up to date until the restart has ended.
 async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result<()> {
     let first: DeploymentView = views::read(value)?;
     let mut restart = restart_of(&first)?;

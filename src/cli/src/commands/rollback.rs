@@ -1,4 +1,5 @@
-//! `swell rollback`: returns an environment to an earlier release, and says which before it starts.
+//! `swell rollback`: returns an environment to an earlier release, and names that release before it
+//! starts.
 
 use serde_json::json;
 
@@ -43,7 +44,8 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
     ]);
     let plan: PlanView = views::read(&choose::plan(&client, wanted).await?)?;
     let environment = &plan.environment;
-    // During a deploy the stable release is the one to return to, not the one to leave.
+    // During a deploy, the rollback returns to the stable release. In that case, do not say that it
+    // leaves the stable release.
     let from = plan
         .stable
         .as_ref()

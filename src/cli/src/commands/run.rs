@@ -1,4 +1,4 @@
-//! `swell run`: runs a command of the stable release on one target, with this terminal.
+//! `swell run`: runs a command of the stable release on one target, attached to this terminal.
 
 use std::{
     convert::Infallible,
@@ -28,10 +28,10 @@ use swell_model::{
 pub struct RunArgs {
     /// Name of the pipeline
     pub pipeline: String,
-    /// Environment to run it in [default: the only one that the pipeline runs in]
+    /// Environment to run the command in [default: the only one that the pipeline runs in]
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
-    /// Run this task of swell.toml in place of a command
+    /// Run this task from swell.toml instead of a command
     #[arg(
         long,
         value_name = "NAME",
@@ -39,17 +39,16 @@ pub struct RunArgs {
         required_unless_present = "command"
     )]
     pub task: Option<String>,
-    /// Give it the image, variables and secrets of this service [default: the first that speaks
-    /// HTTP]
+    /// Use the image, variables and secrets of this service [default: the first HTTP service]
     #[arg(long, value_name = "NAME")]
     pub service: Option<String>,
-    /// Run it on this target
+    /// Run the command on this target
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,
-    /// Stop it after this time [default: 1h, or the task's timeout]
+    /// Stop the command after this time [default: 1h, or the task's timeout]
     #[arg(long, value_name = "TIME")]
     pub timeout: Option<Millis>,
-    /// Start it without input, and do not wait for its end
+    /// Start the command without input, and do not wait for it to finish
     #[arg(long, short = 'd')]
     pub detach: bool,
     /// The program and its arguments, after `--`
@@ -113,7 +112,8 @@ async fn attach(
     (is_attached, has_terminal): (bool, bool),
     kept: &mut String,
 ) -> Result<()> {
-    // Until the command runs, Ctrl-C must reach this program.
+    // Leave the terminal unchanged while the command is queued, so that Ctrl-C still reaches this
+    // program.
     while views::read::<TaskView>(&client.get(&["v1", "tasks", id], &[]).await?)?.state
         == TaskState::Queued
     {
@@ -133,11 +133,12 @@ async fn attach(
     }
 }
 
-/// Sends standard input to the command. A part that was not taken is sent again, until the command
-/// ends.
+/// Sends standard input to the command. A chunk that was not accepted is sent again until the
+/// command ends.
 async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible {
     let (sender, mut chunks) = mpsc::channel(1);
-    // A thread of its own, since nothing ends a read of standard input. An empty chunk is the end.
+    // Read on a separate thread, because a read of standard input cannot be canceled. An empty
+    // chunk marks the end of the input.
     std::thread::spawn(move || {
         let mut bytes = vec![0; INPUT_BYTES_MAX];
         loop {
@@ -171,8 +172,8 @@ async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible 
     std::future::pending().await
 }
 
-/// Keeps the terminal from echoing and from interpreting keys, which the command's own terminal
-/// does, until it is dropped.
+/// Puts the terminal in raw mode until this value is dropped. The command's own terminal then does
+/// the echoing and interprets the keys.
 struct RawTerminal(Option<Termios>);
 
 impl RawTerminal {

@@ -16,7 +16,7 @@ use crate::{
 use swell_api::fleet::RunnerView;
 use swell_model::build::RunnerState;
 
-/// Interval between looks at a runner that drains. The time limits of its builds bound the wait.
+/// Polling interval while a runner drains. The timeouts of its builds limit the total wait.
 const DRAINED_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs a subcommand of `swell runner`.

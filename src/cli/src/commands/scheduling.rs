@@ -8,21 +8,23 @@ use super::body;
 use crate::{context::Context, flag_values::key_value, human};
 use swell_api::scheduling::SchedulingView;
 
-/// The order, runners and times of builds; what is not named stays as it is.
+/// The priority, runners and schedule of builds. Omitted flags leave their settings unchanged.
 #[derive(Debug, clap::Args)]
 pub struct SchedulingArgs {
-    /// Branches that are built before all others, such as 'hotfix/*,release'; without a value, none
+    /// Branches that are built before all others, such as 'hotfix/*,release'; omit the value to
+    /// clear the list
     #[arg(long, group = "edits", value_name = "BRANCHES", num_args = 0..=1, value_delimiter = ',')]
     pub hotfix: Option<Vec<String>>,
-    /// Branches that are built after all others, until they have waited for 10 minutes; without a
-    /// value, none
+    /// Branches that are built after all others, unless they have waited for 10 minutes; omit the
+    /// value to clear the list
     #[arg(long, group = "edits", value_name = "BRANCHES", num_args = 0..=1, value_delimiter = ',')]
     pub background: Option<Vec<String>>,
-    /// Labels that a runner must have, such as arch=aarch64,pool=large; without a value, none
+    /// Labels that a runner must have, such as arch=aarch64,pool=large; omit the value to clear the
+    /// list
     #[arg(long, group = "edits", value_name = "LABELS", num_args = 0..=1, value_delimiter = ',', value_parser = key_value)]
     pub runner_labels: Option<Vec<(String, String)>>,
-    /// Times at which to build without a push, such as '30 2 * * MON-FRI' or @daily; without a
-    /// value, never
+    /// Schedule for builds without a push, such as '30 2 * * MON-FRI' or @daily; omit the value to
+    /// remove the schedule
     #[arg(long, group = "edits", value_name = "EXPRESSION", num_args = 0..=1, default_missing_value = "")]
     pub cron: Option<String>,
     /// Time zone of --cron, such as Europe/Berlin [default: UTC]
@@ -34,7 +36,7 @@ pub struct SchedulingArgs {
 }
 
 impl SchedulingArgs {
-    /// Their part of the request. None without any of them.
+    /// The scheduling part of the request body. `None` if none of these flags was given.
     pub fn request(self) -> Option<Value> {
         let cron = |expression: String| json!({ "expression": expression, "time_zone": self.cron_zone, "git_ref": self.cron_ref });
         let request = body([
@@ -47,7 +49,7 @@ impl SchedulingArgs {
     }
 }
 
-/// The scheduled builds of a pipeline in a line; empty if it has none.
+/// Describes a pipeline's build schedule in one line. Empty if it has none.
 pub fn cron_text(context: &Context, scheduling: &SchedulingView) -> String {
     let Some(cron) = &scheduling.cron else { return String::new() };
     let next = match scheduling.next_scheduled_at {

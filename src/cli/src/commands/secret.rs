@@ -1,5 +1,5 @@
-//! `swell secret`: secrets for builds, services and logins. A value is never an argument, which
-//! other users and the shell's history see.
+//! `swell secret`: secrets for builds, services and logins. A value is never passed as an argument,
+//! because other users and the shell's history could see it.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +27,7 @@ use swell_model::secret::{Scope, VALUE_BYTES_MAX};
 /// Subcommands of `swell secret`
 #[derive(Debug, clap::Subcommand)]
 pub enum SecretCommand {
-    /// Sets a value, from standard input or a file, and what may use it
+    /// Sets a secret's value from standard input or a file, and what may use it
     Set {
         #[command(flatten)]
         value: ValueArgs,
@@ -40,7 +40,7 @@ pub enum SecretCommand {
         #[arg(long, short = 'n', default_value_t = LIST_MAX, value_name = "N")]
         limit: usize,
     },
-    /// Prints a value, and records who asked
+    /// Prints a secret's value, and records who requested it
     Reveal {
         /// Name of the secret
         name: String,
@@ -66,7 +66,7 @@ pub enum SecretCommand {
         #[command(flatten)]
         follow: FollowArgs,
     },
-    /// Destroys a former version, so that not even a rollback brings it back
+    /// Destroys an old version, so that not even a rollback can bring it back
     Revoke {
         /// Name of the secret
         name: String,
@@ -84,10 +84,10 @@ pub enum SecretCommand {
         /// Remove only the value of this environment
         #[arg(long, short = 'e', value_name = "NAME")]
         env: Option<String>,
-        /// Remove it although releases run with it
+        /// Remove the secret even if running releases use it
         #[arg(long)]
         force: bool,
-        /// Confirm that the values are lost for good
+        /// Confirm that the values will be lost permanently
         #[arg(long, short = 'y')]
         yes: bool,
     },
@@ -98,13 +98,14 @@ pub enum SecretCommand {
 pub struct ValueArgs {
     /// Name of the secret
     pub name: String,
-    /// Environment whose services get this value in the place of the general one
+    /// Environment whose services get this value instead of the general one
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
-    /// File with the value; a single line loses its line ending [default: standard input]
+    /// File with the value; if it has only one line, the line ending is removed [default: standard
+    /// input]
     #[arg(long, value_name = "FILE", group = "source")]
     pub file: Option<PathBuf>,
-    /// Refer to the present version of a field in Vault, such as secret/data/shop#password
+    /// Refer to the current version of a field in Vault, such as secret/data/shop#password
     #[arg(long, value_name = "PATH#FIELD", group = "source")]
     pub vault: Option<String>,
     /// Keep the current value
@@ -118,23 +119,24 @@ pub struct ValueArgs {
 /// The allowed uses of a value.
 #[derive(Debug, clap::Args)]
 pub struct ScopeArgs {
-    /// Pipeline that may use it; repeat it for each. Replaces all uses that were allowed before
+    /// Pipeline that may use the secret; repeat it for each pipeline; replaces all previously
+    /// allowed uses
     #[arg(long = "pipeline", value_name = "NAME")]
     pub pipelines: Vec<String>,
-    /// Allow it for their builds
+    /// Allow the builds of these pipelines to use the secret
     #[arg(long, requires = "pipelines")]
     pub builds: bool,
-    /// Allow it for their services; --env implies this
+    /// Allow the services of these pipelines to use the secret; --env implies this
     #[arg(long, requires = "pipelines")]
     pub services: bool,
-    /// Allow it for checking their webhooks
+    /// Allow these pipelines to verify webhooks with the secret
     #[arg(long, requires = "pipelines")]
     pub webhooks: bool,
-    /// Allow it for logging in at this host; repeat it for each
+    /// Allow these pipelines to log in to this host with the secret; repeat it for each host
     #[arg(long = "host", value_name = "HOST[:PORT]", requires = "pipelines")]
     pub hosts: Vec<String>,
-    /// Branch that builds and services must be from, such as main or release/*; repeat it for each
-    /// [default: any]
+    /// Allow only builds and services from this branch, such as main or release/*; repeat it for
+    /// each branch [default: any]
     #[arg(long = "branch", value_name = "PATTERN", requires = "pipelines")]
     pub branches: Vec<String>,
 }
@@ -236,7 +238,8 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
         None => Box::new(io::stdin()),
     };
     let mut bytes = Vec::new();
-    // Enough for the server to refuse one that is too long.
+    // Read more than the limit, so that the server refuses an oversized value and nothing is
+    // silently truncated.
     source.take(2 * VALUE_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(failed)?;
     let value = without_line_ending(&bytes);
     if value.is_empty() && file.is_none() {
@@ -245,21 +248,22 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
     Ok(value.to_vec())
 }
 
-/// Drops what `echo` and editors add to one line. Keys of several lines need theirs.
+/// Removes the line ending that `echo` and editors add to a single line. A multi-line value, such
+/// as a key, keeps its line endings.
 fn without_line_ending(bytes: &[u8]) -> &[u8] {
     let mut lines = std::str::from_utf8(bytes).unwrap_or_default().lines();
     lines.next().filter(|_| lines.next().is_none()).map_or(bytes, str::as_bytes)
 }
 
-/// Rolls out one deployment after the other, and stops at the first that fails: the value may be
-/// wrong.
+/// Rolls the new value out to one deployment at a time. Stops at the first failure, because the
+/// value may be wrong.
 async fn rotate(
     context: &Context,
     client: &Client,
     args: &ValueArgs,
     following: &FollowArgs,
 ) -> Result<Exit> {
-    // A mistyped name, or a forgotten environment, must not make a new value that nothing uses.
+    // A mistyped name or a forgotten environment must not create a new value that nothing uses.
     let mut answer = client.get(&["v1", "secrets", &args.name], &[]).await?;
     let before: SecretView = views::read(&answer)?;
     if !args.keep_value
@@ -293,7 +297,8 @@ async fn rotate(
                 let followed = follow(context, client, ResourceKind::Rollout, rollout, following.timeout, false).await?;
                 (rollout, exit) = (followed.value, followed.exit);
             } else if !remaining.is_empty() {
-                // Another deployment has come to use the secret since it was read.
+                // `--detach` can start only one rollout, but another deployment has begun to use
+                // the secret since the first check.
                 exit = Exit::Failed;
             }
             text += &(FollowedResource::read(ResourceKind::Rollout, &rollout)?.sentence() + "\n");
@@ -309,7 +314,8 @@ async fn rotate(
     }
     .await;
     if !remaining.is_empty() {
-        // Without `--env` it would also roll out the values that environments have of their own.
+        // Suggest the command with `--env`. Without it, the command would also roll out
+        // environment-specific values.
         let command = |&(_, environment): &(&str, &str)| {
             format!("`swell secret rotate {} --env {environment} --keep-value`", args.name)
         };
@@ -337,8 +343,9 @@ async fn rotate(
     Ok(exit)
 }
 
-/// The pipelines and environments that a rotation rolls out to. A value that is yet to be set
-/// outdates those with the current one too.
+/// The pipelines and environments that a rotation rolls out to. If the new value is not set yet,
+/// the deployments that use the current version are included, because they are about to be
+/// outdated.
 fn to_rotate<'a>(
     secret: &'a SecretView,
     args: &ValueArgs,
@@ -360,7 +367,7 @@ fn to_rotate<'a>(
     usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
 }
 
-/// `billing in production, shop in staging`
+/// Formats deployments as `billing in production, shop in staging`.
 fn listed(deployments: &BTreeSet<(&str, &str)>) -> String {
     deployments
         .iter()

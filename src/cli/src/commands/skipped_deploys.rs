@@ -1,5 +1,5 @@
-//! Automatic deploys that did not start, as text. No rollout tells of them, only events of their
-//! release.
+//! Describes automatic deploys that were skipped. They have no rollout, so the only record of them
+//! is in the events of their release.
 
 use super::choose;
 use crate::{client::Client, failure::Result, human, views};
@@ -9,11 +9,11 @@ use swell_model::event::EventKind;
 /// How many events of a release are read.
 const EVENTS_MAX: usize = 100;
 
-/// A line for each environment to which `release` was not deployed automatically, and has not been
-/// since.
+/// One line for each environment in which the automatic deploy of `release` was skipped, unless the
+/// release has been deployed there since.
 pub async fn text(client: &Client, release: Option<&str>) -> String {
     let Some(release) = release else { return String::new() };
-    // The lines only add to an answer, which is worth showing without them.
+    // Ignore errors. These lines only supplement an answer that is useful without them.
     lines(client, release).await.unwrap_or_default()
 }
 
@@ -48,8 +48,9 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
     Ok(out)
 }
 
-/// The first event of the build that made `release`. The archive knows which segments have a build,
-/// but asks each about a release.
+/// The first event of the build that created `release`, used to narrow the search for the release's
+/// events. The event archive knows which segments mention a build, but has to search every segment
+/// for a release.
 async fn build_start(client: &Client, release: &str) -> Result<Option<String>> {
     let ReleaseView { build, .. } =
         views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
@@ -57,7 +58,7 @@ async fn build_start(client: &Client, release: &str) -> Result<Option<String>> {
     Ok(views::read_all::<EventView>(&first)?.pop().map(|event| event.seq))
 }
 
-/// Whether the release runs there, or a rollout has tried it.
+/// Whether `release` runs in `deployment`, or a rollout has tried to deploy it there.
 fn has_had(deployment: &DeploymentView, release: &str) -> bool {
     deployment.stable.as_deref() == Some(release)
         || deployment.health.versions.iter().any(|version| version.release == release)

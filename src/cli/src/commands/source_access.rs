@@ -9,23 +9,24 @@ use crate::failure::{Failure, Result, file_error};
 /// Access of a pipeline to private repositories.
 #[derive(Debug, clap::Args)]
 pub struct SourceAccessArgs {
-    /// Address of a private repository, or of a group of them, to log in at for the source and for
-    /// submodules
+    /// URL of a private repository, or of a group of repositories, that needs a login; applies to
+    /// the source and to submodules
     #[arg(long, group = "edits", value_name = "URL", requires = "login_secret")]
     login: Option<String>,
-    /// Name of the secret with the token, or for ssh with the deploy key
+    /// Name of the secret that holds the token, or the deploy key for ssh
     #[arg(long, value_name = "NAME", requires = "login")]
     login_secret: Option<String>,
     /// User name that goes with the token [default: oauth2]
     #[arg(long, value_name = "NAME", requires = "login")]
     login_user: Option<String>,
-    /// File with the public keys of that ssh host, as `ssh-keyscan` prints them
+    /// File with the public keys of the ssh host, as printed by `ssh-keyscan`
     #[arg(long, value_name = "FILE", requires = "login")]
     host_keys: Option<PathBuf>,
-    /// Address whose login is removed
+    /// Remove the login for this URL
     #[arg(long, group = "edits", value_name = "URL")]
     pub logout: Option<String>,
-    /// Hosted repositories that may be submodules, with commas; without a value, none
+    /// Hosted repositories that may be submodules, separated by commas; omit the value to clear the
+    /// list
     #[arg(long, group = "edits", value_name = "NAMES", value_delimiter = ',', num_args = 0..=1)]
     pub submodule_repos: Option<Vec<String>>,
 }
@@ -42,8 +43,8 @@ impl SourceAccessArgs {
     }
 }
 
-/// Reads lines of `[HOST] TYPE BASE64`. Those of several hosts are refused: each of them could pose
-/// as this one.
+/// Reads lines of the form `[HOST] TYPE BASE64`. Refuses a file with keys of several hosts, because
+/// each of those hosts could then impersonate the intended one.
 fn read_host_keys(path: &Path) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
     let wrong = || {

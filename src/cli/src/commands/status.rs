@@ -172,7 +172,8 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 .as_ref()
                 .map(|pause| human::attribution(&pause.by, pause.why.as_deref()))
                 .unwrap_or_default();
-            // A pause and the wait for its end have the same reason.
+            // For a paused rollout, `waits_for` repeats the reason for the pause. Show the reason
+            // only once.
             let reason = rollout
                 .paused
                 .as_ref()

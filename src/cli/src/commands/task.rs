@@ -22,7 +22,7 @@ pub enum TaskCommand {
     Ls {
         /// Name of the pipeline
         pipeline: String,
-        /// List only those in this environment
+        /// List only the runs and schedules in this environment
         #[arg(long, short = 'e', value_name = "NAME")]
         env: Option<String>,
     },
@@ -44,14 +44,14 @@ pub enum TaskCommand {
         #[arg(long, value_name = "TEXT")]
         why: Option<String>,
     },
-    /// Says how a run ended whose result is unknown, or lets it run again
+    /// Records the outcome of a run whose result is unknown, or lets it run again
     Resolve {
         /// Id of the run, such as j5
         id: String,
-        /// What you decide
+        /// Outcome to record, or `retry` to run the task again
         #[arg(value_parser = ["succeeded", "failed", "retry"])]
         decision: String,
-        /// What you found, recorded in the event log
+        /// Evidence for your decision, recorded in the event log
         #[arg(long, value_name = "TEXT")]
         why: String,
     },

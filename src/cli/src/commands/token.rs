@@ -30,15 +30,15 @@ pub enum TokenCommand {
         #[arg(long, short = 'n', default_value_t = LIST_MAX, value_name = "N")]
         limit: usize,
     },
-    /// Moves the expiry of tokens, also after it has passed; their secrets stay
+    /// Extends the lifetime of tokens, even expired ones; their secrets stay the same
     Renew {
         #[command(flatten)]
         change: ChangeArgs,
-        /// Time from now until they expire, such as 30d [default: as long as before]
+        /// Time from now until the tokens expire, such as 30d [default: their previous lifetime]
         #[arg(long, value_name = "DURATION")]
         lifetime: Option<Millis>,
     },
-    /// Ends tokens for good, and closes their sessions and streams
+    /// Revokes tokens permanently, and closes their sessions and streams
     Revoke(ChangeArgs),
 }
 
@@ -50,7 +50,7 @@ pub struct CreateArgs {
     /// Role of the holder: admin, developer, viewer, agent, runner or gateway
     #[arg(long, value_name = "ROLE")]
     pub role: Role,
-    /// Time until it expires, at most 730d [default: 90d for people, 365d for machines]
+    /// Time until the token expires, at most 730d [default: 90d for people, 365d for machines]
     #[arg(long, value_name = "DURATION")]
     pub lifetime: Option<Millis>,
     /// Region with which the agent must join [default: default]
@@ -62,7 +62,7 @@ pub struct CreateArgs {
     /// Label with which the agent must join; repeat it for each label
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
-    /// Address that the agent may name; repeat it for each address [default: the one that it
+    /// Address that the agent may declare; repeat it for each address [default: the address that it
     /// connects from]
     #[arg(long = "address", value_name = "IP")]
     pub addresses: Vec<IpAddr>,
@@ -86,7 +86,7 @@ pub struct Selection {
     /// Select only tokens of this role
     #[arg(long, value_name = "ROLE")]
     pub role: Option<Role>,
-    /// Select only tokens in this state; a token is expiring in its last 14 days
+    /// Select only tokens in this state; a token counts as expiring during its last 14 days
     #[arg(long, value_name = "STATE", value_parser = ["active", "expiring", "expired", "revoked"])]
     pub state: Option<String>,
 }
@@ -96,7 +96,7 @@ pub struct Selection {
 pub struct ChangeArgs {
     #[command(flatten)]
     pub selection: Selection,
-    /// Change every selected token, if there are several
+    /// Change all selected tokens; required if the selection matches several
     #[arg(long)]
     pub all: bool,
     /// Reason, recorded in the event log
@@ -123,7 +123,8 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
         TokenCommand::Revoke(args) => change(context, &client, args, "revoke", json!({})).await?,
     };
     let tokens: Vec<TokenView> = views::read_all(&items)?;
-    // A server lets its own expire only once it has replaced them.
+    // Do not warn about tokens that a server created. It lets them expire only after it has
+    // replaced them.
     let expiring = tokens
         .iter()
         .filter(|token| {
@@ -177,7 +178,7 @@ async fn select(
     first_items(context, client, &["v1", "tokens"], &query, limit).await
 }
 
-/// Posts `verb` to each selected token that is not revoked, and returns them as they are then.
+/// Posts `verb` to each selected token that is not revoked, and returns the updated tokens.
 async fn change(
     context: &Context,
     client: &Client,
@@ -208,7 +209,7 @@ async fn change(
         );
         return Err(Failure::usage(format!("{} tokens are selected", tokens.len())).hint(hint));
     }
-    // The caller's own comes last: once that is revoked, it changes no other.
+    // Change the caller's own token last. Once it is revoked, no further request would succeed.
     let own: WhoamiView = views::read(&client.get(&["v1", "whoami"], &[]).await?)?;
     tokens.sort_by_key(|token| own.token_id == token.id);
     body["why"] = json!(args.why);

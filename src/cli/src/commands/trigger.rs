@@ -1,4 +1,4 @@
-//! `swell trigger`: how a pipeline follows a repository elsewhere.
+//! `swell trigger`: how a pipeline detects pushes to an external repository.
 
 use serde_json::json;
 
@@ -16,22 +16,23 @@ use swell_model::units::Millis;
 /// Subcommands of `swell trigger`
 #[derive(Debug, clap::Subcommand)]
 pub enum TriggerCommand {
-    /// Replaces all settings of a pipeline's trigger; without any, only a registered forge makes it
-    /// build pushes
+    /// Replaces all settings of a pipeline's trigger; with no settings, pushes are built only if
+    /// their forge is registered
     Set {
         /// Name of the pipeline
         pipeline: String,
-        /// Time between two comparisons with the repository, from 5s to 1d; 10m unless set
+        /// Interval at which the repository is polled, from 5s to 1d; 10m unless set
         #[arg(long, value_name = "TIME")]
         poll: Option<Millis>,
         /// Name of the secret that signs webhooks to /hooks/PROVIDER/PIPELINE
         #[arg(long, value_name = "NAME")]
         hook_secret: Option<String>,
-        /// Build pull requests of forks, without secrets, cache writes or release; takes an admin
+        /// Build pull requests from forks, without secrets, cache writes or a release; requires an
+        /// admin
         #[arg(long)]
         forks: bool,
     },
-    /// Shows the trigger of a pipeline, and why it fails if it does
+    /// Shows the trigger of a pipeline, and its last errors if there are any
     Show {
         /// Name of the pipeline
         pipeline: String,

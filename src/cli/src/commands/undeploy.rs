@@ -11,7 +11,7 @@ use crate::{
 pub struct UndeployArgs {
     /// Name of the pipeline
     pub pipeline: String,
-    /// Environment in which it stops
+    /// Environment to stop the pipeline in
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: String,
     /// Reason, recorded in the event log

@@ -1,6 +1,6 @@
-//! `swell upgrade`: replaces this program by that of a signed bundle, and keeps the former one
-//! beside it. Restarts nothing: servers and gateways must take turns, and only the operator knows
-//! whose turn it is.
+//! `swell upgrade`: replaces this program with the one in a signed bundle, and keeps the previous
+//! program beside it. The command restarts nothing, because servers and gateways must restart one
+//! at a time and only the operator knows the order.
 
 use std::{
     fs::{self, File, Permissions},
@@ -21,14 +21,15 @@ use crate::{
 use swell_security::bundle::{BundleError, SignedFiles};
 
 const PROGRAM_IN_BUNDLE: &str = "bin/swell";
-/// The program may be swapped for a device after it was verified.
+/// Maximum number of bytes copied from the bundle's program. After verification, the file could be
+/// swapped for a device that never ends.
 const PROGRAM_BYTES_MAX: u64 = 2 << 30;
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Options of `swell upgrade`
 #[derive(Debug, clap::Args)]
 pub struct UpgradeArgs {
-    /// Folder of an unpacked bundle
+    /// Directory of an unpacked bundle
     #[arg(required_unless_present = "back")]
     pub bundle: Option<PathBuf>,
     /// Return to the program from before the last upgrade
@@ -37,7 +38,7 @@ pub struct UpgradeArgs {
     /// Public key that must have signed the bundle
     #[arg(long, default_value = "/etc/swell/release.pub", value_name = "FILE")]
     pub public_key: PathBuf,
-    /// Accept a bundle of a lower version, with the faults that it is known to have
+    /// Accept a bundle of an older version, despite its known defects
     #[arg(long)]
     pub allow_older: bool,
     /// Program to replace [default: this one]
@@ -45,12 +46,13 @@ pub struct UpgradeArgs {
     pub program: Option<PathBuf>,
 }
 
-/// Runs `swell upgrade`. At every moment the program's path names a whole program.
+/// Runs `swell upgrade`. The replacement is atomic: the program's path always names a complete
+/// program.
 pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     let named = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
     let mut program = named.canonicalize().map_err(|error| file_error("find", &named, &error))?;
-    // A program that does not start cannot go back by itself: `swell.previous upgrade --back` does
-    // it.
+    // If the new program does not start, it cannot undo the upgrade. The user then runs
+    // `swell.previous upgrade --back`.
     if program.extension().is_some_and(|extension| extension == "previous") {
         program.set_extension("");
     }
@@ -73,7 +75,7 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
         let staged =
             stage(bundle, &signed, &next, (!args.allow_older).then_some(from.as_str())).await;
         let to = staged.inspect_err(|_| drop(fs::remove_file(&next)))?;
-        // If it stays, linking says so.
+        // If the removal fails, creating the link below reports the error.
         fs::remove_file(&previous).ok();
         fs::hard_link(&program, &previous).map_err(failed)?;
         (&next, to)
@@ -89,8 +91,8 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Copies the bundle's program to `next` and returns its version. The copy is checked before it
-/// runs: others may write to the bundle.
+/// Copies the bundle's program to `next` and returns its version. The copy is verified before it
+/// runs, because other users may be able to write to the bundle.
 async fn stage(
     bundle: &Path,
     signed: &SignedFiles,
@@ -112,7 +114,7 @@ async fn stage(
         .map_err(failed)?;
     drop(copy);
     let version = version_of(next).await?;
-    // A version that cannot be read counts as the oldest.
+    // A version that cannot be parsed counts as the oldest.
     let order = |version: &str| {
         Version::parse(version)
             .ok()
@@ -148,5 +150,5 @@ async fn version_of(program: &Path) -> Result<String> {
 
 fn untrusted(error: BundleError) -> Failure {
     Failure::new(Exit::Failed, "untrusted_bundle", error.to_string())
-        .hint("nothing was changed; name the folder of a freshly unpacked bundle, and its publisher's key with --public-key")
+        .hint("nothing was changed; name the directory of a freshly unpacked bundle, and its publisher's key with --public-key")
 }

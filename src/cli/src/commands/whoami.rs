@@ -1,4 +1,4 @@
-//! `swell whoami`: the role and name that the server knows the user by.
+//! `swell whoami`: shows the name and role that the user's token has on the server.
 
 use crate::{
     context::Context,

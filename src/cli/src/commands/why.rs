@@ -45,7 +45,7 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
 
 async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
-    // A mistyped name is an error, not a pipeline that runs nowhere.
+    // Report a mistyped name as an unknown pipeline, not as a pipeline that runs nowhere.
     let pipeline: PipelineView = views::read(&client.get(&["v1", "pipelines", name], &[]).await?)?;
     let not_deployed = skipped_deploys::text(&client, pipeline.newest_release.as_deref()).await;
     let (deployments, values): (Vec<_>, Vec<_>) =
@@ -98,8 +98,8 @@ fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
     out + &timeline(context, why.events, once)
 }
 
-/// The verdicts, and the figures of both releases: those of the present bake, or else those of the
-/// last verdict on traffic.
+/// Formats the verdicts and the traffic metrics of both releases. The metrics come from the running
+/// bake, or otherwise from the last verdict that was based on traffic.
 fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     let mut out =
         rollout.not_judged.iter().fold(String::new(), |out, sentence| out + sentence + "\n");
@@ -129,13 +129,13 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     out
 }
 
-/// The events, without the causes that were given before. Of equal events in a row only the first
-/// is shown.
+/// Formats the events, omitting causes that the report has already given. Of consecutive equal
+/// events, only the first is shown.
 fn timeline(context: &Context, mut events: Vec<EventView>, mut once: Once) -> String {
     for event in &mut events {
         let data = |key: DataKey| event.data.get(key.as_str());
         event.why = match (data(DataKey::Wave), data(DataKey::Gate), data(DataKey::Verdict)) {
-            // The verdicts above have the evidence.
+            // Omit the evidence, which the list of verdicts has already shown.
             (Some(wave), Some(gate), Some(verdict)) => {
                 Some(format!("wave {wave} {gate}: {verdict}"))
             }

@@ -1,4 +1,4 @@
-//! Precedence of settings, and refused ones.
+//! Tests the precedence of settings and the refusal of invalid ones.
 
 #![allow(clippy::unwrap_used)]
 

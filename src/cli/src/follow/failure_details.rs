@@ -1,4 +1,4 @@
-//! The details of a failure: reason, last output, hint. Pure.
+//! Formats the details of a failure: its reason, the last output and a hint. Does no I/O.
 
 use super::resource::FollowedResource;
 use crate::{
@@ -12,7 +12,7 @@ use swell_model::task::TaskState;
 
 /// How many failed targets are shown.
 const TARGETS_SHOWN_MAX: usize = 3;
-/// How many lines of output are shown for each.
+/// How many lines of output are shown for each target.
 const LINES_SHOWN_MAX: usize = 30;
 
 /// The details of a failure; none if nothing failed.
@@ -26,7 +26,7 @@ pub fn failure_details(resource: &FollowedResource) -> Option<String> {
     })
 }
 
-/// The details of a failure that a report has not given yet.
+/// The details of a failure, without those that the report has already given.
 pub fn other_details(resource: &FollowedResource, once: &mut Once) -> Option<String> {
     let text = match resource {
         FollowedResource::Build(build) => of_build(build, once),
@@ -36,7 +36,8 @@ pub fn other_details(resource: &FollowedResource, once: &mut Once) -> Option<Str
 }
 
 fn of_build(build: &BuildView, once: &mut Once) -> String {
-    // A lost attempt does not explain a build that was queued again.
+    // Show the last attempt only if the build failed. A build that was queued again after a lost
+    // attempt has not failed.
     let last = build.attempts.last().filter(|_| build.state.is_failure());
     let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else {
         return String::new();
@@ -83,7 +84,7 @@ pub fn failed_targets(failures: &[FailedTargetView]) -> String {
     other_failed_targets(failures, &mut Once::default())
 }
 
-/// The same without the reasons and hints that a report has given already.
+/// Like `failed_targets`, but omits the reasons and hints that the report has already given.
 pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> String {
     let mut text = String::new();
     for (place, FailedTargetView { target, reverting, failure, .. }) in
@@ -121,7 +122,7 @@ fn hint(hint: &str, once: &mut Once) -> String {
     once.say(hint).map(|hint| format!("  hint: {hint}\n")).unwrap_or_default()
 }
 
-/// The last lines of a program's output, each after a bar.
+/// The last lines of a program's output, each prefixed with a vertical bar.
 fn output(text: &str) -> String {
     let text = human::printable(text);
     let lines = folded(&text.trim_end().lines().collect::<Vec<_>>());

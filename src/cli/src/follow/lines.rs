@@ -1,4 +1,5 @@
-//! Progress without a terminal: a line for each change since the last poll. Pure.
+//! Formats progress for output that is not a terminal: one line for each change since the last
+//! poll. Does no I/O.
 
 use super::resource::{FollowedResource, short_ref};
 use crate::{human, once::Once, traffic, views};
@@ -8,7 +9,7 @@ use swell_api::{
 };
 use swell_model::rollout::{RolloutState, Verdict};
 
-/// The changes from `old` (none at first) to `new`, a line each.
+/// One line for each change from `old` to `new`. `old` is `None` on the first call.
 pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {
     match (old, new) {
         (Some(FollowedResource::Build(old)), FollowedResource::Build(new)) => build(Some(old), new),
@@ -20,8 +21,8 @@ pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<St
     }
 }
 
-/// What it waits for, repeated while nothing changes, so that a quiet log does not look like a hung
-/// one.
+/// A line that says what the resource waits for. It is repeated while nothing changes, so that the
+/// command does not appear to hang.
 pub fn heartbeat(resource: &FollowedResource, now_ms: u64) -> String {
     let passed = human::duration(now_ms.saturating_sub(resource.created_at()));
     match resource.waiting() {
@@ -126,8 +127,8 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
             new.release, new.environment
         ));
     }
-    // Every rollout begins as `blocked`, if only until it has its plan, so that word would alarm
-    // for nothing.
+    // Every rollout starts as `blocked`, at least until it has a plan. Printing that word would
+    // alarm the user needlessly.
     if !is_blocked(new) {
         lines.extend(state(
             id,
@@ -167,7 +168,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
         lines.push(format!("{id} {}", verdict(record, &mut once)));
     }
     let (before, now) = (old.and_then(traffic::position), traffic::position(new));
-    // Every split begins without traffic, which is no news.
+    // Every split starts with no traffic on the new release, so that is not worth a line.
     let has_just_begun = before.is_none()
         && traffic::split(new)
             .is_some_and(|split| traffic::is_on_trial(split) && split.share == 0.0);
@@ -180,8 +181,8 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     lines
 }
 
-/// `wave 1 bake: pass: …`. The evidence of a verdict that stopped the rollout is left out if it was
-/// said before.
+/// Formats a verdict as `wave 1 bake: pass: …`. If the verdict stopped the rollout, evidence that
+/// was already printed is omitted.
 pub fn verdict(record: &VerdictView, once: &mut Once) -> String {
     let share = record
         .traffic

@@ -1,6 +1,6 @@
-//! The loop that follows one resource: reads it when there are events of it, and seldom without,
-//! through lost connections and server restarts, until it ends, the time-out passes, or the user
-//! presses Ctrl-C. Knows nothing of what is drawn.
+//! The loop that follows one build or rollout. It reads the resource whenever an event about it
+//! arrives, and occasionally in between. It survives lost connections and server restarts. It stops
+//! when the resource ends, the timeout passes, or the user presses Ctrl-C.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use swell_model::units::Millis;
 pub struct Followed {
     /// The resource in its last known state.
     pub resource: FollowedResource,
-    /// The same as the server sent it.
+    /// The same resource as raw JSON from the server.
     pub value: Value,
     pub exit: Exit,
 }
@@ -64,7 +64,8 @@ pub async fn follow(
             item = feed.next(), if !events_end => {
                 events_end = matches!(item, Item::End(_));
                 has_stream = !matches!(item, Item::Lost(_) | Item::End(_));
-                // Before it began, and while it was lost, events were missed.
+                // Read the resource again after any item, not only after an event. Changes may have
+                // been missed before the stream began or while it was disconnected.
                 let wait = if has_stream { context.pace.events_pause } else { context.pace.retry_every };
                 ask_at = ask_at.min(asked_at + wait);
                 continue;
@@ -123,8 +124,8 @@ pub async fn follow(
     Ok(Followed { resource, value, exit })
 }
 
-/// Ends the display, and adds to the hint of `failure` how to follow the resource again, if that
-/// goes on.
+/// Ends the display. If the resource is still running, adds a hint to `failure` on how to follow it
+/// again.
 fn give_up(screen: &mut Screen<'_>, resource: &FollowedResource, failure: Failure) -> Failure {
     screen.finish();
     if resource.ended() || failure.code() == "not_found" {
@@ -134,7 +135,7 @@ fn give_up(screen: &mut Screen<'_>, resource: &FollowedResource, failure: Failur
     failure.hint(format!("{own}{}", resource.how_to_resume()))
 }
 
-/// Waits for Ctrl-C or the time-out, and says how to follow the resource again.
+/// Waits for Ctrl-C or the timeout, and then prints how to follow the resource again.
 async fn stopped_waiting(
     context: &Context,
     screen: &Screen<'_>,
@@ -149,15 +150,15 @@ async fn stopped_waiting(
     Exit::TimedOut
 }
 
-/// Ten years: no time-out, and still safe to add to an instant.
+/// Represents "no timeout". Ten years can still be added to an instant without overflow.
 const FOREVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }
 
-/// Where progress is shown: a tree on a terminal, else lines; with `--watch --json`, objects on
-/// standard output.
+/// Shows progress as a tree on a terminal, and as lines otherwise. With `--watch --json`, it prints
+/// objects on standard output.
 struct Screen<'a> {
     context: &'a Context,
     tree: Option<Tree>,
@@ -166,7 +167,7 @@ struct Screen<'a> {
     /// The answer that `shown` was read from.
     shown_answer: Value,
     heartbeat_at: Instant,
-    /// The earliest time for the next line with figures.
+    /// The earliest time for the next line of traffic metrics.
     figures_at: Instant,
 }
 
@@ -234,7 +235,7 @@ impl<'a> Screen<'a> {
     fn finish(&mut self) {
         if let Some(tree) = self.tree.take() {
             tree.finish();
-            // The tree does not end its last line.
+            // The tree leaves its last line without a line break.
             self.context.output.error_line("");
         }
     }

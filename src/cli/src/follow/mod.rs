@@ -1,7 +1,7 @@
-//! Follows a build or rollout to its end. Table of contents.
+//! Follows a build or rollout until it ends.
 //!
-//! The server computes what is shown; this module polls it, draws it, and turns its end into an
-//! exit code.
+//! The server computes the state. This module polls that state, draws it, and turns the final state
+//! into an exit code.
 
 mod failure_details;
 mod lines;
@@ -19,7 +19,7 @@ use swell_model::units::Millis;
 /// The flags of commands that follow what they start.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct FollowArgs {
-    /// Do not follow; the work continues
+    /// Return at once instead of following the progress; the work continues
     #[arg(long, short = 'd')]
     pub detach: bool,
     /// Stop waiting after this time, such as 10m, with exit code 6; the work continues

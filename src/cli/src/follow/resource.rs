@@ -1,5 +1,5 @@
-//! The resources that can be followed: a build or a rollout, its state, and the exit code of its
-//! end. Knows nothing of how it is drawn.
+//! The resources that can be followed, builds and rollouts, with their states and the exit codes
+//! for their outcomes.
 
 use serde_json::Value;
 
@@ -35,7 +35,7 @@ impl ResourceKind {
         }
     }
 
-    /// [`ResourceKind::of`], or a failure that says how ids are written.
+    /// Like [`ResourceKind::of`], but fails with a message that shows the form of ids.
     pub fn named(id: &str) -> Result<Self> {
         Self::of(id).ok_or_else(|| {
             Failure::usage(format!("`{id}` is not the id of a build or rollout"))
@@ -43,7 +43,7 @@ impl ResourceKind {
         })
     }
 
-    /// The collection in the API.
+    /// The name of the collection in API paths.
     pub fn collection(self) -> &'static str {
         match self {
             Self::Build => "builds",
@@ -51,7 +51,7 @@ impl ResourceKind {
         }
     }
 
-    /// The word for one of them, also the key in `--json` output.
+    /// The singular name, which is also the key in `--json` output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Build => "build",
@@ -59,7 +59,7 @@ impl ResourceKind {
         }
     }
 
-    /// The subject of its events.
+    /// The event subject of the resource `id`.
     pub fn subject(self, id: &str) -> String {
         format!("{}/{id}", self.name())
     }
@@ -105,7 +105,7 @@ impl FollowedResource {
         }
     }
 
-    /// Whether the server will change nothing more.
+    /// Whether the resource has reached a final state.
     pub fn ended(&self) -> bool {
         match self {
             Self::Build(build) => build.ended,
@@ -113,7 +113,7 @@ impl FollowedResource {
         }
     }
 
-    /// What it waits for, in the server's words.
+    /// What the resource waits for, as the server words it.
     pub fn waits_for(&self) -> Option<&str> {
         match self {
             Self::Build(build) => build.waits_for.as_deref(),
@@ -121,7 +121,8 @@ impl FollowedResource {
         }
     }
 
-    /// What it waits for, as a clause. A blocked rollout says what blocks it, and how to cancel it.
+    /// What the resource waits for, as a clause. For a blocked rollout, the clause says what blocks
+    /// it and how to cancel it.
     pub fn waiting(&self) -> Option<String> {
         let reason = self.waits_for()?;
         Some(match self {
@@ -148,7 +149,7 @@ impl FollowedResource {
         }
     }
 
-    /// The exit code of its end; none while it goes on.
+    /// The exit code for the resource's outcome. `None` while it is still running.
     pub fn exit(&self) -> Option<Exit> {
         if !self.ended() {
             return None;
@@ -168,7 +169,7 @@ impl FollowedResource {
         })
     }
 
-    /// A line that says what it is, where it goes and how it stands.
+    /// One line that names the resource, its destination and its state.
     pub fn sentence(&self) -> String {
         match self {
             Self::Build(build) => build_sentence(build),
@@ -176,8 +177,9 @@ impl FollowedResource {
         }
     }
 
-    /// The sentence as a command's result, with a second line if a deploy was not judged in full,
-    /// or a rollback has moved the traffic ahead of its targets.
+    /// The text that a command prints as its result: the sentence, and sometimes a second line.
+    /// That line appears if a deploy was not fully judged, or if a rollback has moved the traffic
+    /// back before reverting its targets.
     pub fn result(&self) -> String {
         let note = match self {
             Self::Rollout(rollout) if rollout.state == RolloutState::Deployed => {
@@ -191,12 +193,12 @@ impl FollowedResource {
         [self.sentence()].into_iter().chain(note).map(|line| line + "\n").collect()
     }
 
-    /// Whether it has figures that change without an event.
+    /// Whether this is a rollout in a bake, whose metrics change without an event.
     pub fn is_baking(&self) -> bool {
         matches!(self, Self::Rollout(rollout) if traffic::is_baking(rollout))
     }
 
-    /// How to follow it again, and how to stop it.
+    /// A hint with the commands that follow the resource again or stop it.
     pub fn how_to_resume(&self) -> String {
         let id = self.id();
         format!("{id} continues. Follow it: swell status {id} --watch   Stop it: swell abort {id}")
@@ -264,8 +266,9 @@ fn rolled_back_sentence(rollout: &RolloutView) -> String {
     }
 }
 
-/// The numbers of all targets, of those that the release has reached, and of those that are healthy
-/// on it: now, or at the rollout's end where another release has followed.
+/// Counts all targets, the targets that the release has reached, and the targets that are healthy
+/// on it. The counts are current, unless another release has followed. In that case they are from
+/// the end of the rollout.
 fn coverage(rollout: &RolloutView) -> (u64, u64, u64) {
     let RolloutView { release, counts, .. } = rollout;
     match &rollout.health {
@@ -282,8 +285,8 @@ fn coverage(rollout: &RolloutView) -> (u64, u64, u64) {
     }
 }
 
-/// Whether a person ended the last gate before the targets were healthy, and they have not all
-/// become so since.
+/// Whether a person forced the last gate before the targets were healthy, and some of them are
+/// still not healthy.
 fn is_forced_and_unhealthy(rollout: &RolloutView) -> bool {
     let is_overridden =
         rollout.verdicts.last().is_some_and(|record| record.verdict == Verdict::Overridden);

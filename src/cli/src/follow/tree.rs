@@ -41,7 +41,7 @@ impl Tree {
         Self::on(ProgressDrawTarget::stderr())
     }
 
-    /// An empty tree on another target, for tests.
+    /// An empty tree that draws to `target`, for tests.
     pub fn on(target: ProgressDrawTarget) -> Self {
         let multi = MultiProgress::with_draw_target(target);
         let head = multi.add(ProgressBar::new_spinner().with_style(style(HEAD)));
@@ -79,7 +79,7 @@ impl Tree {
 
     /// Prints a line above the tree.
     pub fn note(&self, line: &str) {
-        // Progress that cannot be drawn is no reason to stop following.
+        // Keep following even if the progress cannot be drawn.
         self.multi.println(harmless(line, true)).ok();
     }
 

@@ -1,4 +1,5 @@
-//! Precedence of settings, refused ones, and whether the examples in `config/` match the flags.
+//! Tests the precedence of settings, the refusal of invalid ones, and that the examples in
+//! `config/` match the flags.
 
 #![allow(clippy::unwrap_used)]
 
@@ -18,12 +19,12 @@ use crate::{
     start::{ParseError, parse_with},
 };
 
-/// The command line without the variables of whoever runs the tests.
+/// The command tree, set to ignore the environment variables of the test process.
 fn without_variables() -> Command {
     Cli::command().mut_subcommands(|role| role.mut_args(|arg| arg.env(Resettable::Reset)))
 }
 
-/// A folder of role files in place of /etc/swell, and variables.
+/// A directory of role files that replaces /etc/swell, and fake environment variables.
 struct Place {
     folder: tempfile::TempDir,
     vars: BTreeMap<&'static str, String>,
@@ -85,8 +86,8 @@ impl Place {
 #[test]
 fn flag_takes_precedence_over_variable_over_file_over_default() {
     let place = Place::with("agent", "zone = 'file'");
-    // A variable that cargo sets stands in for SWELL_ZONE, since a test must not change its
-    // process.
+    // Use a variable that cargo sets instead of SWELL_ZONE, because a test must not change its
+    // process's environment.
     let with_variable = || {
         Cli::command().mut_subcommand("agent", |agent| {
             agent.mut_arg("zone", |zone| zone.env("CARGO_MANIFEST_DIR"))
@@ -261,7 +262,7 @@ fn gateway_settings_without_flag_are_passed_on() {
     assert_eq!(args.tuning.keys["limits"]["attempts_max"].as_integer(), Some(2));
 }
 
-/// A file of `config/`.
+/// Reads an example file from `config/`.
 fn example(name: &str) -> String {
     fs::read_to_string(
         Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../config").join(name),
@@ -269,7 +270,8 @@ fn example(name: &str) -> String {
     .unwrap()
 }
 
-/// An example with every setting made: those lines begin with `#` and no blank.
+/// Uncomments every setting in an example file. A commented-out setting begins with `#` and no
+/// space after it.
 fn made(text: &str) -> String {
     let line = |line: &str| match line.strip_prefix('#') {
         Some(setting) if !setting.is_empty() && !setting.starts_with(' ') => format!("{setting}\n"),

@@ -1,4 +1,4 @@
-//! What `swell backup create` leaves on the disk.
+//! Tests which files `swell backup create` leaves on disk.
 
 use std::{fs, sync::Arc};
 

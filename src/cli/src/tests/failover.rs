@@ -8,7 +8,7 @@ use super::{
 };
 use crate::Exit;
 
-/// A server that answers everything from its own state.
+/// A server that is cut off from the leader, and answers everything from its local state.
 fn cut_off(seen: &Seen) -> Reply {
     match fine(seen) {
         Reply::Json(200, value) => Reply::Local(value),
@@ -128,7 +128,7 @@ const SHORT_WAIT: &[(&str, &str)] =
 
 #[tokio::test]
 async fn upload_leaves_a_frozen_server() {
-    // The kernel takes its connections, and nobody reads them.
+    // Simulate a frozen server: the kernel accepts connections, but nothing reads from them.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let next = Fake::start(fine).await;
     let said = typed_with(
@@ -154,8 +154,8 @@ async fn upload_waits_for_a_server_that_is_alive() {
     running.abort();
 }
 
-/// Verifies a checkpoint at 9.0 on a server whose state ends at 4.0 until a read makes it catch up,
-/// and at `last` from then on.
+/// Verifies a checkpoint at event 9.0 against a lagging server. The server's state ends at 4.0
+/// until a read makes it catch up, and at `last` afterward.
 async fn verify_on_lagging_server(
     last: &'static str,
     reply: fn(serde_json::Value) -> Reply,

@@ -41,13 +41,13 @@ pub struct Seen {
     pub before: usize,
 }
 
-/// The answer to a request. Successful JSON, and chunks that are a line of a log, get the required
-/// fields that they lack.
+/// The response to a request. Missing required fields are filled in for successful JSON responses,
+/// and for chunks that are a log line.
 pub enum Reply {
     Json(u16, Value),
     /// 200 from a server that could not catch up with a leader.
     Local(Value),
-    /// Chunks; then the stream stays open (true) or ends.
+    /// Sends these chunks. The stream then stays open if the flag is true, and ends otherwise.
     Stream(Vec<String>, bool),
     /// The connection is closed without an answer.
     Cut,
@@ -269,7 +269,7 @@ impl Typed {
         self
     }
 
-    /// Runs it to its end, within 30 s.
+    /// Runs the command to completion, with a timeout of 30 s.
     pub async fn run(self) -> Said {
         let Self { context, command, out, err } = self;
         let running = async {
@@ -291,7 +291,7 @@ impl Typed {
     }
 }
 
-/// Waits until `holds`, for at most 30 s.
+/// Waits until `holds` returns true, for at most 30 s.
 pub async fn until(what: &str, holds: impl Fn() -> bool) {
     for _ in 0..3000 {
         if holds() {

@@ -1,4 +1,5 @@
-//! Work on backups and data folders that always succeeds and touches nothing.
+//! A fake of the operations on backups and data directories. It always succeeds and touches no
+//! files.
 
 use std::path::{Path, PathBuf};
 

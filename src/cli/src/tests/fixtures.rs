@@ -1,6 +1,6 @@
-//! Completes the answers that tests write. A test gives the fields that matter to it; every other
-//! required field gets an empty value, or the first variant of its enum, as the OpenAPI document of
-//! the server describes it.
+//! Completes the responses that tests write. A test gives only the fields that matter to it. Every
+//! other field that the server's OpenAPI document requires gets an empty value, or the first
+//! variant of its enum.
 
 use std::sync::LazyLock;
 
@@ -15,7 +15,7 @@ pub fn complete(name: &str, mut value: Value) -> Value {
     value
 }
 
-/// Completes the successful answer of an endpoint, if that has the given media type.
+/// Completes the successful response of an endpoint, if the response has the given media type.
 pub fn complete_answer(method: &str, path: &str, media_type: &str, value: &mut Value) {
     let is_path = |pattern: &str| {
         pattern.split('/').count() == path.split('/').count()
@@ -56,7 +56,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 fn fill(schema: &Value, value: &mut Value) {
     let schema = resolved(schema);
     list(&schema["allOf"]).for_each(|part| fill(part, value));
-    // The variant that has all given fields, else the first that is not null.
+    // Choose the variant that has all given fields, or otherwise the first one that is not null.
     let variants = || list(&schema["oneOf"]).filter(|variant| variant["type"] != "null");
     let has_fields = |variant: &&Value| {
         value.as_object().into_iter().flatten().all(|(name, given)| {

@@ -1,5 +1,5 @@
-//! Following a resource: to every kind of end, through lost connections and server restarts, until
-//! time-out or Ctrl-C.
+//! Tests following a build or rollout: every kind of outcome, lost connections, server restarts,
+//! timeouts and Ctrl-C.
 
 use std::{sync::Arc, time::Duration};
 
@@ -329,7 +329,8 @@ async fn rollout_is_read_on_its_events_only() {
     let is_waiting = Arc::clone(&waiting);
     let server = Fake::start(move |seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("POST", _) => Reply::Json(201, rollout("deploying", json!({}))),
-        // The stream ends after a while, and goes on with the event that came meanwhile.
+        // The first stream ends after a while. The second one delivers the event that occurred in
+        // between.
         (_, "/v1/events") if seen.before == 0 => Reply::Stream(vec![event(1)], false),
         (_, "/v1/events") if is_waiting.load(std::sync::atomic::Ordering::Relaxed) => Reply::Cut,
         (_, "/v1/events") => Reply::Stream(vec![event(2)], true),

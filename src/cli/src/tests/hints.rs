@@ -1,7 +1,7 @@
-//! Every command line that the source or the documents name in back quotes can be typed: its
-//! subcommands and flags exist.
+//! Checks every command line that appears in back quotes in the source or the documents: its
+//! subcommands and flags must exist.
 //!
-//! What is in capitals, braces or brackets stands for a value.
+//! Words in capitals, braces or brackets are placeholders for values.
 
 use std::{
     fs,
@@ -12,14 +12,14 @@ use clap::CommandFactory as _;
 
 use crate::Cli;
 
-/// Where command lines are named, relative to the repository.
+/// The paths that are searched for command lines, relative to the repository.
 const PLACES: &[&str] =
     &["src", "xtask/src", "docs", "config", "examples", "README.md", "CONTRIBUTING.md"];
 
 /// Names that examples use.
 const EXAMPLES: &[&str] = &["production", "staging", "shop", "hello"];
 
-/// Run by the program itself, so not among the commands.
+/// Internal commands that only the program itself runs. They are not in the command tree.
 const INTERNAL: &[&str] = &["shim"];
 
 fn whole_tree() -> clap::Command {
@@ -28,7 +28,8 @@ fn whole_tree() -> clap::Command {
     tree
 }
 
-/// Why a command line cannot be typed; nothing if it is the beginning of one that can.
+/// Explains why a command line is invalid. Returns `None` if it is a valid command line or a prefix
+/// of one.
 fn fault(tree: &clap::Command, line: &str) -> Option<String> {
     let mut at = tree;
     let mut values = 0;
@@ -59,7 +60,7 @@ fn fault(tree: &clap::Command, line: &str) -> Option<String> {
             if values > at.get_positionals().count() {
                 return Some(format!("`{}` takes no value {word}", at.get_name()));
             }
-            // No subcommand, so that a pipeline may have that name.
+            // `show` after `build` is not a subcommand, so that a pipeline can be named "show".
             if !is_value(word) && (at.get_name(), values, word) != ("build", 1, "show") {
                 return Some(format!(
                     "`{}` takes {word} as a value: write a value in capitals",
@@ -80,15 +81,15 @@ fn flag<'c>(command: &'c clap::Command, word: &str) -> Option<&'c clap::Arg> {
     })
 }
 
-/// A placeholder, or what can only be a name.
+/// Whether `word` is a placeholder, or can only be the name of a resource.
 fn is_value(word: &str) -> bool {
     word.contains(['{', '[', '<', '@', '.', '/'])
         || word.chars().any(|letter| letter.is_ascii_uppercase() || letter.is_ascii_digit())
         || EXAMPLES.contains(&word)
 }
 
-/// The command lines in back quotes, with the numbers of their lines. A text that goes on behind a
-/// `\` is one line.
+/// The command lines in back quotes, with their line numbers. Lines that are continued with `\`
+/// count as one line.
 fn command_lines(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut lines = text.lines().enumerate();

@@ -1,4 +1,5 @@
-//! Commands that cannot do or show everything, or that lose their server on the way, say so.
+//! Tests that commands tell the user when their work or output is incomplete, or when they lose the
+//! server midway.
 
 use serde_json::{Value, json};
 
@@ -8,7 +9,8 @@ use super::{
 };
 use crate::Exit;
 
-/// The answer of a server without a leader. The client does not repeat the request by itself.
+/// The response of a server without a leader. The client does not retry this response
+/// automatically.
 fn away() -> Reply {
     Reply::Json(
         503,
@@ -24,8 +26,8 @@ fn secret(pipelines: &[&str], outdated: bool) -> Reply {
     Reply::Json(200, json!({ "name": "db", "entries": [{ "versions": [{}] }], "usages": usages }))
 }
 
-/// A server on which `users` run with a secret, billing and shop once it is set, and whose rollouts
-/// never end.
+/// A server on which the pipelines in `users` use a secret, and whose rollouts never end. After the
+/// secret is set, billing and shop use it.
 fn rotating(seen: &Seen, users: &[&str]) -> Reply {
     match seen.path.as_str() {
         "/v1/secrets/db" => secret(users, false),
@@ -123,8 +125,8 @@ async fn plan_of_rollback_during_a_deploy_is_a_change() {
 
 #[tokio::test]
 async fn search_for_rare_events_is_bounded_and_says_so() {
-    // The last thousand entries of the log fit a page, and have one event that matches. Those
-    // before them take 500 pages.
+    // The last thousand log entries fit in one page and contain one matching event. The earlier
+    // entries take 500 pages.
     let server = Fake::start(|seen| {
         let after = seen
             .query
@@ -160,8 +162,8 @@ async fn audit_that_was_cut_short_does_not_say_that_nothing_happened() {
     assert_eq!(said.out.trim_end(), "none among the entries that were searched");
 }
 
-/// A server that makes changes, and is away for the second and third request for each thing that is
-/// then waited for.
+/// A server that accepts changes, but is unavailable for the second and third request for each
+/// resource that the command then waits for.
 fn restarting(seen: &Seen) -> Reply {
     let is_over = seen.before > 2;
     let value = match seen.path.as_str() {

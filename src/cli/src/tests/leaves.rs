@@ -1,5 +1,5 @@
-//! Every command, run against a scripted server: with `--json`, it prints one JSON object and
-//! nothing else.
+//! Runs every command against a scripted server, and checks that with `--json` it prints one JSON
+//! object and nothing else.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -152,7 +152,7 @@ pub fn fine(seen: &Seen) -> Reply {
     Reply::Json(200, value)
 }
 
-/// Arguments for each command; `@` stands for a folder of the test.
+/// Arguments for each command. `@` is replaced with the test's temporary directory.
 const RUNS: &[&[&str]] = &[
     &["init", "--file", "@/new.toml"],
     &["validate", "@/swell.toml"],
@@ -344,8 +344,8 @@ const RUNS: &[&[&str]] = &[
     &["version"],
 ];
 
-/// Roles print no result; the output of `completion` is for a shell, that of `git-credential` for
-/// git.
+/// Commands that print no JSON result. Roles have no result, `completion` prints for a shell, and
+/// `git-credential` prints for git.
 const WITHOUT_RESULT: &[&str] =
     &["dev", "cluster init", "server", "agent", "gateway", "completion", "git-credential"];
 

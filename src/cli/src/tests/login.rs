@@ -1,4 +1,4 @@
-//! Where `swell login` sends a token.
+//! Tests which servers `swell login` sends a token to.
 
 use std::{fs, sync::Arc};
 

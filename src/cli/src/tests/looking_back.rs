@@ -1,4 +1,4 @@
-//! Commands that look at the past: `swell status --at`, `swell changes`, and the commits in
+//! Tests the commands that show the past: `swell status --at`, `swell changes`, and the commits in
 //! `swell diff`.
 
 use serde_json::json;

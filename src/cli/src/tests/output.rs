@@ -340,7 +340,7 @@ async fn artifact_upload_starts_with_pipeline_file_and_is_retried_whole() {
     let text = "[service.app]\ncommand = [\"bin/app\"]\n";
     std::fs::write(folder.path().join("swell.toml"), text).unwrap();
     let file = folder.path().join("swell.toml").display().to_string();
-    // The first try is cut: the second must send everything again.
+    // The first try loses its connection, so the second must send everything again.
     let server = Fake::start(|seen| if seen.before == 0 { Reply::Cut } else { fine(seen) }).await;
     let commit = "0123456789012345678901234567890123456789";
     let words = [

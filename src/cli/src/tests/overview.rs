@@ -1,5 +1,5 @@
-//! `swell status` on the answer of `/v1/overview`: its limits, the things that need attention, and
-//! `--watch`.
+//! Tests how `swell status` shows the response of `/v1/overview`: its limits, the items that need
+//! attention, and `--watch`.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What commands say about canaries and users' requests, and that they say it once.
+//! Tests what commands print about canaries and users' requests, and that they print it only once.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What commands say when a release does not arrive, or arrives and is not healthy.
+//! Tests what commands print when a release does not reach its targets, or is not healthy there.
 
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ async fn forced_promotion_fails_while_its_targets_are_not_healthy() {
         ("overridden", json!({ "changing": 2 }), Value::Null, Exit::Failed),
         ("overridden", json!({ "changing": 2 }), recovered, Exit::Done),
         ("overridden", json!({ "healthy": 1, "left_out": 1 }), Value::Null, Exit::Done),
-        // Within `max_failures`.
+        // The one failed target is within `max_failures`.
         ("pass", json!({ "healthy": 1, "failed": 1 }), Value::Null, Exit::Done),
     ];
     for (verdict, counts, health, exit) in cases {
@@ -99,7 +99,8 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
             }
         }
         let mut asked = server.seen_at("GET", "/v1/events");
-        // The first event of its build tells where the search starts.
+        // Ignore the request for the build's first event, which only determines where the search
+        // starts.
         asked.retain(|seen| seen.query != "subject=build%2Fb3&limit=1");
         assert!(asked.iter().all(|seen| seen.query.starts_with("subject=release%2Fshop%4012")));
     }

@@ -1,4 +1,4 @@
-//! Regional caches, honest and not.
+//! Tests with honest and dishonest regional caches.
 
 use futures::future::join_all;
 
@@ -15,8 +15,8 @@ async fn cache(server: &Source, pieces: usize) -> Node {
     .await
 }
 
-/// Fetches `content` on a new target with `cache`, and returns its bytes from the cache and from
-/// the servers.
+/// Fetches `content` on a new target that uses `cache`. Returns the byte counts received from the
+/// cache and from the servers.
 async fn fetch(content: &Content, server: &Source, cache: &Peer) -> (u64, u64) {
     let node = Node::start(0, &[server]).await;
     node.distributor.set_plan(content.plan(FetchRole::Direct, &[], &[cache]));

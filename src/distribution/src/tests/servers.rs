@@ -1,4 +1,5 @@
-//! Fetching from servers that die, lie, stall and refuse, and keeping what has arrived.
+//! Tests of fetching from servers that die, send wrong bytes, stall or refuse. Pieces that have
+//! arrived must be kept.
 
 use std::{fs, sync::Arc, time::Duration};
 
@@ -116,7 +117,7 @@ async fn nothing_is_fetched_that_would_eat_into_the_reserve() {
 async fn early_fetch_stops_while_a_rollback_needs_the_link() {
     let (early, needed) = (Content::new(4), Content::new(4));
     let slow = early.manifest.digest;
-    // The first two requests of the early fetch never end, unless it gives them up.
+    // The first two requests of the early fetch hang until they are canceled.
     let server = Source::start(&[&early, &needed], None, |_, earlier| {
         if earlier < 2 { Reply::Silent } else { Reply::Right }
     });

@@ -1,4 +1,5 @@
-//! An artifact, a source that answers as a test says, and a distributor with its folder.
+//! Test helpers: an artifact, a source with scripted responses, and a distributor with its
+//! directory.
 
 use std::{
     convert::Infallible,
@@ -101,8 +102,8 @@ impl Content {
             role,
         };
         let listed = |peers: &[&Peer]| peers.iter().copied().cloned().collect();
-        // However slow this machine is, no target gives up on its neighbors. A cache that fails is
-        // left at once.
+        // Without caches, no target gives up on its neighbors, however slow this machine is. With
+        // caches, a failing cache is abandoned immediately.
         let stall_spread_ms = if caches.is_empty() { u64::from(u32::MAX) } else { 0 };
         let swarm =
             Swarm { neighbors: listed(neighbors), stall_spread_ms, artifacts: vec![planned] };
@@ -114,17 +115,18 @@ impl Content {
 #[derive(Clone, Copy)]
 pub enum Reply {
     Right,
-    /// With one bit wrong.
+    /// The piece, with one bit flipped.
     Wrong,
     /// The connection breaks halfway.
     Cut,
     /// Half of the piece comes, and then nothing.
     Silent,
-    /// With `Retry-After` if it is 503.
+    /// An error status, with `Retry-After` if it is 503.
     Status(u16),
 }
 
-/// A server, or with a key a neighbor or a cache, that has all of its contents.
+/// A fake source that has every piece of its contents. With a key it acts as a neighbor or a cache,
+/// and otherwise as a server.
 pub struct Source {
     pub address: SocketAddr,
     /// The artifact and the number of each piece that was asked for.
@@ -150,8 +152,8 @@ impl Source {
         (source, peer)
     }
 
-    /// `reply` gets the artifact, and the number of earlier requests for pieces. A reader named
-    /// `stranger` is refused.
+    /// Starts a source. `reply` is called with the artifact and the number of earlier requests for
+    /// pieces. A reader named `stranger` is refused.
     pub fn start(
         contents: &[&Content],
         key: Option<&PeerKey>,
@@ -257,7 +259,7 @@ fn halting(first: Bytes, breaks: bool) -> PeerResponse {
 }
 
 /// An address that stays bound, so that no other test gets it. A listener with `SO_REUSEADDR` can
-/// have it all the same.
+/// still bind it.
 pub fn free_address() -> SocketAddr {
     let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
     socket.set_reuseaddr(true).unwrap();
@@ -326,7 +328,7 @@ impl Node {
         Ok(())
     }
 
-    /// Adds up its reports until one says that the artifact is complete.
+    /// Sums the node's reports until one says that the artifact is complete.
     pub async fn report(&self) -> FetchReport {
         let mut all = FetchReport::default();
         while !all.is_complete {
@@ -341,7 +343,7 @@ impl Node {
         all
     }
 
-    /// The file of `content` in its folder `area`.
+    /// The file of `content` in the node's subdirectory `area`.
     pub fn file(&self, area: &str, content: &Content) -> std::path::PathBuf {
         self.folder.path().join(area).join(content.manifest.digest.hex())
     }

@@ -32,11 +32,11 @@ const FILE: &str = "certificates";
 const PEM_BYTES_MAX: u64 = 1 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A certificate is reported from so long before its end, or in the last quarter of its life if
-/// that is shorter.
+/// How long before its expiry a certificate is reported. For a short-lived certificate, the last
+/// quarter of its lifetime applies instead, if that is shorter.
 const ENDS_SOON: Millis = Millis::from_secs(14 * 86_400);
 
-/// Where a certificate comes from. A file takes precedence, so it is the later one.
+/// Where a certificate comes from. `File` sorts last, which gives files precedence.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Source {
     Cluster(HostName),
@@ -46,7 +46,7 @@ enum Source {
 /// The chain and the key.
 type Pem = (String, String);
 
-/// The sources of one gateway's certificates, and the last good one of each.
+/// The sources of a gateway's certificates, with the last good certificate from each.
 pub struct Keeper {
     live: Arc<Certificates>,
     files: Vec<(PathBuf, PathBuf)>,
@@ -61,10 +61,10 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Loads the saved certificates and the files into `live`. Blocking.
+    /// Loads the saved certificates and the certificate files into `live`. Blocking.
     ///
     /// # Errors
-    /// When a file cannot be used and never could.
+    /// When a file is unusable and no good certificate was saved for it earlier.
     pub fn open(config: &GatewayConfig, live: Arc<Certificates>) -> Result<Self, String> {
         let (files, data_dir) = (config.certificate_files.clone(), config.data_dir.clone());
         let serves_any_host =
@@ -98,7 +98,7 @@ impl Keeper {
         }
     }
 
-    /// Follows the files and the servers, for ever.
+    /// Polls the files and the servers for new certificates, forever.
     pub async fn run(mut self, servers: Option<Servers>, table: TableHandle) {
         loop {
             if let Some(servers) = &servers
@@ -117,12 +117,12 @@ impl Keeper {
         }
     }
 
-    /// Takes the cluster's certificates for the hosts that this gateway serves. It never asks for
-    /// the key of another.
+    /// Fetches the cluster's certificates for the hosts that this gateway serves. Never asks for
+    /// the key of any other host.
     async fn follow(&mut self, servers: &Servers, table: &TableHandle) -> Result<(), String> {
         let mut offers = ask(servers, &BTreeSet::new()).await?;
-        // A host without a route may only be waiting for its table, and keeps the certificate that
-        // it has.
+        // A host without a route keeps its certificate, because its route may simply not have
+        // arrived yet.
         let is_served =
             |host: &HostName| self.serves_any_host || table.load().serves(host.as_str());
         let version = |host: &HostName| {
@@ -153,8 +153,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Takes `pem` for `source`, unless it is broken. One that is not valid now never replaces one
-    /// that is.
+    /// Accepts `pem` as the certificate of `source`, unless it cannot be parsed. An expired or not
+    /// yet valid certificate never replaces a valid one.
     fn accept(&mut self, source: Source, pem: Pem) -> Result<(), String> {
         let before = self.good.get(&source);
         if before.is_some_and(|(known, _)| *known == pem) {
@@ -177,8 +177,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Reads the files, reports new problems, puts the good certificates in force, and saves them.
-    /// Blocking.
+    /// Reads the files, logs new problems, and activates and saves the good certificates. Blocking.
     fn refresh(&mut self) {
         let (mut problems, now) = (BTreeMap::new(), Timestamp(unix_ms()));
         for (chain, key) in self.files.clone() {
@@ -256,7 +255,8 @@ impl Keeper {
     }
 }
 
-/// Asks the server of the session for its offers, with the keys of `wanted`.
+/// Asks the currently connected server for its certificate offers. Only the offers for the hosts in
+/// `wanted` include keys.
 async fn ask(
     servers: &Servers,
     wanted: &BTreeSet<HostName>,

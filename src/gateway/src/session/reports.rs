@@ -1,14 +1,14 @@
-//! The messages in which a gateway reports what it has measured. Knows nothing of connections.
+//! Builds the messages in which a gateway reports its measurements.
 
 use swell_model::routing::messages::GatewayToServer;
 
 use crate::table::TableHandle;
 
-/// Reports in one message. A full one takes about 150 KiB, so a message stays below a third of a
-/// frame.
+/// Maximum trial reports in one message. A full report takes about 150 KiB, so a message stays
+/// below a third of a frame.
 const TRIALS_MAX: usize = 8;
 
-/// Releases in one message. One takes at most 3 KiB.
+/// Maximum releases in one message. Each takes at most 3 KiB.
 const RELEASES_MAX: usize = 256;
 
 /// A report on every service whose split is on trial. Each message is built only when it is needed.

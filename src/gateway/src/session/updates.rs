@@ -1,5 +1,4 @@
-//! Updates as they arrive: frames are joined, complete updates are put in force. Knows nothing of
-//! connections.
+//! Assembles route updates from their frames, and applies each update once it is complete.
 
 use crate::table::TableHandle;
 use swell_model::{
@@ -7,14 +6,14 @@ use swell_model::{
     routing::update::{RouteUpdate, UPDATE_FRAMES_MAX, UpdateError},
 };
 
-/// What became of a frame.
+/// The result of receiving a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Applied {
     /// More frames of the update follow.
     Incomplete,
     /// Requests are routed by the table of this state version from now on.
     Complete(StateVersion),
-    /// The update does not fit the table in force: the whole table would.
+    /// The update cannot be applied to the current table, so a full snapshot is needed.
     SnapshotWanted(UpdateError),
 }
 
@@ -33,8 +32,8 @@ impl Updates {
     /// Takes the next frame.
     ///
     /// # Errors
-    /// When the server is behind this gateway, or even a whole table cannot be applied: another
-    /// server is needed.
+    /// When the server is behind this gateway, or even a full snapshot cannot be applied. The
+    /// caller should switch to another server.
     pub async fn take(&mut self, frame: RouteUpdate) -> Result<Applied, UpdateError> {
         self.frames += 1;
         if self.frames > UPDATE_FRAMES_MAX {
@@ -55,7 +54,8 @@ impl Updates {
         let (state_version, changed, is_snapshot) =
             (update.to, update.services.len(), update.from.is_none());
         let table = self.table.clone();
-        // Takes milliseconds for a large table: not on a thread that forwards requests.
+        // Applying a large table takes milliseconds, so use a blocking thread, where it cannot
+        // delay requests.
         match tokio::task::spawn_blocking(move || table.update(update)).await {
             Ok(Ok(())) => {
                 tracing::debug!(%state_version, changed, is_snapshot, "routes updated");

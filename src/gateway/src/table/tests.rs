@@ -1,4 +1,4 @@
-//! Tables are applied in order, and requests are routed by the one in force.
+//! Tests that tables are applied in order, and that requests are routed by the current one.
 
 use super::*;
 use crate::tests::support::{instance, route, table};

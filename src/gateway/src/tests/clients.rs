@@ -1,5 +1,5 @@
-//! Clients that stall or speak what an instance does not: they get no instance blamed, and hold
-//! nothing for ever.
+//! Tests with clients that stall or use a protocol that the instance does not speak. They must not
+//! get an instance blamed, or hold resources forever.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -15,7 +15,8 @@ use super::support::*;
 use crate::endpoint::FAILURES_BEFORE_EJECTION;
 use swell_model::units::Millis;
 
-/// An HTTP/2 connection that lets each answer send `window` bytes, and the task that ends with it.
+/// Opens an HTTP/2 connection with a flow-control window of `window` bytes per response. Also
+/// returns the connection's task.
 async fn connect(
     gateway: &Running,
     window: u32,
@@ -81,7 +82,7 @@ async fn grpc_does_not_eject_an_instance_that_speaks_http1() {
         });
         address
     };
-    // One of the two never answers a request, as a canary that has just started.
+    // One of the two instances never answers a request, like a canary that has just started.
     let gateway = Running::start(to(1, &[instance().await, instance().await])).await;
     let (mut sender, _connection) = connect(&gateway, 65_535).await;
     let mut status = async |content_type| {

@@ -46,8 +46,8 @@ async fn counting() -> (SocketAddr, Arc<Connections>) {
     (address, connections)
 }
 
-/// Asks for answers of these sizes over one connection, through a gateway with these bounds on idle
-/// connections.
+/// Requests responses of the given sizes over one connection, through a gateway with the given
+/// limits on idle connections.
 async fn ask(
     sizes: &[usize],
     idle_max: usize,

@@ -1,4 +1,4 @@
-//! What crosses the gateway and what it refuses.
+//! Tests of what the gateway forwards and what it refuses.
 
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
@@ -276,8 +276,9 @@ async fn ambiguous_request_is_refused() {
 
 #[tokio::test]
 async fn request_with_two_lengths_smuggles_nothing() {
-    // RFC 9112, 6.3: the chunked one counts, only that is passed on, and the connection ends, so
-    // that nothing which another proxy took for the body is taken for a request here.
+    // RFC 9112, 6.3: chunked encoding takes precedence, and only the chunked body is forwarded. The
+    // connection is then closed, so that bytes that another proxy treated as body are not parsed as
+    // a request here.
     let mirror = mirror().await;
     let gateway = Running::start(to(1, &[mirror.address])).await;
     let smuggled = "GET /smuggled HTTP/1.1\r\nHost: web.shop.prod\r\n\r\n";

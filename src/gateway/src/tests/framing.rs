@@ -1,5 +1,5 @@
-//! Where requests end: heads that are made to confuse a proxy, and answers that come before the end
-//! of an upload.
+//! Tests of request framing: headers crafted to confuse a proxy, and responses that arrive before
+//! the end of an upload.
 
 use std::{
     env, fs,
@@ -19,8 +19,8 @@ use tokio::{
 
 use super::support::*;
 
-/// Sends `bytes`, and returns what comes until the gateway closes the connection or is silent for
-/// `wait`. True if it closed.
+/// Sends `bytes`, and reads until the gateway closes the connection or `wait` has passed. Returns
+/// the response, and whether the connection was closed.
 async fn exchange(gateway: &Running, bytes: &[u8], wait: Duration) -> (String, bool) {
     let (mut stream, mut answer) =
         (TcpStream::connect(gateway.address()).await.unwrap(), Vec::new());
@@ -29,7 +29,8 @@ async fn exchange(gateway: &Running, bytes: &[u8], wait: Duration) -> (String, b
     (String::from_utf8_lossy(&answer).into_owned(), has_closed)
 }
 
-/// A gateway whose every request goes to one instance, and the paths that have reached it whole.
+/// A gateway that sends every request to one instance. Also returns the paths of the requests that
+/// the instance received completely.
 async fn pinned() -> (Running, Upstream, Arc<Mutex<Vec<String>>>) {
     let paths = Arc::<Mutex<Vec<String>>>::default();
     let seen = Arc::clone(&paths);
@@ -71,7 +72,7 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
         .clone()
         .unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata"));
     let Ok(text) = fs::read_to_string(folder.join("http_desync/cases.json")) else {
-        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no folder http_desync");
+        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no directory http_desync");
         return eprintln!(
             "SKIPPED: there is no ../shared/testdata/http_desync, and GROUNDSWELL_TESTDATA is not set"
         );
@@ -102,8 +103,8 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
                 let (answer, has_closed) = exchange(&gateway, &[&head, last].concat(), long).await;
                 assert!(has_closed && upstream.hits() == 0, "{id}: {answer}");
             }
-            // The gateway and the instance agree where it ends if each request that the instance
-            // saw has its own answer.
+            // The gateway and the instance agree on where the request ends if the client gets one
+            // response for each request that the instance saw.
             _ => {
                 let (answer, has_closed) =
                     exchange(&gateway, &[&head, last].concat(), Duration::from_secs(3)).await;
@@ -143,7 +144,7 @@ async fn answer_to_an_upload_that_the_instance_does_not_read_reaches_the_client(
         }
     });
     for _ in 0..30 {
-        // Like most clients, it reads only when it has sent everything.
+        // Like most clients, this one reads only after it has sent everything.
         let answer = gateway.raw(&upload).await;
         assert!(answer.starts_with("HTTP/1.1 401") && answer.ends_with("no"), "{answer}");
     }

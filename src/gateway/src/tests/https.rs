@@ -1,4 +1,4 @@
-//! Certificates from files, the redirect to them, and the access log.
+//! Tests of certificate files, the redirect to HTTPS, and the access log.
 
 use std::{fs, path::Path};
 
@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::support::*;
 use crate::{Gateway, GatewayConfig, Listener};
 
-/// Writes a certificate for `name` that ends with `last_year`, and its key, to `path`. Returns the
-/// certificate.
+/// Writes a certificate for `name` and its key to `path`, and returns the certificate. It expires
+/// at the end of `last_year`.
 fn write(path: &Path, name: &str, last_year: i32) -> rcgen::Certificate {
     let (key, mut params) = (
         rcgen::KeyPair::generate().unwrap(),
@@ -125,7 +125,7 @@ async fn changed_file_is_served_and_a_bad_or_expired_one_is_reported_while_the_l
     assert!(visit(&gateway, HOST, &good).await.is_some());
     gateway.stop().await;
 
-    // Without a better one, it is served and reported for its date.
+    // Without a saved valid certificate, the expired one is served, and its expiry is reported.
     fs::remove_file(folder.path().join("certificates")).unwrap();
     within("a report", reports(&Running::with(with_files(folder.path(), &["a"])).await, 1)).await;
 }

@@ -1,5 +1,5 @@
-//! A gateway as clients and operators meet it: real sockets on loopback, real hyper servers behind
-//! it.
+//! Tests of a whole gateway from the outside, with real loopback sockets and real hyper servers as
+//! instances.
 #![allow(clippy::unwrap_used)]
 
 mod clients;

@@ -1,4 +1,4 @@
-//! Switching, failing and stopping: what clients must not notice.
+//! Tests that clients do not notice route changes, failing instances or a shutdown.
 
 use std::{
     net::SocketAddr,
@@ -23,7 +23,8 @@ use swell_model::{
     units::Millis,
 };
 
-/// Clients that ask as fast as they can until stopped; a tenth are POSTs.
+/// Clients that send requests as fast as they can until stopped. With `with_posts`, a tenth are
+/// POSTs.
 struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicUsize>,
@@ -121,7 +122,7 @@ async fn no_get_fails_when_an_instance_is_killed() {
 #[tokio::test]
 async fn no_request_fails_while_most_targets_are_lost_and_gone() {
     let alive = Upstream::named("alive").await;
-    // Nothing listens at the first port.
+    // Nothing listens on port 1.
     let gone = (1..=8)
         .map(|host| Instance { is_lost: true, ..instance(([127, 0, 0, host], 1).into(), "a") });
     let gateway = Running::start(table(
@@ -134,7 +135,7 @@ async fn no_request_fails_while_most_targets_are_lost_and_gone() {
     }
 }
 
-/// Takes each request whole and hangs up without a word.
+/// Reads each request completely, and closes the connection without responding.
 async fn hangs_up() -> (SocketAddr, Arc<AtomicUsize>, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, hits) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
@@ -153,7 +154,7 @@ async fn hangs_up() -> (SocketAddr, Arc<AtomicUsize>, JoinHandle<()>) {
 #[tokio::test]
 async fn get_is_retried_and_post_is_not_when_connection_breaks() {
     let (good, (bad, hits, task)) = (Upstream::named("good").await, hangs_up().await);
-    // The bad one is in the own zone, so it is always tried first until it is left alone.
+    // The bad instance is in the gateway's zone, so it is always tried first until it is ejected.
     let routes =
         table(1, vec![route(SERVICE, vec![instance(bad, "a"), instance(good.address, "b")])]);
     let gateway = Running::start(routes).await;
@@ -198,7 +199,7 @@ async fn post_is_retried_when_no_connection_was_made() {
 
 #[tokio::test]
 async fn request_succeeds_when_idle_connection_was_closed() {
-    // Answers as if it kept the connection, then closes it.
+    // This instance responds as if it kept the connection alive, and then closes it.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let task = tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! Two releases of one service: who reaches which, and what the gateway measures of it.
+//! Tests with two releases of one service: which users reach which release, and what the gateway
+//! measures.
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +35,7 @@ use swell_session::Servers;
 
 const USER: &str = "x-user";
 
-/// Nothing listens at the first port.
+/// An address with port 1, on which nothing listens.
 fn gone(host: u8) -> SocketAddr {
     ([127, 0, 0, host], 1).into()
 }

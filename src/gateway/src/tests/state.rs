@@ -1,4 +1,4 @@
-//! Where tables come from and where they stay: servers, disk, and the admin endpoints.
+//! Tests of how tables are received from servers, saved on disk, and shown by the admin endpoints.
 
 use std::net::SocketAddr;
 
@@ -81,7 +81,7 @@ async fn routes_count_as_saved_when_they_are_on_disk() {
     let mut config = config();
     config.table_file = Some(path.clone());
     config.servers = Some(Servers::local(vec![address.to_string()], "secret").unwrap());
-    // Where the table's folder should be is a file, so that nothing can be written there.
+    // Put a file where the table's directory should be, so that saving fails.
     std::fs::write(folder.path().join("state"), "").unwrap();
     let gateway = Running::with(config.clone()).await;
     let (mut session, hello) = server.session().await;
@@ -148,7 +148,7 @@ impl Session {
         rmp_serde::from_slice(&bytes).unwrap()
     }
 
-    /// The next message that is not sent by the clock.
+    /// The next message, skipping the periodic ones.
     async fn receive(&mut self) -> GatewayToServer {
         loop {
             match self.next().await {
@@ -160,7 +160,7 @@ impl Session {
         }
     }
 
-    /// Sends all of `routes` and waits until the gateway obeys them.
+    /// Sends all of `routes` and waits until the gateway has applied them.
     pub async fn route(&mut self, routes: &RouteTable) {
         self.send(ServerToGateway::Routes(RouteUpdate::snapshot(routes))).await;
         assert_eq!(
@@ -190,7 +190,8 @@ async fn gateway_of(addresses: &[SocketAddr]) -> Running {
 async fn routes_come_from_whichever_server_answers() {
     let upstream = Upstream::named("x").await;
     let (server, address) = FakeServer::start().await;
-    // The first refuses connections. It stays bound, or another test's server could get its port.
+    // The first server refuses connections. Its socket stays bound, so that no other test's server
+    // gets the port.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let gateway = gateway_of(&[closed.local_addr().unwrap(), address]).await;

@@ -1,5 +1,5 @@
-//! Support of the tests: instances that can be closed or killed, a gateway that stops when dropped,
-//! and clients.
+//! Test helpers: instances that can be closed or killed, a gateway that stops when dropped, and
+//! clients.
 
 use std::{
     collections::BTreeMap,
@@ -162,7 +162,7 @@ impl Upstream {
         within("closing an instance", self.task).await.unwrap();
     }
 
-    /// Stops at once, with its connections.
+    /// Stops immediately, breaking its connections.
     pub async fn kill(self) {
         self.task.abort();
         assert!(within("killing an instance", self.task).await.is_err());
@@ -203,7 +203,7 @@ impl Running {
         fetch(&client(), request.body(Full::default()).unwrap()).await
     }
 
-    /// Waits until no request is at this address.
+    /// Waits until no request is in flight at this address.
     pub async fn drained(&self, address: SocketAddr) {
         until("the drained instance being idle", || self.table.in_flight(address) == 0).await;
     }
@@ -221,7 +221,7 @@ impl Running {
         let mut stream = TcpStream::connect(self.address()).await.unwrap();
         stream.write_all(bytes.as_ref()).await.unwrap();
         let mut answer = Vec::new();
-        // A reset after the answer is as good as an end.
+        // A reset after the response counts as a normal close.
         match timeout(WAIT_MAX, stream.read_to_end(&mut answer)).await {
             Ok(_) => String::from_utf8_lossy(&answer).into_owned(),
             Err(_) => panic!(
@@ -239,7 +239,7 @@ impl Running {
     }
 }
 
-/// Any free port, nothing on disk, no server.
+/// A configuration with free ports, no files and no server.
 pub fn config() -> GatewayConfig {
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
     GatewayConfig {

@@ -1,4 +1,4 @@
-//! Real git commands: how they end, and what one that was taken over can reach.
+//! Tests with real git commands: how they end, and what a compromised one can reach.
 
 use super::*;
 use crate::process::GRACE;
@@ -30,7 +30,7 @@ async fn dropped_command_may_clean_up_and_is_killed_when_it_does_not_end() {
     drop(tidy);
     until("it removes its lock", || !there("lock")).await;
 
-    // Its child holds the pipe as long as it lives.
+    // The command's child keeps this socket open as long as it lives.
     let (alive, held) = std::os::unix::net::UnixStream::pair().unwrap();
     alive.set_nonblocking(true).unwrap();
     let stubborn =
@@ -66,7 +66,7 @@ async fn killed_command_gives_no_answer() {
     assert!(matches!(ended, Err(GitError::Killed { signal: 9, .. })));
 }
 
-/// Tries from within `git` what a program that took it over would.
+/// Tries, from within `git`, the accesses that an attacker who compromised it would try.
 async fn assert_confined(git: &Git) {
     let dir = tempfile::tempdir().unwrap();
     let [own, shown, other] =

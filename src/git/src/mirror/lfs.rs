@@ -1,5 +1,5 @@
-//! Files in Git LFS, by a confined `git-lfs`. Their objects are kept in the mirror of the address
-//! that they came from, within its bound. Knows nothing of which addresses are allowed.
+//! Fetches Git LFS files with a confined `git-lfs`. The LFS objects are kept in the mirror of the
+//! address that they came from, and count toward its size limit.
 
 use std::path::Path;
 
@@ -29,8 +29,8 @@ impl Mirror {
         }
     }
 
-    /// The unchecked address of an LFS server that the commit's `.lfsconfig` names. Errors:
-    /// `Unusable`, `TooLarge`.
+    /// Returns the address of the LFS server in the commit's `.lfsconfig`, without checking whether
+    /// it is allowed. Errors: `Unusable`, `TooLarge`.
     pub async fn lfs_url(
         &self,
         commit: &CommitId,
@@ -39,23 +39,23 @@ impl Mirror {
         Ok(self.settings_in(commit, tree, ".lfsconfig").await?.remove("lfs.url"))
     }
 
-    /// Replaces the pointers in the checkout at `tree` by files from this mirror's address, which
-    /// is that of an LFS server if `is_lfs_url`, else of a repository.
+    /// Replaces the LFS pointers in the checkout at `tree` with files fetched from this mirror's
+    /// address. That address is an LFS server if `is_lfs_url` is set, and otherwise a repository.
     ///
     /// Errors: `Lfs`, `Unreachable`, `TooLarge`, `TimedOut`, `Failed`.
     pub async fn fill_lfs_files(&self, tree: &Path, is_lfs_url: bool) -> Result<(), GitError> {
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
         let had_objects = tokio::fs::try_exists(self.git_dir.join("lfs")).await.unwrap_or(false);
         match self.fetch_lfs(tree, is_lfs_url).await {
-            // The failed fetch removed the objects of earlier commits, so this commit's alone may
-            // fit.
+            // The failed fetch removed the objects of earlier commits, so this commit's objects may
+            // now fit.
             Err(GitError::TooLarge { .. }) if had_objects => {
                 self.fetch_lfs(tree, is_lfs_url).await?
             }
             fetched => fetched?,
         }
-        // Without its index git writes every file anew. The process that writes has neither network
-        // nor credential.
+        // Without its index, git rewrites every file. The process that writes them has neither
+        // network access nor credentials.
         files::remove(&tree.join(".git/index")).await?;
         let checkout =
             self.with_lfs_objects("checking out LFS files", tree).writing(tree).args(SMUDGE);
@@ -66,7 +66,7 @@ impl Mirror {
     async fn fetch_lfs(&self, tree: &Path, is_lfs_url: bool) -> Result<(), GitError> {
         let objects = self.git_dir.join("lfs");
         tokio::fs::create_dir_all(&objects).await.map_err(GitError::io("create", &objects))?;
-        // What is granted must not be a link that git left.
+        // Check that the directory to be granted is not a link that git left behind.
         files::run_blocking("open", &objects, |objects| {
             files::open(objects, nix::fcntl::OFlag::O_DIRECTORY).map(drop)
         })

@@ -1,5 +1,4 @@
-//! The mirrors as one pipeline sees them: with its deploy keys and tokens. Knows nothing of how
-//! secrets are kept.
+//! Views of the mirrors that use one pipeline's deploy keys and tokens.
 
 use std::sync::Arc;
 
@@ -16,8 +15,8 @@ impl Mirrors {
         Self { secrets: Some(secrets), ..self }
     }
 
-    /// The same mirrors with the login for the source of `pipeline`, as its secret is now. Errors:
-    /// `Login`.
+    /// Returns the same mirrors with the login for the source of `pipeline`, using the secret's
+    /// current value. Errors: `Login`.
     pub async fn for_pipeline(&self, pipeline: &Pipeline) -> Result<Self, GitError> {
         let (Some(login), Some(secrets)) = (pipeline.source_login(), &self.secrets) else {
             return Ok(self.clone());
@@ -29,8 +28,8 @@ impl Mirrors {
         )])
     }
 
-    /// The same mirrors with `logins`, which come before the operator's credentials. Errors:
-    /// `Address`.
+    /// Returns the same mirrors with `logins`, which take precedence over the operator's
+    /// credentials. Errors: `Address`.
     pub fn with_logins(&self, logins: OpenLogins) -> Result<Self, GitError> {
         Ok(Self { sources: Arc::new(self.sources.with_logins(logins)?), ..self.clone() })
     }

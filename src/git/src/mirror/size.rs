@@ -1,18 +1,18 @@
-//! Bounds the disk space of a mirror: the remote decides how much it sends. Knows nothing of what
-//! is fetched.
+//! Limits the disk space of a mirror. The limit is needed because the remote decides how much it
+//! sends.
 
 use std::{os::unix::fs::MetadataExt as _, path::Path, pin::pin, time::Duration};
 
 use super::Mirror;
 use crate::{error::GitError, files};
 
-/// Interval in which a mirror is measured while it is fetched. It passes its bound by what arrives
-/// in this time.
+/// Interval at which a mirror is measured during a fetch. The mirror can exceed its limit by the
+/// data that arrives in one interval.
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 
 impl Mirror {
-    /// Adds its bytes to `total`, those of the mirrors of a commit's submodules, which together
-    /// have the bound of one. Errors: `TooLarge`.
+    /// Adds this mirror's size to `total`, the running total for a commit's submodules. Together,
+    /// their mirrors must stay within the limit for one mirror. Errors: `TooLarge`.
     pub async fn add_size_to(&self, total: &mut u64) -> Result<(), GitError> {
         *total +=
             files::run_blocking("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await?;
@@ -26,8 +26,8 @@ impl Mirror {
         })
     }
 
-    /// Waits for `fetch`, and ends it with [`GitError::TooLarge`] once the mirror is beyond its
-    /// bound.
+    /// Waits for `fetch`, and aborts it with [`GitError::TooLarge`] once the mirror exceeds its
+    /// limit.
     pub(super) async fn within_size<T>(
         &self,
         fetch: impl Future<Output = Result<T, GitError>>,
@@ -35,7 +35,7 @@ impl Mirror {
         let mut fetch = pin!(fetch);
         loop {
             let ended = tokio::time::timeout(MEASURE_EVERY, fetch.as_mut()).await;
-            // Packs that are being merged are there twice.
+            // Packs that are being merged exist twice on disk.
             let copies = if self.turns.merging.available_permits() == 0 { 2 } else { 1 };
             if files::run_blocking("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await?
                 / copies
@@ -54,7 +54,8 @@ impl Mirror {
     }
 }
 
-/// Counts blocks, so that a million small refs weigh what they take.
+/// Disk usage of a directory, in bytes. It counts blocks, so that a million small refs count with
+/// the space that they really take.
 fn size_of(folder: &Path) -> u64 {
     let entries = walkdir::WalkDir::new(folder).into_iter().flatten();
     entries.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.blocks() * 512).sum()

@@ -1,5 +1,5 @@
-//! Finds the submodules of a commit. Git never follows one itself: each is fetched into a mirror,
-//! like any source. Knows nothing of which addresses are allowed.
+//! Finds the submodules of a commit. Git never fetches a submodule itself. Each is fetched into its
+//! own mirror, like any other source.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -9,12 +9,12 @@ use super::Mirror;
 use crate::{error::GitError, files};
 use swell_model::{pipeline::submodule::Submodule, repository::CommitId};
 
-/// The most bytes of the settings in `.gitmodules` or `.lfsconfig`.
+/// Maximum size of the settings in `.gitmodules` or `.lfsconfig`, in bytes.
 const SETTINGS_BYTES_MAX: usize = 128 << 10;
 
 impl Mirror {
-    /// The submodules of `commit`, which is checked out at the canonical path `tree`, but for those
-    /// with `update = none`.
+    /// Returns the submodules of `commit`, except those with `update = none`. The commit must be
+    /// checked out at the canonical path `tree`.
     ///
     /// Errors: `Unusable`, `TooLarge`, `Failed`.
     pub async fn submodules(
@@ -34,7 +34,7 @@ impl Mirror {
                 || path.contains(char::is_control)
             {
                 return Err(GitError::Unusable(
-                    "`.gitmodules` has a path that is not a folder of the repository".to_owned(),
+                    "`.gitmodules` has a path that is not a directory of the repository".to_owned(),
                 ));
             }
             if value("update") != "none" {
@@ -65,23 +65,23 @@ impl Mirror {
         Ok(String::from_utf8_lossy(&listing).split('\0').filter_map(submodule).collect())
     }
 
-    /// Checks `commit` out to the empty folder that its parent's checkout made. A crafted tree can
-    /// put a link there instead.
+    /// Checks out `commit` into the empty directory that the parent's checkout created. Fails if a
+    /// crafted tree has put a link there instead.
     ///
-    /// Errors: `Unusable`, and as of [`Mirror::checkout`].
+    /// Errors: `Unusable`, and those of [`Mirror::checkout`].
     pub async fn checkout_submodule(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
         let opened = files::run_blocking("open", dest, |dest| {
             files::open(dest, OFlag::O_DIRECTORY).map(drop)
         })
         .await;
         opened.map_err(|_| {
-            GitError::Unusable("its path is not a folder of the repository".to_owned())
+            GitError::Unusable("its path is not a directory of the repository".to_owned())
         })?;
         self.checkout(commit, dest).await.map(drop)
     }
 
-    /// The settings in the commit's `file`, by their full keys. Starts no process where `tree` has
-    /// no such file.
+    /// Returns the settings in the commit's `file`, by their full keys. Starts no process if `tree`
+    /// has no such file.
     pub(super) async fn settings_in(
         &self,
         commit: &CommitId,

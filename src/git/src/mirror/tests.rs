@@ -1,4 +1,4 @@
-//! Mirrors of sources that a hostile developer chose, with the real git.
+//! Tests with the real git, of mirrors whose sources a hostile developer chose.
 
 use std::{fs, os::unix::fs::symlink, sync::mpsc};
 
@@ -84,7 +84,8 @@ async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
         "{error}"
     );
 
-    // With a tree that has another file, and damage for which the mirror is fetched anew.
+    // Replace the commit's tree with one that has another file, and add damage that makes the
+    // mirror be fetched again.
     let script = r#"path() { echo "$GIT_DIR/objects/$(echo $1 | sed 's|..|&/|')"; }
         other=$(printf '100644 blob %s\tforeign\n' $(git hash-object file) | git mktree)
         mv -f "$(path $other)" "$(path $(git --git-dir=.git rev-parse 'HEAD^{tree}'))"
@@ -151,7 +152,7 @@ async fn local_source_reaches_nothing_beyond_its_root() {
         Err(GitError::NoRepository { .. })
     ));
 
-    // Git can read this one, and repeats it.
+    // Git can read this file, and repeats its content in the error message.
     fs::write(path("root/token"), "secret\n").unwrap();
     symlink(path("root/token"), path("root/x/.git/packed-refs")).unwrap();
     let error = mirrors.ls_remote(&inside).await.unwrap_err();
@@ -242,7 +243,7 @@ async fn fetch_does_not_wait_for_packs_that_are_merged() {
 #[tokio::test]
 async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
     let dir = tempfile::tempdir().unwrap();
-    // It stays bound, or another test's server could get its port.
+    // The socket stays bound, so that no other test's server gets the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let http_roots = vec![
@@ -256,7 +257,7 @@ async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
     .await;
     for root in http_roots {
         let mirror = mirrors.of(&format!("{root}/x"), None).await.unwrap();
-        // A check would wait for it.
+        // A check for damage would block on this lock.
         let _merge = mirror.turns.merging.acquire().await.unwrap();
         let fetched = tokio::time::timeout(Duration::from_secs(20), mirror.fetch()).await;
         assert!(matches!(fetched, Ok(Err(GitError::Unreachable { .. }))), "{root}: {fetched:?}");
@@ -275,7 +276,7 @@ async fn command_that_is_given_up_is_killed_at_once() {
     let mut child = stubborn.prepare().unwrap().spawn().await.unwrap();
     child.stdout.read_u8().await.unwrap();
     drop(child.group);
-    // This blocks the only thread of the runtime, so nothing that was put off can kill it.
+    // This blocks the runtime's only thread, so no deferred task can kill the command.
     let (mut output, (closed, is_closed)) =
         (fs::File::from(child.stdout.into_blocking_fd().unwrap()), mpsc::channel());
     std::thread::spawn(move || closed.send(std::io::copy(&mut output, &mut std::io::sink())));

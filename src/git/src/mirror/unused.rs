@@ -1,4 +1,4 @@
-//! Removes mirrors that nobody uses any more: whoever needs one again fetches it anew.
+//! Removes mirrors that are no longer used. A mirror that is needed later is fetched again.
 
 use std::{
     fs, io,
@@ -11,21 +11,21 @@ use super::{Mirrors, Turns, USED};
 use crate::error::GitError;
 use swell_system::{disk_space, removal::remove_tree};
 
-/// How long a mirror is kept that nobody uses.
+/// How long an unused mirror is kept.
 const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The same where the disk is nearly full.
+/// How long an unused mirror is kept when the disk is nearly full.
 const UNUSED_MAX_ON_FULL_DISK: Duration = Duration::from_secs(3600);
 
-/// The part of the disk that is free on one that is not nearly full.
+/// A disk counts as nearly full when its free space is below its capacity divided by this number.
 const FREE_MIN: u64 = 10;
 
 impl Mirrors {
-    /// Removes mirrors that were not used for a week, and on a disk of which less than a tenth is
-    /// free those not used for an hour, the longest unused first. Returns how many. To be called by
-    /// one at a time.
+    /// Removes mirrors that have not been used for a week, least recently used first. While less
+    /// than a tenth of the disk is free, the threshold is an hour. Returns the number removed.
+    /// Calls must not overlap.
     ///
-    /// Errors: the disk.
+    /// Fails on disk errors.
     pub async fn remove_unused(&self) -> Result<usize, GitError> {
         let mirrors = self.clone();
         let removed = tokio::task::spawn_blocking(move || mirrors.remove_unused_now()).await;
@@ -61,7 +61,8 @@ impl Mirrors {
         Ok(removed)
     }
 
-    /// Renames a mirror, so that what is half removed is never used. `None` where somebody uses it.
+    /// Renames a mirror before its removal, so that a partly removed one is never used. Returns
+    /// `None` if the mirror is in use.
     fn set_aside(&self, git_dir: &Path) -> io::Result<Option<PathBuf>> {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         let name = git_dir.file_stem().unwrap_or_default().to_string_lossy();
@@ -76,7 +77,7 @@ impl Mirrors {
 }
 
 impl Turns {
-    /// Whether anybody has the mirror, or merges its packs.
+    /// Whether any task holds a handle to the mirror or is merging its packs.
     fn are_shared(&self) -> bool {
         Arc::strong_count(&self.fetching) > 1 || Arc::strong_count(&self.merging) > 1
     }
@@ -84,7 +85,7 @@ impl Turns {
 
 fn unused_for(git_dir: &Path) -> io::Result<Duration> {
     let used = fs::metadata(git_dir.join(USED)).or_else(|_| fs::metadata(git_dir))?;
-    // One that was used in the future is not unused.
+    // A time of use in the future counts as just used.
     Ok(used.modified()?.elapsed().unwrap_or_default())
 }
 

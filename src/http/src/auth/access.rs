@@ -1,5 +1,5 @@
-//! Authentication and authorization: the layer that verifies a request's token against its
-//! endpoint's rule. An endpoint without a rule is refused. Knows nothing of what endpoints do.
+//! Authentication and authorization: the layer that checks a request's token against the access
+//! rule of its endpoint. Requests to an endpoint without a rule are refused.
 
 use std::{
     sync::Arc,
@@ -37,8 +37,8 @@ use swell_model::{
 };
 use swell_repositories::HostedRepositories;
 
-/// Passes a request to its endpoint if the endpoint's rule allows it, and ends it when the answer
-/// takes too long to begin.
+/// Passes a request to its endpoint if the endpoint's rule allows it. Aborts the request if the
+/// response does not begin within the timeout.
 pub async fn guard(
     State(app): State<App>,
     matched: MatchedPath,
@@ -102,12 +102,12 @@ pub async fn guard(
         return rule.class.busy(request.version());
     };
     if matches!(rule.needs, Needs::Nothing | Needs::Signature) {
-        // A stranger keeps no place by sending or reading slowly.
+        // An unauthenticated client must not hold a slot by sending or reading slowly.
         return within(app.options.request_timeout, next.run(request)).await;
     }
     let slot = slot.with(Arc::clone(&share));
     request.extensions_mut().insert(share);
-    // Sessions and streams over WebSockets keep it for as long as they last.
+    // WebSocket sessions and streams keep the slot for as long as they last.
     request.extensions_mut().insert(slot.clone());
     let authenticated = Authenticated::begin(&app, rule, &request);
     let mut response = answer(&app, rule, request, next).await;
@@ -146,8 +146,8 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
         Needs::JoinToken | Needs::Certificate => &Role::JOINING,
         Needs::Git => {
             let path = request.uri.path();
-            // Authorized by the path as written and served by the path as decoded, so the two must
-            // be equal.
+            // Authorization uses the raw path and handlers use the decoded path, so the two must be
+            // equal.
             if path.contains('%') {
                 let detail = "a path below `/git/` must not contain `%`";
                 return Err(Problem::invalid(

@@ -1,5 +1,5 @@
-//! Access rules: what a request to each endpoint must prove. Knows nothing of how it is proved, nor
-//! of what endpoints do.
+//! Access rules: the credential that each endpoint requires. Verifying credentials happens
+//! elsewhere.
 
 use std::collections::HashMap;
 
@@ -8,26 +8,27 @@ use hyper::Method;
 use crate::limits::request_classes::RequestClass;
 use swell_model::principal::Role;
 
-/// What a request must prove.
+/// The credential that an endpoint requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing: the answer reveals only that a server runs here.
+    /// No credential. The response reveals only that a server runs here.
     Nothing,
     /// A token that allows one of these roles.
     OneOf(&'static [Role]),
-    /// A viewer's or runner's token to fetch, a developer's to push; git sends it as the password.
+    /// A viewer's or runner's token to fetch, and a developer's token to push. Git sends the token
+    /// as the password.
     Git,
-    /// The signature of a forge, which the endpoint verifies, since it covers the body.
+    /// A forge's signature. The endpoint verifies it, because the signature covers the body.
     Signature,
     /// The secret of a join token.
     JoinToken,
-    /// The certificate of a machine, which may have expired.
+    /// A machine's certificate, which is accepted even if it has expired.
     Certificate,
 }
 
 impl Needs {
-    /// The least role with which a person may make the request. None if it takes no role, or one of
-    /// a machine.
+    /// The lowest role with which a person may make the request. `None` if the request requires no
+    /// role, or a machine's role.
     pub fn least_person(self) -> Option<Role> {
         let Self::OneOf(roles) = self else { return None };
         [Role::Viewer, Role::Developer, Role::Admin]
@@ -43,10 +44,10 @@ pub struct Rule {
     /// The path with its parameters, as the router matches it.
     pub path: String,
     pub needs: Needs,
-    /// The request body is a stream with limits of its own: the request may take longer than the
-    /// request time-out.
+    /// Whether the request body is a stream with its own limits. Such a request may take longer
+    /// than the request timeout.
     pub streams: bool,
-    /// What bounds the requests to it.
+    /// The class whose concurrency limit applies to this endpoint.
     pub class: RequestClass,
 }
 
@@ -66,7 +67,7 @@ impl Rules {
         Self(by_path)
     }
 
-    /// The rule of an endpoint; `path` is the one that the router matched.
+    /// Returns the rule of an endpoint. `path` is the pattern that the router matched.
     pub fn find(&self, method: &Method, path: &str) -> Option<&Rule> {
         self.0.get(path)?.iter().find(|rule| rule.method == *method)
     }

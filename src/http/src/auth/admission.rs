@@ -1,5 +1,5 @@
-//! Holds the hello of an agent or gateway to its token, before whoever serves the session sees it.
-//! Knows nothing of later messages.
+//! Checks the hello of an agent or gateway against what its token grants, before the session's
+//! handler sees the hello. Later messages are not checked here.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ use swell_model::{
     wire::{AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
 };
 
-/// A machine that has proved its token and not yet said who it is.
+/// A machine that is authenticated but has not sent its hello yet.
 pub struct Admission {
     sender: Principal,
     peer: IpAddr,
@@ -40,8 +40,9 @@ impl Admission {
         Ok(Self { grant: Box::new(token_of(app, &sender)?.grant), sender, peer })
     }
 
-    /// Waits for an agent's first message, which stays in `link`, and says whether the session may
-    /// go on. A hello at any other place ends a session by itself.
+    /// Waits for an agent's first message and returns whether the session may continue. The message
+    /// stays in `link`. A hello that is not the first message needs no check here, because it ends
+    /// the session anyway.
     pub async fn agent(self, app: &App, link: &mut Link<AgentToServer, ServerToAgent>) -> bool {
         let Ok(Some(first)) = timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await else {
             return false;
@@ -57,7 +58,8 @@ impl Admission {
         true
     }
 
-    /// The hello of a gateway, narrowed to its environments. None if it is refused.
+    /// Returns the gateway's hello, narrowed to the environments that its token grants. `None` if
+    /// the gateway is refused.
     pub async fn gateway(
         self,
         app: &App,

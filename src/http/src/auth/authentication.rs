@@ -1,5 +1,5 @@
-//! Authentication: finds the principal that a request's token or certificate proves, and holds the
-//! request to it while it lasts. Knows nothing of what a role may do.
+//! Authentication: finds the principal behind a request's token or certificate, and ends long
+//! requests when that credential ends. Does not decide what a role may do.
 
 use std::sync::Arc;
 
@@ -31,10 +31,10 @@ use swell_model::{
 };
 use swell_security::tokens;
 
-const JOIN_AGAIN: &str = "remove `identity` from the machine's data folder, and start it with --join and a token from `swell cluster token`";
+const JOIN_AGAIN: &str = "remove `identity` from the machine's data directory, and start it with --join and a token from `swell cluster token`";
 
-/// The sender of a request: the holder of its session or secret, or else of the key of its
-/// connection. Waits only before it refuses.
+/// Identifies the sender of a request by its browser session or token, or else by the TLS key of
+/// its connection. Only a request that would be refused has to wait for newer state.
 pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Principal, Problem> {
     let peer = request
         .extensions
@@ -50,7 +50,7 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
     let proof = match (token, &peer.key) {
         (Some(hash), _) => Proof::Secret(hash, peer.address),
         (None, Some(key)) => Proof::Key(key.hash),
-        // No denial: git always asks without a token first.
+        // No denial is recorded, because git always tries without a token first.
         (None, None) => {
             return Err(unauthorized("the request has no `Authorization: Bearer TOKEN` header"));
         }
@@ -63,7 +63,8 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
     prove(app, proof, usage, peer, || line(method, uri)).await
 }
 
-/// The holder of the token that `proof` shows. Records a refusal with the text of `request`.
+/// Returns the holder of the token that `proof` identifies. A refusal is recorded with the text
+/// from `request`.
 pub async fn prove(
     app: &App,
     proof: Proof,
@@ -77,8 +78,8 @@ pub async fn prove(
         finding,
         Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)
     ) {
-        // It may have been created or renewed at another server just now. Boxed, since few requests
-        // come here.
+        // The token may have just been created or renewed on another server. The future is boxed
+        // because few requests get here.
         Box::pin(app.token_freshness.wait(&app.node)).await?;
         finding = check()?;
     }
@@ -161,7 +162,8 @@ pub fn token_of(app: &App, caller: &Principal) -> Result<Token, Problem> {
     app.read_here(|view| existing(view, &key(id.0), || Subject::Token(id)))
 }
 
-/// A request as a denial records it: without the query, which may hold secrets.
+/// Describes a request for the record of a denial. The query is left out, because it may contain
+/// secrets.
 pub fn line(method: &Method, uri: &Uri) -> String {
     format!("{method} {}", uri.path())
 }
@@ -182,17 +184,18 @@ fn secret(headers: &HeaderMap, basic_too: bool) -> Option<String> {
     Some(if password.is_empty() { login } else { password }.to_owned())
 }
 
-/// An authenticated request while its endpoint answers it.
+/// An authenticated request that its endpoint is handling.
 pub struct Authenticated {
     sender: Principal,
     method: Method,
     uri: Uri,
-    /// None for reads and changes that end within the request time-out.
+    /// `None` for reads and changes, which end within the request timeout.
     token_use: Option<(TokenUse, Arc<Peer>)>,
 }
 
 impl Authenticated {
-    /// Lets a long request end with its token. None if the request needed no token.
+    /// Registers a long request so that it is cut off when its token ends. Returns `None` if the
+    /// request needed no token.
     pub fn begin(app: &App, rule: &Rule, request: &Request) -> Option<Self> {
         let Caller(sender) = request.extensions().get::<Caller>()?.clone();
         let (token, peer) =
@@ -213,8 +216,8 @@ impl Authenticated {
         })
     }
 
-    /// Records a denial by the endpoint, and keeps the token in use for as long as the answer or
-    /// the WebSocket lasts.
+    /// Records a denial if the endpoint refused the request. Keeps the token registered as in use
+    /// for as long as the response or the WebSocket lasts.
     pub fn answered(self, app: &App, response: Response) -> Response {
         if response.status() == StatusCode::FORBIDDEN {
             app.denials.record(self.sender, Denial::Forbidden, &line(&self.method, &self.uri));

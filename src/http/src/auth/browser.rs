@@ -1,9 +1,12 @@
-//! The credentials of browsers. Knows nothing of what a role may do.
+//! The credentials of browsers.
 //!
-//! A session has two halves, because browsers send a cookie to every port of a host, and so also to
-//! a deployed service there. The cookie holds the hash of a person's token and the hash of a key,
-//! sealed with the cluster's seal key. The page sends the key. State has no record of sessions:
-//! every server accepts them, and they end with their token.
+//! A session has two halves, because browsers send a cookie to every port of a host, and thus also
+//! to any service deployed there. One half is the cookie. It holds the hash of a person's token and
+//! the hash of a session key, sealed with the cluster's seal key. The other half is the session
+//! key, which the page sends itself.
+//!
+//! Sessions are not recorded in state. Every server accepts them, and a session ends with its
+//! token.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{
@@ -17,15 +20,16 @@ use crate::problem::Problem;
 use swell_model::{digest::Digest, units::Timestamp};
 use swell_security::SealKey;
 
-/// The subprotocol that a server answers with, so that it does not repeat the one that holds the
-/// key.
+/// The subprotocol that the server selects, so that it does not echo the subprotocol that carries
+/// the session key.
 pub const SUBPROTOCOL: &str = "swell";
 const KEY_SUBPROTOCOL: &str = "swell.session.";
 
-/// The most cookies of our name that are tried. Other services of the host can set them too.
+/// Maximum number of cookies with our name that are tried. Other services on the same host can set
+/// such cookies too.
 const COOKIES_MAX: usize = 8;
 
-/// The kinds of passes. One does not open as the other.
+/// The kinds of passes. A pass sealed as one kind cannot be opened as the other.
 #[derive(Debug, Clone, Copy)]
 pub enum PassKind {
     Link,
@@ -41,7 +45,7 @@ impl PassKind {
     }
 }
 
-/// The right to act as the holder of a token, for some time.
+/// A time-limited right to act as the holder of a token.
 #[derive(Serialize, Deserialize)]
 pub struct Pass {
     /// Hash of the token's secret.
@@ -52,14 +56,15 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// The pass as text that only servers of this cluster can read or make.
+    /// Encodes the pass as text that only this cluster's servers can read or create.
     pub fn seal(&self, seal_key: &SealKey, kind: PassKind) -> Result<String, Problem> {
         let bytes = rmp_serde::to_vec(self).map_err(Problem::internal)?;
         Ok(URL_SAFE_NO_PAD
             .encode(seal_key.seal(kind.purpose(), &bytes).map_err(Problem::internal)?))
     }
 
-    /// None if `text` is not a pass of this kind and cluster, or has expired.
+    /// Decodes a sealed pass. Returns `None` if `text` is not a pass of this kind and cluster, or
+    /// has expired.
     pub fn open(text: &str, seal_key: &SealKey, kind: PassKind, now: Timestamp) -> Option<Self> {
         let bytes = seal_key.open(kind.purpose(), &URL_SAFE_NO_PAD.decode(text).ok()?).ok()?;
         rmp_serde::from_slice(&bytes).ok().filter(|pass: &Self| now < pass.expires_at)
@@ -77,7 +82,7 @@ pub fn session_key(headers: &HeaderMap) -> Option<&str> {
     }
 }
 
-/// The hash of the token for which `key` and the cookie of a request stand together.
+/// Returns the hash of the token that `key` and the request's cookie together prove.
 pub fn session_token(
     headers: &HeaderMap,
     uri: &Uri,
@@ -105,9 +110,9 @@ pub fn session_token(
     })
 }
 
-/// The value of `Set-Cookie` that stores `value` for so many seconds; 0 deletes the cookie.
+/// Returns a `Set-Cookie` value that stores `value` for `seconds`. Zero seconds deletes the cookie.
 pub fn cookie(headers: &HeaderMap, uri: &Uri, value: &str, seconds: u64) -> String {
-    // A proxy may have ended TLS, so the page's own origin decides.
+    // A proxy may have terminated TLS, so the page's origin decides whether the cookie is secure.
     let is_secure =
         headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     let secure = if is_secure { "; Secure" } else { "" };
@@ -117,8 +122,8 @@ pub fn cookie(headers: &HeaderMap, uri: &Uri, value: &str, seconds: u64) -> Stri
     )
 }
 
-/// Has the port in it, so that the sessions with several servers of one host do not replace each
-/// other.
+/// The cookie's name includes the port, so that sessions with several servers on one host do not
+/// overwrite each other.
 fn cookie_name(headers: &HeaderMap, uri: &Uri) -> String {
     format!(
         "swell-session-{}",
@@ -130,8 +135,8 @@ fn authority(headers: &HeaderMap, uri: &Uri) -> Option<Authority> {
     uri.authority().cloned().or_else(|| headers.get(HOST)?.as_bytes().try_into().ok())
 }
 
-/// Refuses a request that a page of another origin made, whatever its credential. Programs other
-/// than browsers send no `Origin`.
+/// Refuses a request from a page of another origin, whatever its credential. Programs other than
+/// browsers send no `Origin`.
 pub fn check_origin(headers: &HeaderMap, uri: &Uri) -> Result<(), Problem> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let origin = Uri::try_from(origin.as_bytes()).ok().filter(|origin| origin.scheme().is_some());

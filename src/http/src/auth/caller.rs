@@ -1,4 +1,4 @@
-//! The sender of a request. Must not know how its token is verified, nor what it may do.
+//! The extractor that gives handlers the authenticated sender of a request.
 
 use axum::extract::FromRequestParts;
 use hyper::{StatusCode, http::request::Parts};
@@ -6,7 +6,7 @@ use hyper::{StatusCode, http::request::Parts};
 use crate::problem::Problem;
 use swell_model::principal::Principal;
 
-/// The sender of a request, as its token proves. Only available behind the layer that verifies it.
+/// The authenticated sender of a request. Only available behind the layer that verifies tokens.
 #[derive(Debug, Clone)]
 pub struct Caller(pub Principal);
 
@@ -22,7 +22,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     }
 }
 
-/// The problem that a request does not prove its sender.
+/// The error for a request that is not authenticated.
 pub fn unauthorized(detail: &str) -> Problem {
     Problem::new(
         StatusCode::UNAUTHORIZED,

@@ -1,5 +1,5 @@
-//! Records refused requests in the event log, within bounds: a sender's first ones at once, the
-//! others as a count. Knows nothing of why a request is refused.
+//! Records refused requests in the event log, at a bounded rate. A sender's first denials are
+//! recorded immediately, and the rest as one event with a count.
 
 use std::{
     collections::BTreeMap,
@@ -22,19 +22,19 @@ use swell_model::{
     token::{Denial, TokenAction},
 };
 
-/// The time to which the bounds below apply, and after which counts are recorded.
+/// The period to which the limits below apply. Counts are recorded at its end.
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// The most addresses of strangers, and the most tokens, that are told apart. Separate, so that
-/// strangers cannot hide who has a token.
+/// Maximum number of unauthenticated addresses, and of tokens, that are tracked individually. The
+/// limits are separate, so that unauthenticated senders cannot crowd out token holders.
 const STRANGERS_MAX: usize = 10;
 const TOKENS_MAX: usize = 50;
 
-/// The most different requests of one token that are recorded one by one. Of a stranger it is one
-/// for each reason.
+/// Maximum number of distinct requests per token that are recorded individually. For an
+/// unauthenticated sender, one request is recorded per reason.
 const REQUESTS_MAX: usize = 5;
 
-/// The most of a request that is recorded, in bytes.
+/// Maximum length of a request's recorded text, in bytes.
 const REQUEST_BYTES_MAX: usize = 300;
 
 /// The principal of requests whose token the cluster does not know.
@@ -42,14 +42,14 @@ pub fn anonymous() -> Principal {
     Principal::system("anonymous")
 }
 
-/// The recorder of one server. Counts that it has not recorded end with it.
+/// Records the denials of one server. Counts that are not recorded yet are lost when it is dropped.
 pub struct Denials {
     shared: Arc<(Mutex<Window>, Notify)>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Denials {
-    /// Proposes denials, one at a time, until dropped.
+    /// Starts a task that proposes denials one at a time, until the recorder is dropped.
     pub fn start(proposer: Arc<dyn Proposer>) -> Self {
         let shared = Arc::default();
         Self {
@@ -114,7 +114,7 @@ struct Entry {
 struct Window {
     strangers: BTreeMap<Option<IpAddr>, Tally>,
     tokens: BTreeMap<TokenId, Tally>,
-    /// Senders beyond the bounds.
+    /// The combined tally of all senders beyond the limits.
     others: Tally,
     due: Vec<Entry>,
 }
@@ -123,7 +123,7 @@ struct Window {
 struct Tally {
     /// The requests that were recorded one by one.
     recorded: Vec<(Denial, String)>,
-    /// The last of the others, with their number.
+    /// The last of the remaining requests, with their total count.
     rest: Option<Entry>,
 }
 
@@ -151,7 +151,8 @@ impl Window {
         }
     }
 
-    /// Takes what is to be recorded now. At its end the window begins anew.
+    /// Removes and returns the entries that are due. If the window has ended, these include the
+    /// counts, and a new window begins.
     fn take(&mut self, has_ended: bool) -> Vec<Entry> {
         let mut due = std::mem::take(&mut self.due);
         if has_ended {

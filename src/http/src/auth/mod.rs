@@ -1,4 +1,4 @@
-//! Who sends a request, whether they may, and the record of refusals.
+//! Authentication, authorization, and the record of refused requests.
 
 pub mod access;
 pub mod access_rules;

@@ -1,5 +1,5 @@
-//! The other end of a connection: its address and key, and a way to cut it off below whatever is
-//! spoken. Knows nothing of why it is cut.
+//! The remote end of a connection: its address and key, and a way to cut the connection at the
+//! transport level, whatever protocol runs over it.
 
 use std::{
     io::{self, IoSlice},
@@ -22,14 +22,14 @@ use tokio_util::either::Either;
 
 use swell_security::certificate::PublicKey;
 
-/// A connection, plain or encrypted. The state of TLS is on the heap, so that plain sessions do not
-/// pay for it.
+/// A plain or encrypted connection. The TLS state is boxed, so that plain sessions do not pay for
+/// its size.
 pub type Transport = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// The other end of one connection. Each of its requests has it as an extension.
+/// The remote end of one connection. Every request on the connection carries it as an extension.
 pub struct Peer {
     pub address: IpAddr,
-    /// The key that it proved in the TLS handshake, if any.
+    /// The public key that the peer proved in the TLS handshake, if any.
     pub key: Option<PublicKey>,
     is_cut: AtomicBool,
     reader: AtomicWaker,
@@ -38,15 +38,15 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Lets every read and write of the connection fail, also those that wait.
+    /// Makes every read and write on the connection fail, including pending ones.
     pub fn cut(&self) {
         self.is_cut.store(true, Ordering::SeqCst);
         self.reader.wake();
         self.writer.wake();
     }
 
-    /// Keeps `guard` until the connection ends. For an upgrade, of which a connection has one at
-    /// most.
+    /// Keeps `guard` until the connection ends. This is meant for upgrades, and a connection is
+    /// upgraded at most once.
     pub fn hold(&self, guard: impl Send + Sync + 'static) {
         self.guard.get_or_init(|| Box::new(guard));
     }
@@ -61,7 +61,7 @@ impl Peer {
     }
 }
 
-/// A connection that obeys [`Peer::cut`].
+/// A connection that [`Peer::cut`] can interrupt.
 pub struct PeerStream {
     stream: Transport,
     peer: Arc<Peer>,
@@ -75,7 +75,7 @@ impl PeerStream {
             Either::Right(tls) => (tls.get_ref().0, tls.get_ref().1.peer_certificates()),
         };
         let peer = Arc::new(Peer {
-            // A socket that listens on IPv6 shows peers of IPv4 as mapped addresses.
+            // An IPv6 socket reports IPv4 peers as mapped addresses.
             address: socket.peer_addr()?.ip().to_canonical(),
             key: certificates.and_then(|chain| PublicKey::of(chain.first()?).ok()),
             is_cut: AtomicBool::new(false),

@@ -1,5 +1,6 @@
-//! Brings this server's state up to date before a request is refused for a token that may only be
-//! newer than that state. Strangers can ask for this, so those who wait are bounded.
+//! Brings this server's state up to date before a token is refused, because the token may simply be
+//! newer than that state. Unauthenticated clients can trigger this, so the number of waiting
+//! requests is bounded.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use crate::problem::Problem;
 
 const WAITING_MAX: usize = 1024;
-/// Longer than an election takes.
+/// Timeout for catching up. It is longer than an election takes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The requests that wait for newer state.
@@ -25,8 +26,8 @@ impl Default for TokenFreshness {
 }
 
 impl TokenFreshness {
-    /// Waits until `node` has applied all that was acknowledged before this call. Its problem can
-    /// be retried.
+    /// Waits until `node` has applied every write that was acknowledged before this call. The error
+    /// is retryable.
     pub async fn wait(&self, node: &Node) -> Result<(), Problem> {
         let caught_up = async {
             let _place = self.waiting.try_acquire().ok()?;

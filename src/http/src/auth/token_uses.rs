@@ -1,6 +1,8 @@
-//! Sessions, streams and transfers by their tokens: cuts their connections when the token is
-//! revoked or expires, and those of sessions and streams when this server has lost touch with the
-//! majority, and would hear of neither news nor revocations. Knows nothing of what they carry.
+//! Tracks sessions, streams and transfers by token, and cuts their connections when the token is
+//! revoked or expires.
+//!
+//! Sessions and streams are also cut when this server loses contact with the majority, because it
+//! would then learn of neither updates nor revocations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,15 +24,15 @@ use swell_model::{
 };
 use swell_raft::{FeedItem, Node};
 
-/// The least time between two looks at what was applied, so that writes wake nobody here, and the
-/// most batches of one.
+/// Minimum interval between two reads of the change feed, so that not every write wakes this task.
+/// The next constant limits the batches per read.
 const FOLLOW_EVERY: Duration = Duration::from_millis(50);
 const FEED_ITEMS_MAX: usize = 4096;
 
-/// How often expiries are looked at while nothing is applied.
+/// Interval at which expiries are checked while nothing is applied.
 const EXPIRY_EVERY: Duration = Duration::from_secs(1);
 
-/// The long requests that are under way. Bounded as they are.
+/// The long-running requests in progress. The limits on requests also bound this set.
 pub struct TokenUses {
     uses: Arc<Mutex<Uses>>,
     _task: AbortOnDropHandle<()>,
@@ -39,14 +41,14 @@ pub struct TokenUses {
 #[derive(Default)]
 struct Uses {
     next_number: u64,
-    /// By token and number, each with the time at which its token is read again.
+    /// Uses by token and use number, each with the time at which its token must be checked again.
     by_token: BTreeMap<(TokenId, u64), (Timestamp, Weak<Peer>)>,
     by_due: BTreeSet<(Timestamp, TokenId, u64)>,
-    /// Sessions and streams, by number.
+    /// Sessions and streams by use number. They are cut if the majority is lost.
     needing_majority: BTreeMap<u64, Weak<Peer>>,
 }
 
-/// One use of a token, until it is dropped.
+/// One use of a token. The use ends when this guard is dropped.
 pub struct TokenUse {
     uses: Arc<Mutex<Uses>>,
     token: TokenId,
@@ -54,15 +56,15 @@ pub struct TokenUse {
 }
 
 impl TokenUses {
-    /// Follows the tokens of `node` until dropped.
+    /// Starts a task that watches the tokens in the state of `node`, until this value is dropped.
     pub fn start(node: Node, sessions: Arc<dyn SessionSink>) -> Self {
         let uses = Arc::default();
         let task = tokio::spawn(follow(node, sessions, Arc::clone(&uses)));
         Self { uses, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Ties the connection of `peer` to a token. The token is read again soon, since it may have
-    /// been revoked since it was verified.
+    /// Ties the connection of `peer` to a token. The token is checked again soon, because it may
+    /// have been revoked after it was verified.
     pub fn begin(&self, token: TokenId, peer: &Arc<Peer>, needs_majority: bool) -> TokenUse {
         let mut uses = lock(&self.uses);
         uses.next_number += 1;
@@ -121,7 +123,7 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
     }
 }
 
-/// Cuts the uses of a token that is not valid, and notes when the others are due again.
+/// Cuts all uses of the token if it is no longer valid. Otherwise schedules their next check.
 fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
     let token: Option<Token> = node.view().get(&key(id.0)).unwrap_or_else(|error| {
         tracing::error!(token = %id, %error, "failed to read a token, taking it for invalid");
@@ -141,7 +143,7 @@ fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
             }
         }
     }
-    // Without the lock: a peer that is dropped here ends its use.
+    // The lock must not be held here: dropping a peer ends its use, which takes the lock.
     for peer in cut.iter().filter_map(Weak::upgrade) {
         tracing::warn!(token = %id, address = %peer.address, "token was revoked or has expired, closing its connection");
         peer.cut();

@@ -1,5 +1,5 @@
-//! The objects that live attempts have uploaded to this server since it started, so that none
-//! uploads without end. Knows nothing of their bytes.
+//! Counts what each live attempt has uploaded to this server since the server started, so that no
+//! attempt can upload without limit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,8 +8,8 @@ use std::{
 
 use swell_model::{build::assignment::AttemptKey, digest::Digest, ids::RunnerName};
 
-/// The most different objects of one attempt. It needs three, and another log for each restart of
-/// its runner at the wrong moment.
+/// Maximum number of distinct objects per attempt. An attempt needs three, plus another log each
+/// time its runner restarts at the wrong moment.
 pub const OBJECTS_MAX: usize = 12;
 
 /// Digests of uploads, by runner and attempt.
@@ -17,8 +17,8 @@ pub const OBJECTS_MAX: usize = 12;
 pub struct AttemptUploads(Mutex<BTreeMap<RunnerName, BTreeMap<AttemptKey, BTreeSet<Digest>>>>);
 
 impl AttemptUploads {
-    /// Counts an upload; false beyond [`OBJECTS_MAX`]. Forgets the runner's attempts that are not
-    /// among the `live` ones.
+    /// Counts an upload, and returns false if it exceeds [`OBJECTS_MAX`]. Also forgets the runner's
+    /// attempts that are not in `live`.
     pub fn admit(
         &self,
         runner: RunnerName,
@@ -37,15 +37,15 @@ impl AttemptUploads {
     }
 }
 
-/// The attempts whose uploads of caches are counted: many more than run at a time.
+/// Maximum number of attempts whose cache uploads are counted. This is far more than run at a time.
 const COUNTED_MAX: usize = 16_384;
 
-/// Bytes of caches that the newest attempts have uploaded.
+/// Bytes of build caches that each of the newest attempts has uploaded.
 #[derive(Default)]
 pub struct CacheUploads(Mutex<BTreeMap<AttemptKey, u64>>);
 
 impl CacheUploads {
-    /// Counts an upload, and returns the attempt's sum.
+    /// Counts an upload, and returns the attempt's total.
     pub fn add(&self, attempt: AttemptKey, bytes: u64) -> u64 {
         let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if attempts.len() >= COUNTED_MAX && !attempts.contains_key(&attempt) {

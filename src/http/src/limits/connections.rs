@@ -1,7 +1,9 @@
-//! Connections without a request under way: those that have said nothing yet, and idle ones. They
-//! are bounded apart from requests, and there is always room for a new one: the one that has waited
-//! the longest is closed for it. A fleet that comes back says nothing yet either, so places of
-//! agents that are free count as room. Knows nothing of what is asked.
+//! Limits the connections that have no request in progress: new ones that have sent nothing yet,
+//! and idle ones.
+//!
+//! This limit is separate from the limits on requests. A new connection is always accepted; if
+//! necessary, the connection that has waited longest is closed. A reconnecting fleet also opens
+//! many connections that have sent nothing yet, so unused agent slots raise the limit.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug)]
 pub struct Connections {
     waiting_max: usize,
-    /// Places of agents.
+    /// The slots for agent sessions.
     agents: Arc<Semaphore>,
     waiting: Mutex<Waiting>,
 }
@@ -23,12 +25,13 @@ pub struct Connections {
 #[derive(Debug, Default)]
 struct Waiting {
     next_place: u64,
-    /// By place: the first has waited the longest.
+    /// The waiting connections by queue position. The first has waited longest.
     places: BTreeMap<u64, CancellationToken>,
 }
 
 impl Connections {
-    /// None; at most `waiting_max` will wait, and as many more as `agents` has free places.
+    /// Creates an empty queue. Its capacity is `waiting_max` plus the number of free slots in
+    /// `agents`.
     pub fn new(waiting_max: usize, agents: Arc<Semaphore>) -> Self {
         Self { waiting_max, agents, waiting: Mutex::default() }
     }
@@ -73,12 +76,12 @@ pub struct Connection {
 struct State {
     in_flight: usize,
     has_asked: bool,
-    /// Where it waits; `None` while requests are under way.
+    /// The connection's position in the queue. `None` while requests are in progress.
     place: Option<u64>,
 }
 
 impl Connection {
-    /// A connection that has said nothing yet.
+    /// Registers a new connection that has sent nothing yet.
     pub fn accept(connections: &Arc<Connections>) -> Arc<Self> {
         let (connections, evicted) = (Arc::clone(connections), CancellationToken::new());
         let place = Some(connections.wait(evicted.clone()));
@@ -89,22 +92,22 @@ impl Connection {
         })
     }
 
-    /// Completes when it should be closed because others need its place.
+    /// Completes when the connection should be closed to make room for others.
     pub async fn evicted(&self) {
         self.evicted.cancelled().await;
     }
 
-    /// Whether there was a request.
+    /// Whether the connection has carried any request.
     pub fn has_asked(&self) -> bool {
         lock(&self.state).has_asked
     }
 
-    /// Whether a request is under way.
+    /// Whether a request is in progress.
     pub fn is_busy(&self) -> bool {
         lock(&self.state).in_flight > 0
     }
 
-    /// Counts a request as under way until the returned guard is dropped.
+    /// Counts a request as in progress until the returned guard is dropped.
     pub fn begin(self: &Arc<Self>) -> UnderWay {
         let mut state = lock(&self.state);
         state.in_flight += 1;
@@ -132,11 +135,11 @@ impl Drop for Connection {
     }
 }
 
-/// A request that is under way.
+/// Guard for a request in progress.
 pub struct UnderWay(Option<Arc<Connection>>);
 
 impl UnderWay {
-    /// The connection never waits for a request again: it was upgraded.
+    /// Keeps the connection out of the queue permanently, because it was upgraded.
     pub fn forever(mut self) {
         self.0 = None;
     }

@@ -1,6 +1,6 @@
-//! The layer that refuses requests for their form: without exactly one `Host`, or with a body in
-//! tiny chunks, each of which costs as much as kilobytes do. Knows nothing of endpoints and
-//! senders.
+//! The layer that refuses badly framed requests: those without exactly one `Host` header, and those
+//! whose body arrives in tiny chunks. Each tiny chunk costs the server as much as kilobytes of
+//! data.
 
 use std::{
     pin::Pin,
@@ -26,16 +26,19 @@ use hyper::{
 
 use crate::problem::Problem;
 
-/// A body may have so many chunks of any size, and one more for each [`CHUNK_BYTES_MIN`] in it.
+/// Number of chunks of any size that a body may have. Every [`CHUNK_BYTES_MIN`] bytes in the body
+/// allow one more.
 const FREE_CHUNKS: usize = 1024;
-/// Less than half of the smallest usual TCP segment: a slow link is not refused.
+/// Minimum average size of a chunk. It is less than half of the smallest common TCP segment, so a
+/// slow link is not refused.
 const CHUNK_BYTES_MIN: usize = 256;
-/// Smaller chunks are copied, since a chunk keeps the whole buffer alive into which it was read.
+/// Smaller chunks are copied, because a chunk keeps its whole read buffer alive.
 const COPIED_BYTES_MAX: usize = 4096;
 
-/// Passes a request on if its form is acceptable.
+/// Passes a request on if its framing is acceptable.
 pub async fn check(request: Request, next: Next) -> Response {
-    // RFC 9112, 3.2: a proxy in front of this server may have gone by another host than it would.
+    // RFC 9112, 3.2: with several hosts, a proxy in front of this server might choose a different
+    // one than this server.
     let hosts = request.headers().get_all(HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
         return Problem::invalid(
@@ -65,12 +68,12 @@ pub async fn check(request: Request, next: Next) -> Response {
     .into_response()
 }
 
-/// Credit is not saved up beyond this: a large beginning does not pay for millions of tiny chunks.
+/// The cap on credit, so that a large first chunk cannot pay for millions of tiny ones.
 const FULL_CREDIT: usize = FREE_CHUNKS * CHUNK_BYTES_MIN;
 
 struct CountedBody {
     body: Body,
-    /// Bytes by which further chunks may fall short of [`CHUNK_BYTES_MIN`], all together.
+    /// Total bytes by which further chunks may fall short of [`CHUNK_BYTES_MIN`].
     credit: usize,
     is_refused: Arc<AtomicBool>,
 }

@@ -1,6 +1,6 @@
-//! Limits of each principal: how many requests it begins in a second, and how many of a class it
-//! has under way. The limits of classes keep kinds of load apart; these keep one sender from taking
-//! a class for itself. Knows nothing of single endpoints.
+//! Limits per principal: requests per second, and concurrent requests in each class. The class
+//! limits isolate kinds of load from each other. These quotas keep one sender from using up a whole
+//! class.
 
 use std::{
     collections::HashMap,
@@ -22,19 +22,21 @@ use crate::{
 };
 use swell_model::principal::{Principal, Role};
 
-/// A principal that was quiet may send the requests of this time at once.
+/// The burst allowance: a principal that has been quiet may send this much time's worth of requests
+/// at once.
 const BURST: Duration = Duration::from_secs(10);
-/// A runner asks for all of its builds, so its rate is so many times that of others.
+/// Factor by which a runner's rate is higher than that of others, because it sends the requests of
+/// all its builds.
 const RUNNER_RATE_TIMES: u32 = 10;
-/// Below this number of accounts, none is forgotten.
+/// Idle accounts are only removed once there are this many accounts.
 const ACCOUNTS_MIN: usize = 1024;
 
-/// The limits that each principal has. `None`: there is no such limit.
+/// The limits that apply to each principal. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Quota {
-    /// Requests a second.
+    /// Requests per second.
     pub rate: Option<NonZeroU32>,
-    /// Requests of one class under way; never more than a quarter of the class.
+    /// Concurrent requests in one class. The effective limit is at most a quarter of the class.
     pub concurrency: Option<NonZeroU32>,
 }
 
@@ -46,7 +48,7 @@ pub enum Exceeded {
 }
 
 impl Exceeded {
-    /// The answer to the request of `sender`.
+    /// The error response for the request of `sender`.
     pub fn answer(self, sender: Option<&Principal>) -> Response {
         let sender =
             sender.map_or_else(|| "senders without a token".to_owned(), ToString::to_string);
@@ -64,31 +66,30 @@ impl Exceeded {
             Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail, hint)
                 .retryable()
                 .into_response();
-        // The lowest rate is one request a second.
+        // The lowest possible rate is one request per second.
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
         response
     }
 }
 
-/// The use that one principal makes of its limits.
+/// One principal's current usage of its quota.
 #[derive(Debug)]
 struct Account {
-    /// When its requests so far would have been sent at exactly its rate (the generic cell rate
-    /// algorithm).
+    /// The time at which its requests so far would have been sent at exactly the allowed rate (the
+    /// generic cell rate algorithm).
     paid_at: Instant,
     in_flight: [u32; RequestClass::COUNT],
 }
 
 #[derive(Debug, Default)]
 struct Accounts {
-    /// By a keyed hash of role and name, so that a request copies no name.
+    /// Accounts by a keyed hash of role and name, so that a request does not have to copy the name.
     by_sender: HashMap<u64, Arc<Mutex<Account>>>,
-    /// How many were left when idle ones were last forgotten.
+    /// Number of accounts that remained after idle ones were last removed.
     active: usize,
 }
 
-/// The accounts of principals that have a request under way or sent one lately, and at most as many
-/// again.
+/// The accounts of principals with a current or recent request, and at most as many idle accounts.
 #[derive(Debug)]
 pub struct Quotas {
     quota: Quota,
@@ -98,14 +99,15 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// Gives each principal `quota`, of classes that have `limits`.
+    /// Gives each principal `quota`, within the class limits `limits`.
     pub fn new(quota: Quota, limits: Limits) -> Self {
         Self { quota, limits, hasher: RandomState::new(), accounts: Mutex::default() }
     }
 
-    /// Counts a request until the returned share is dropped. A refused one costs nothing. All who
-    /// send no token have one account, without a rate: a stranger could use it up, and a load
-    /// balancer would take this server for dead.
+    /// Counts a request until the returned share is dropped. A refused request is not counted.
+    ///
+    /// All senders without a token share one account, which has no rate limit. Otherwise an
+    /// attacker could use up the rate, and a load balancer would consider this server dead.
     pub fn admit(
         &self,
         sender: Option<&Principal>,
@@ -126,8 +128,8 @@ impl Quotas {
         self.count(sender, class, (rate, concurrency), now)
     }
 
-    /// The same for a download of a regional cache. It asks for a whole region, so it has no rate
-    /// and half of the class.
+    /// Counts a download by a regional cache. A cache downloads for a whole region, so it has no
+    /// rate limit and may use half of the class.
     pub fn admit_cache(&self, sender: Option<&Principal>, now: Instant) -> Result<Share, Exceeded> {
         let half = u32::try_from(self.limits.of(RequestClass::Content) / 2).unwrap_or(u32::MAX);
         self.count(sender, RequestClass::Content, (None, self.quota.concurrency.map(|_| half)), now)
@@ -162,7 +164,8 @@ impl Quotas {
         class: RequestClass,
         now: Instant,
     ) -> Arc<Mutex<Account>> {
-        // Join tokens all have one name, and one that has ended must not keep the others out.
+        // All join tokens have the same name. Each gets its own account, so that an ended token
+        // cannot lock the others out.
         let token = sender
             .and_then(|sender| sender.origin.as_ref()?.token)
             .filter(|_| class == RequestClass::Certificates);
@@ -190,8 +193,9 @@ pub struct Share {
 }
 
 impl Share {
-    /// Counts further work of this request as another request, and returns when it may be done. It
-    /// takes nothing of the burst, which stays for the sender's other requests.
+    /// Charges further work of this request as another request, and returns the time at which that
+    /// work may be done. This does not use the burst allowance, which remains for the sender's
+    /// other requests.
     pub fn reserve(&self, now: Instant) -> Instant {
         let mut account = lock(&self.account);
         let turn = account.paid_at.max(now);

@@ -1,6 +1,5 @@
-//! Limits of requests by what they are for, so that no kind of load keeps another one out: a wave
-//! in which every agent fetches must not keep a rollback from being asked for. Knows nothing of
-//! single endpoints.
+//! Limits concurrent requests by class, so that one kind of load cannot block another. For example,
+//! a wave in which every agent downloads an artifact must not block a request for a rollback.
 
 use std::{
     any::Any,
@@ -20,10 +19,10 @@ use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
 
-/// What a request is for. Requests of one class wait for nothing of another.
+/// The purpose of a request. Requests of one class never wait for those of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestClass {
-    /// Changes that people and programs ask for, and health.
+    /// Changes that people and programs request, and health checks.
     Change,
     Read,
     /// Streams of events and logs.
@@ -34,21 +33,21 @@ pub enum RequestClass {
     Gateways,
     /// Sessions of runners.
     Runners,
-    /// Bytes of artifacts and of output.
+    /// Downloads of artifacts and output.
     Content,
-    /// Pushes, uploads and fetches of git, which take as long as they are large.
+    /// Git pushes, git fetches and uploads, whose duration depends on their size.
     Transfer,
-    /// Artifacts and logs that runners upload, of which a busy cluster has many at once.
+    /// Artifacts and logs that runners upload. A busy cluster has many of these at once.
     Results,
-    /// Caches of builds, which give up on them within seconds.
+    /// Build caches. A build waits only seconds for one before it goes on without it.
     Caches,
-    /// Layers of images, which every runner may fetch at once, and for minutes.
+    /// Image layers. All runners may fetch them at the same time, and for minutes.
     Layers,
-    /// Secrets of services. A rollback needs them also where its artifact is on the target.
+    /// Secrets for services. A rollback needs them even if its artifact is already on the target.
     Secrets,
-    /// Joins and renewals, which a whole fleet may ask for at once after an outage.
+    /// Joins and certificate renewals. After an outage, a whole fleet may request them at once.
     Certificates,
-    /// Deliveries of forges and sign-ins, whose senders are known only once the body is read.
+    /// Webhook deliveries and sign-ins, whose sender is known only after the body is read.
     Hook,
     /// Output of failed instances, which all targets of a wave may send at once.
     Output,
@@ -59,7 +58,7 @@ pub enum RequestClass {
 impl RequestClass {
     pub(crate) const COUNT: usize = RequestClass::Dashboard as usize + 1;
 
-    /// In the order of their declaration.
+    /// All classes, in the order of their declaration.
     const ALL: [Self; Self::COUNT] = [
         Self::Change,
         Self::Read,
@@ -79,8 +78,8 @@ impl RequestClass {
         Self::Dashboard,
     ];
 
-    /// Whether its requests wait for news, which a server has only while it is in touch with the
-    /// majority.
+    /// Whether requests of this class wait for updates, which a server only gets while it is in
+    /// contact with the majority.
     pub(crate) fn needs_majority(self) -> bool {
         matches!(
             self,
@@ -91,7 +90,7 @@ impl RequestClass {
         )
     }
 
-    /// When a client that finds the class full should come back, in seconds. Clients add jitter.
+    /// Seconds after which a client should retry if the class is full. Clients add jitter.
     fn retry_after_s(self) -> u16 {
         match self {
             RequestClass::Change
@@ -113,7 +112,7 @@ impl RequestClass {
         }
     }
 
-    /// The requests of the class, as messages call them.
+    /// The name for this class's requests in messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             RequestClass::Change => "changes",
@@ -135,7 +134,7 @@ impl RequestClass {
         }
     }
 
-    /// The answer to a request for which there is no room.
+    /// The response to a request whose class is full.
     pub fn busy(self, version: Version) -> Response {
         let detail = format!("this server serves as many {} as it can", self.name());
         let hint = "retry after the time in `Retry-After`, or use another server";
@@ -144,60 +143,61 @@ impl RequestClass {
             .into_response();
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(self.retry_after_s()));
         if version <= Version::HTTP_11 {
-            // Its place is needed for others while it waits.
+            // Close the connection, because others need its slot while this client waits.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
     }
 }
 
-/// How many requests of each class are under way at once, and how many connections wait for one.
+/// Limits on concurrent requests in each class, and on connections that wait for a request.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Changes under way, and questions for health; 512, so that bursts of proposals still go into
-    /// few log entries.
+    /// Concurrent changes and health checks. Default: 512, so that a burst of proposals still goes
+    /// into few log entries.
     pub changes: usize,
-    /// 256 by default: fewer than there are threads that read state, so that a change finds one.
+    /// Concurrent reads. Default: 256, which is fewer than the threads that read state, so a change
+    /// always finds a free thread.
     pub reads: usize,
-    /// Streams of events and logs that are open; 4,096.
+    /// Open streams of events and logs. Default: 4,096.
     pub watches: usize,
-    /// Sessions of agents; 100,000: a fleet of 50,000 that comes back before its broken sessions
-    /// are noticed. What the machine has may allow fewer ([`Limits::within`]).
+    /// Agent sessions. Default: 100,000, enough for a fleet of 50,000 that reconnects before its
+    /// broken sessions are noticed. The machine's resources may allow fewer ([`Limits::within`]).
     pub agents: usize,
-    /// Sessions of gateways; 1,088, more than are served at once, so that one that is refused hears
-    /// why.
+    /// Gateway sessions. Default: 1,088. That is more gateways than a server serves, so a refused
+    /// gateway can be told the reason.
     pub gateways: usize,
-    /// Sessions of runners; 1,024.
+    /// Runner sessions. Default: 1,024.
     pub runners: usize,
-    /// 128: they fill a link of 10 Gbit/s, and at 1 Gbit/s each piece still arrives within its
-    /// time-out.
+    /// Concurrent downloads. Default: 128, which saturate a 10 Gbit/s link, while at 1 Gbit/s each
+    /// piece still arrives within its timeout.
     pub contents: usize,
-    /// Uploads and fetches of git under way; 128.
+    /// Concurrent uploads and git transfers. Default: 128.
     pub transfers: usize,
-    /// Joins and renewals under way; 32.
+    /// Concurrent joins and renewals. Default: 32.
     pub certificates: usize,
-    /// Uploads of output under way; 8, which store some thousand a second.
+    /// Concurrent uploads of output. Default: 8, enough to store a few thousand per second.
     pub outputs: usize,
-    /// Connections without a request under way: those that have said nothing yet, and idle ones.
-    /// 2,048; beyond it the oldest is closed.
+    /// Connections without a request in progress, both new and idle. Default: 2,048. Beyond this
+    /// limit the oldest is closed.
     pub waiting: usize,
 }
 
-/// What a machine has for connections.
+/// The resources of a machine that are available for connections.
 #[derive(Debug, Clone, Copy)]
 pub struct Machine {
-    /// Files that may be open, without those that connections do not need.
+    /// The limit on open files, minus those reserved for purposes other than connections.
     pub descriptors: usize,
-    /// All of its memory, in bytes.
+    /// The machine's total memory, in bytes.
     pub memory: u64,
 }
 
-/// Deliveries of forges under way. Their descriptors are among those that a server keeps for other
+/// Concurrent webhook deliveries. Their file descriptors come from the server's reserve for other
 /// files.
 const HOOKS: usize = 128;
 
-/// Transfers of results, caches and layers under way, and requests of agents for secrets. Their
-/// descriptors are among those too.
+/// Concurrent transfers of results, caches and layers, and agents' requests for secrets. Their file
+/// descriptors also come from that reserve.
 const RESULTS: usize = 64;
 const CACHES: usize = 64;
 const LAYERS: usize = 32;
@@ -206,14 +206,15 @@ const SECRETS: usize = 64;
 /// Requests for files of the dashboard, which are answered from memory.
 const DASHBOARD_FILES: usize = 256;
 
-/// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
+/// Half of a fleet of 50,000, plus a margin. A server has this many agents when one of three
+/// servers is lost.
 const AGENTS_WANTED: usize = 25_600;
 
-/// Memory of an agent's session, with what the kernel keeps for its connection, in bytes. Generous:
-/// 13 KiB were measured, without what the kernel keeps.
+/// Memory budget for an agent's session, including the kernel's memory for the connection, in
+/// bytes. It is generous: 13 KiB were measured, not including the kernel's part.
 const AGENT_BYTES: u64 = 32 << 10;
 
-/// Sessions of agents may take this part of the memory: a quarter.
+/// Divisor for the share of memory that agent sessions may use: one quarter.
 const AGENTS_MEMORY_PART: u64 = 4;
 
 impl Default for Limits {
@@ -235,9 +236,11 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Limits that `machine` can hold. Agents give way first, because another server may take them,
-    /// until there is only room for [`AGENTS_WANTED`]; then everything else but changes: of 20,000
-    /// descriptors agents have 17,008.
+    /// Returns the limits reduced to fit `machine`.
+    ///
+    /// The limit on agents is reduced first, because another server can take them. If that leaves
+    /// room for fewer than [`AGENTS_WANTED`], most other limits are reduced too, but never the
+    /// limit on changes. For example, agents get 17,008 of 20,000 file descriptors.
     #[must_use]
     pub fn within(self, machine: Machine) -> Self {
         let by_memory = usize::try_from(machine.memory / AGENTS_MEMORY_PART / AGENT_BYTES)
@@ -267,7 +270,7 @@ impl Limits {
         })
     }
 
-    /// What is open at the most.
+    /// Maximum number of file descriptors in use under these limits.
     fn descriptors(&self) -> usize {
         let Self {
             changes,
@@ -282,7 +285,7 @@ impl Limits {
             outputs,
             waiting,
         } = self;
-        // A content's or transfer's file is open beside its connection.
+        // A download or transfer has a file open in addition to its connection.
         changes
             + reads
             + watches
@@ -294,7 +297,7 @@ impl Limits {
             + waiting
     }
 
-    /// The number of places in `class`.
+    /// The number of slots in `class`.
     pub(crate) fn of(&self, class: RequestClass) -> usize {
         match class {
             RequestClass::Change => self.changes,
@@ -317,40 +320,40 @@ impl Limits {
     }
 }
 
-/// The place of one request in its class; free when the last clone is dropped.
+/// One request's slot in its class. The slot is freed when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Slot(#[expect(dead_code, reason = "held, not read")] Arc<dyn Any + Send + Sync>);
 
 impl Slot {
-    /// The same place, with which `held` is kept.
+    /// Attaches `held` to the slot, so that both are released together.
     pub fn with(self, held: impl Any + Send + Sync) -> Self {
         Self(Arc::new((self, held)))
     }
 }
 
-/// The places of all classes.
+/// The slots of all classes.
 #[derive(Debug)]
 pub struct RequestSlots([Arc<Semaphore>; RequestClass::COUNT]);
 
 impl RequestSlots {
-    /// All places are free.
+    /// Creates the slots, all of them free.
     pub fn new(limits: &Limits) -> Self {
         Self(RequestClass::ALL.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 
-    /// The places of `class`.
+    /// The semaphore that counts the slots of `class`.
     pub fn places(&self, class: RequestClass) -> Arc<Semaphore> {
         Arc::clone(&self.0[class as usize])
     }
 
-    /// A place for a request; `None` when all are taken.
+    /// Takes a slot for a request. Returns `None` if all are taken.
     pub fn enter(&self, class: RequestClass) -> Option<Slot> {
         let permit = Arc::clone(&self.0[class as usize]).try_acquire_owned().ok()?;
         Some(Slot(Arc::new(permit)))
     }
 }
 
-/// Keeps `held` until the body of `response` was handed over, or nobody wants it any more.
+/// Keeps `held` alive until the body of `response` has been sent or dropped.
 pub fn hold<T: Send + Unpin + 'static>(response: Response, held: T) -> Response {
     response.map(|body| Body::new(HeldBody { body, _held: held }))
 }
@@ -407,8 +410,8 @@ mod tests {
                 .iter()
                 .all(|limit| *limit >= 32)
         );
-        // Clients keep their connections between requests, and one that is closed just then costs
-        // them a request.
+        // Clients keep connections open between requests. If one is closed just as it is reused,
+        // that request fails.
         assert!(few.waiting > 256, "{few:?}");
         assert_eq!(limits.within(Machine { descriptors: 0, memory: 64 << 30 }).agents, 0);
     }

@@ -1,4 +1,4 @@
-//! This server's own meters. Must not know of state.
+//! The metrics that this server measures in memory. They do not depend on replicated state.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -8,8 +8,7 @@ use std::{
 use super::declarations::{ARTIFACT_BYTES_SERVED, PROPOSE_SECONDS};
 use swell_system::metrics::Scrape;
 
-/// Upper bounds of the buckets of proposal latency, in milliseconds; a bucket without a bound
-/// follows.
+/// Upper bounds of the proposal latency buckets, in milliseconds. A final bucket has no bound.
 const BOUNDS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000];
 
 /// Meters of this server's API: proposal latency, and bytes of artifacts served.

@@ -1,5 +1,5 @@
-//! Reads what left state for the archive, within bounds a request, and continues lists of state
-//! there. Knows nothing of routes.
+//! Reads records and events that were moved from state to the archive, with limits per request.
+//! Lists that begin in state continue here.
 
 use std::sync::Arc;
 
@@ -29,10 +29,10 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// The code of the problem that a request has read all that it may.
+/// The error code for a request that has reached its limit on archive reads.
 const OVER_LIMIT: &str = "archive_limit";
 
-/// The segments of `kind` that state names, those with the latest content first.
+/// The segments of `kind` that state refers to, those with the newest content first.
 pub fn roots<T: ReadTables>(
     tables: &T,
     kind: ArchiveKind,
@@ -45,8 +45,8 @@ pub fn sealed_up_to<T: ReadTables>(tables: &T) -> Result<EventSeq, TablesError> 
     Ok(Cluster::load(tables)?.events_archived_to)
 }
 
-/// One read of the archive. What it reads may be merged meanwhile: then the segments that state
-/// names now are read instead.
+/// One read of the archive. If its segments are merged meanwhile, the read is repeated with the
+/// current segments.
 struct ArchiveRead<'a> {
     app: &'a App,
     kind: ArchiveKind,
@@ -56,21 +56,22 @@ struct ArchiveRead<'a> {
 }
 
 impl<'a> ArchiveRead<'a> {
-    /// Begins with all of a request's limits left.
+    /// Begins a read with a request's full limits.
     async fn begin(app: &'a App, kind: ArchiveKind) -> Result<Self, Problem> {
-        // Never closed while the app lives.
+        // The semaphore is never closed while the app exists.
         let permit = app.archive_reads.acquire().await.map_err(Problem::internal)?;
         let reader = SegmentReader::new(Arc::clone(&app.content), Limits::default());
         Ok(Self { app, kind, reader, _permit: permit, is_repeated: false })
     }
 
-    /// The segments that state names now.
+    /// The segments that state currently refers to.
     async fn roots(&self) -> Result<Vec<SegmentSummary>, Problem> {
         let kind = self.kind;
         self.app.read(move |view| Ok(roots(view, kind)?)).await
     }
 
-    /// The answer, or none if it is to be read once more.
+    /// Returns the result, or `None` if the read must be repeated because a segment was merged
+    /// away. A read is repeated only once.
     fn answer<T>(&mut self, read: Result<T, SegmentError>) -> Option<Result<T, Problem>> {
         let was_merged = matches!(read, Err(SegmentError::Store(StoreError::NotFound(_))));
         if was_merged && !std::mem::replace(&mut self.is_repeated, true) {
@@ -151,8 +152,8 @@ pub async fn events(
     }
 }
 
-/// About `limit` archived events before `before`, newest first, among which are all that are
-/// `wanted` and within `window`.
+/// Returns about `limit` archived events before `before`, newest first. The result includes every
+/// event in its range that is `wanted` and within `window`, but may include others too.
 pub async fn earlier_events(
     app: &App,
     before: EventSeq,
@@ -189,15 +190,15 @@ pub async fn events_about(
     }
 }
 
-/// A part of a list, the last first: its items, and the key of the last record that was looked at
-/// where more may follow.
+/// Part of a list in descending order. If more items may follow, it also has the key of the last
+/// record that was examined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part<R, K> {
     pub items: Vec<R>,
     pub more_below: Option<K>,
 }
 
-/// A record that lists have by its number, newest first.
+/// A record that is listed by its number, newest first.
 pub trait Numbered: DeserializeOwned + Send + 'static {
     const KIND: ArchiveKind;
 
@@ -205,7 +206,7 @@ pub trait Numbered: DeserializeOwned + Send + 'static {
 
     fn created_at(&self) -> Timestamp;
 
-    /// Whether state has it still, or again.
+    /// Whether the record is in state, either still or again.
     fn is_live(&self, view: &View) -> Result<bool, TablesError>;
 }
 
@@ -241,9 +242,9 @@ impl Numbered for Rollout {
     }
 }
 
-/// Continues the part of a list that is in state with the records of the archive, up to `limit` in
-/// all. `order` is that of the list, below the same record. `keep` is its filter, where it has one
-/// beside the pipeline.
+/// Extends `live`, the part of a list that is in state, with archived records, up to `limit` items
+/// in total. `order` must describe the same list from the same starting point. `keep` is the list's
+/// filter, if it has one in addition to the pipeline.
 pub async fn continued<R: Numbered>(
     app: &App,
     order: &Order,
@@ -253,11 +254,12 @@ pub async fn continued<R: Numbered>(
 ) -> Result<Part<R, u64>, Problem> {
     let roots = app.read(|view| Ok(roots(view, R::KIND)?)).await?;
     let newest = roots.iter().filter_map(|segment| segment.numbers.max()).max();
-    // Usually everything that is archived is older than what one page shows.
+    // Usually all archived records are older than those on the page.
     if newest.is_none_or(|newest| live.more_below.is_some_and(|floor| newest <= floor)) {
         return Ok(live);
     }
-    // In one read: each costs a block for every pipeline among its records, however few those are.
+    // Use a single read: every read costs one block per pipeline among its records, however few
+    // records it returns.
     let count = if keep.is_some() { DECODED_MAX } else { limit };
     let read = read_or_fewer(count, limit, |count| page::<R>(app, R::KIND, order, count)).await?;
     let read = until_former_pipeline(app, order, read, R::created_at)?;
@@ -265,7 +267,7 @@ pub async fn continued<R: Numbered>(
     let archived = app.read(move |view| {
         let mut items = Vec::new();
         for record in read.records {
-            // One that state has is what state says.
+            // If a record is also in state, the version in state wins.
             if keep.as_ref().is_none_or(|keep| keep(&record)) && !record.is_live(view)? {
                 items.push(record);
             }
@@ -275,7 +277,7 @@ pub async fn continued<R: Numbered>(
     Ok(merge(live, archived.await?, limit, R::number))
 }
 
-/// Reads `count` records, or `fewer` where the store is too slow for that.
+/// Reads `count` records, or only `fewer` if that exceeds the request's limits on a slow store.
 async fn read_or_fewer<T, F>(
     count: usize,
     fewer: usize,
@@ -291,8 +293,8 @@ where
     read(fewer).await
 }
 
-/// Ends the list of a pipeline at the first record that is older than the pipeline: it and all
-/// below are of a former one of the name.
+/// Cuts a pipeline's list at the first record that is older than the pipeline. That record and all
+/// older ones belong to an earlier pipeline of the same name.
 pub fn until_former_pipeline<R>(
     app: &App,
     order: &Order,
@@ -313,18 +315,19 @@ pub fn until_former_pipeline<R>(
     Ok(read)
 }
 
-/// One list of both parts, with at most `limit` items. A record that both have is state's.
+/// Merges both parts into one list of at most `limit` items. If a record is in both, the version in
+/// state wins.
 pub fn merge<R, K: Ord + Clone>(
     live: Part<R, K>,
     archived: Part<R, K>,
     limit: usize,
     key: impl Fn(&R) -> K,
 ) -> Part<R, K> {
-    // Below it, one of the parts was not looked at.
+    // Below this key, one of the parts has not been read.
     let floor = live.more_below.clone().max(archived.more_below.clone());
     let mut items: Vec<R> = live.items;
     items.extend(archived.items);
-    // Stable: of two with the same key, the one of state stays first.
+    // The sort is stable, so of two items with the same key, the one from state stays first.
     items.sort_by_key(|item| std::cmp::Reverse(key(item)));
     items.dedup_by(|after, before| key(after) == key(before));
     items.retain(|item| floor.as_ref().is_none_or(|floor| key(item) >= *floor));
@@ -362,8 +365,8 @@ mod tests {
             merged(part(&[9, 7], None), part(&[8, 7, 3], None), 9),
             part(&[9, 8, 7, 3], None)
         );
-        // State was only read down to 7: what the archive has below would come before what state
-        // has there.
+        // State was only read down to 7. Archived records below that must wait, because state may
+        // have newer ones there.
         assert_eq!(
             merged(part(&[9, 7], Some(7)), part(&[8, 3], None), 9),
             part(&[9, 8, 7], Some(7))

@@ -1,5 +1,5 @@
-//! How recent the state behind an answer is. A server catches up with the leader before it reads,
-//! so clients see their own changes on every server. Knows nothing of what is read.
+//! Read consistency. A server catches up with the leader before it reads, so clients see their own
+//! changes on every server.
 
 use axum::{
     extract::Request,
@@ -15,17 +15,18 @@ use swell_raft::Node;
 
 use crate::{auth::access_rules::Rule, limits::request_classes::RequestClass, problem::Problem};
 
-/// With the value [`LOCAL`]: a request that accepts this server's state as it is, or an answer that
-/// had to do with it.
+/// With the value [`LOCAL`], this header marks a request that accepts this server's possibly stale
+/// state, or a response that had to use that state.
 const CONSISTENCY_HEADER: HeaderName = HeaderName::from_static("swell-consistency");
 const LOCAL: &str = "local";
 
-/// Paths that tell of this server itself, and matter most when there is no leader.
+/// Paths that skip catching up. They describe this server itself, and matter most when there is no
+/// leader.
 const LOCAL_PATHS: [&str; 5] =
     ["/metrics", "/v1/cluster", "/v1/cluster/ca", "/v1/cluster/servers", "/v1/whoami"];
 
-/// Passes a request to its endpoint once state is as recent as that needs. Changes and sessions see
-/// to it themselves.
+/// Passes a request to its endpoint once state is recent enough for it. Changes and sessions ensure
+/// consistency themselves.
 pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Response {
     let reads = matches!(
         rule.class,
@@ -38,13 +39,14 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
         return next.run(request).await;
     }
     let is_one_resource = rule.class == RequestClass::Read && rule.path.ends_with('}');
-    // Boxed, since no change comes here.
+    // Boxed to keep the future small for changes, which never get here.
     let Err(error) = Box::pin(catch_up(node, is_one_resource)).await else {
         return next.run(request).await;
     };
     if !is_one_resource {
         let mut response = next.run(request).await;
-        // What this server lacks or forbids may have been created or allowed since.
+        // A stale 404 or 403 is not passed on: the resource may have been created, or access
+        // granted, since.
         if !matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::FORBIDDEN) {
             response.headers_mut().insert(CONSISTENCY_HEADER, HeaderValue::from_static(LOCAL));
             return response;
@@ -64,7 +66,8 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
     }
 }
 
-/// Unless it `must`, gives up as soon as this server is out of touch.
+/// Catches up with the leader. Unless `must` is set, gives up as soon as this server loses contact
+/// with the majority.
 async fn catch_up(node: &Node, must: bool) -> Result<(), ProposeError> {
     let mut in_touch = node.in_touch();
     tokio::select! {

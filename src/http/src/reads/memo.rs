@@ -1,6 +1,5 @@
-//! Answers that many ask for and that are expensive to work out: done once for all who ask, and
-//! kept until state changes, or for several times as long as it took. Knows nothing of what is
-//! asked.
+//! A cache for expensive results that many clients request. Each result is computed once for all of
+//! them. It is kept until state changes, and at least for a multiple of its computation time.
 
 use std::{
     collections::HashMap,
@@ -9,11 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// An answer is kept for so many times as long as it took, so that this takes at most a tenth of
-/// one processor for each subject, however fast state changes and however many ask.
+/// A result is kept for this multiple of its computation time. Each key therefore uses at most a
+/// tenth of one processor, however fast state changes and however many clients ask.
 const KEPT_FOR_TIMES: u32 = 9;
 
-/// Answers by key, each worked out by one thread at a time.
+/// Cached results by key. Only one thread at a time computes the result for a key.
 #[derive(Debug)]
 pub struct Memo<K, V> {
     kept_max: usize,
@@ -30,23 +29,27 @@ struct Slot<V> {
 #[derive(Debug)]
 struct Decided<V> {
     answer: Arc<V>,
-    /// Log index of the state that it follows from.
+    /// Log index of the state that the result was computed from.
     applied: u64,
     at: Instant,
     took: Duration,
 }
 
 impl<K: Clone + Eq + Hash, V> Memo<K, V> {
-    /// A memo that keeps the latest `kept_max` answers.
+    /// Creates a cache that keeps the latest `kept_max` results.
     pub fn new(kept_max: usize) -> Self {
         Self { kept_max, answers: Mutex::default(), decided: Condvar::new() }
     }
 
-    /// The answer as of the log index `applied`, or an older one, where it is expensive or not
-    /// older than `kept_for`. `is_enough`: whether an older one will do, given with its log index.
+    /// Returns the result as of the log index `applied`, and calls `decide` to compute it if
+    /// necessary.
+    ///
+    /// An older result is returned instead if `is_enough` accepts it with its log index, and one of
+    /// these holds: it is younger than `kept_for`, it was expensive to compute, or another thread
+    /// is recomputing it.
     ///
     /// # Errors
-    /// Those of `decide`, of which nothing is kept.
+    /// The errors of `decide`, which are not cached.
     pub fn get<E>(
         &self,
         key: K,
@@ -106,7 +109,8 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
     }
 }
 
-/// A decision that is being made; lets others go on when it ends, also by an error or a panic.
+/// Guard for a running computation. Dropping it wakes the waiting threads, even after an error or a
+/// panic.
 struct Deciding<'m, K: Clone + Eq + Hash, V> {
     memo: &'m Memo<K, V>,
     key: K,
@@ -217,7 +221,7 @@ mod tests {
             3,
             "the rollout is at another stage"
         );
-        // Kept for as long as its cost says, which is next to nothing.
+        // The result is now kept only in proportion to its cost, which is almost zero.
         while *memo.get((), 3, now, |_, _| true, decide(4)).unwrap() != 4 {}
     }
 

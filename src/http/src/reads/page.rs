@@ -1,5 +1,5 @@
-//! Pagination: the cursor is the key of the last item, so that items added or removed meanwhile
-//! shift nothing. Knows nothing of what is listed.
+//! Pagination. The cursor is the key of the last item, so adding or removing items between requests
+//! does not shift the pages.
 
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -12,8 +12,8 @@ use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 pub const LIMIT_DEFAULT: usize = 50;
 /// The largest page size.
 pub const LIMIT_MAX: usize = 500;
-/// How many records one request looks at for a filter that few of them match: it costs what the
-/// largest page does. The page may then be short, with a cursor.
+/// Maximum number of records that one request examines, so that a filter with few matches costs no
+/// more than the largest page. Such a page may be short and still have a cursor.
 pub const DECODED_MAX: usize = LIMIT_MAX;
 
 /// Pagination of a list.
@@ -40,8 +40,8 @@ pub fn limit(asked: Option<usize>) -> Result<usize, Problem> {
     ))
 }
 
-/// The states that the filter `wanted` names: one of `all`, or `open` or `ended`. `kind` is the
-/// plural noun for messages.
+/// Returns the states that the filter `wanted` selects. The filter is the name of a state in `all`,
+/// or `open`, or `ended`. `kind` is the plural noun for error messages.
 pub fn states<S: Copy>(
     wanted: &str,
     kind: &str,
@@ -74,8 +74,8 @@ pub fn cursor<T: std::str::FromStr>(text: &Option<String>) -> Result<Option<T>, 
     })
 }
 
-/// At most `limit` records of `scan` that `keep` accepts. If more may follow, also the last decoded
-/// record.
+/// Returns at most `limit` records of `scan` that `keep` accepts. If more may follow, also returns
+/// the last decoded record.
 pub fn collect<T: ReadTables, R: Record>(
     tables: &T,
     mut scan: Scan,
@@ -84,7 +84,7 @@ pub fn collect<T: ReadTables, R: Record>(
 ) -> Result<(Vec<R>, Option<R>), Problem> {
     let mut kept = Vec::new();
     let mut decoded = 0;
-    // Enough for a page without a filter, and to tell whether more follow.
+    // This is enough for an unfiltered page, and to tell whether more records follow.
     let mut chunk = limit + 1;
     loop {
         let records: Vec<R> = tables.scan(&scan, chunk)?;
@@ -111,8 +111,8 @@ pub fn collect<T: ReadTables, R: Record>(
     }
 }
 
-/// At most `limit` records that `find` returns for the records of an index. If more may follow,
-/// also the last decoded index record.
+/// Scans an index and returns at most `limit` records that `find` looks up for its entries. If more
+/// may follow, also returns the last decoded index entry.
 pub fn collect_indexed<T: ReadTables, I: Record, R>(
     tables: &T,
     scan: Scan,
@@ -187,7 +187,7 @@ mod tests {
         }
     }
 
-    /// Counts what is read.
+    /// Tables that count their reads.
     struct Counting(MemoryTables, Cell<usize>);
 
     impl ReadTables for Counting {

@@ -1,5 +1,5 @@
-//! Answers that read every pipeline or every target, worked out once for all who ask. Knows nothing
-//! of requests.
+//! Cached summaries that require reading every pipeline or every target. Each is computed once for
+//! all clients.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,16 +23,16 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// The most pipelines whose maps are remembered. One of 50,000 targets takes 140 kB.
+/// Maximum number of pipelines whose fleet maps are cached. A map of 50,000 targets takes 140 kB.
 const MAPS_MAX: usize = 64;
 
-/// The last summaries of this server.
+/// This server's cached summaries.
 pub struct Summaries {
     pipelines: Memo<(), AllPipelines>,
     maps: Memo<Option<PipelineName>, (FleetLayoutView, FleetMapView)>,
 }
 
-/// The names of all pipelines, and everything of theirs that a person should look at, the gravest
+/// The names of all pipelines, and their issues that need a person's attention, the most severe
 /// first.
 pub struct AllPipelines {
     pub names: Vec<PipelineName>,
@@ -57,7 +57,7 @@ impl Summaries {
         )
     }
 
-    /// The layout and the whole map, of one pipeline or of all. Blocking.
+    /// The fleet's layout and its complete map, for one pipeline or for all. Blocking.
     pub fn map(
         &self,
         view: &View,

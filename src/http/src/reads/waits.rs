@@ -1,5 +1,5 @@
-//! What builds and rollouts wait for. Working that out reads the whole queue, or every target that
-//! is left, so it is done once for all who ask. Knows nothing of how waits are shown.
+//! Computes and caches the reasons why builds and rollouts are waiting. The computation reads the
+//! whole queue, or every remaining target, so it is done once for all clients.
 
 use std::{
     collections::BTreeMap,
@@ -23,23 +23,26 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// How old an answer may be that a list shows: a list has hundreds of rollouts, and each takes
-/// milliseconds.
+/// Maximum age of a cached reason in a list. A list has hundreds of rollouts, and each reason takes
+/// milliseconds to compute.
 const LISTED_FOR: Duration = Duration::from_secs(5);
 
-/// Rollouts whose answers are kept: as many as are open in a large cluster.
+/// Maximum number of rollouts with a cached reason. A large cluster has about this many open
+/// rollouts.
 const ROLLOUTS_MAX: usize = 1024;
 
-/// What builds and rollouts wait for that this server's clients asked about lately.
+/// Cached reasons for waiting, for the builds and rollouts that this server's clients requested
+/// recently.
 pub struct Waits {
     sessions: Arc<dyn SessionSink>,
-    /// By a hash of the connected runners, which come and go without a change of state.
+    /// Keyed by a hash of the connected runners, because runners connect and disconnect without a
+    /// change of state.
     queue: Memo<u64, QueueStatus>,
     rollouts: Memo<RolloutId, StageWait>,
 }
 
-/// What a rollout waits for in one stage. An answer about another stage is wrong, however recent it
-/// is.
+/// The reason why a rollout waits in one stage. A reason from another stage is wrong, however
+/// recent it is.
 #[derive(Debug)]
 struct StageWait {
     stage: Stage,
@@ -47,7 +50,7 @@ struct StageWait {
 }
 
 impl Waits {
-    /// Nothing was asked yet.
+    /// Creates an empty cache.
     pub fn new(sessions: Arc<dyn SessionSink>) -> Self {
         Self { sessions, queue: Memo::new(1), rollouts: Memo::new(ROLLOUTS_MAX) }
     }
@@ -68,7 +71,7 @@ impl Waits {
         )
     }
 
-    /// What the queued ones of `builds` wait for. Blocking.
+    /// Returns the reason why each queued build in `builds` is waiting. Blocking.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -87,7 +90,7 @@ impl Waits {
             .collect())
     }
 
-    /// What `rollout` waits for; nothing after its end. Blocking.
+    /// Returns the reason why `rollout` is waiting, or `None` if it has ended. Blocking.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -99,7 +102,8 @@ impl Waits {
         self.wait(view, rollout, Duration::ZERO)
     }
 
-    /// The same for a list: an answer about the same stage may be [`LISTED_FOR`] old. Blocking.
+    /// Returns the reason why `rollout` is waiting, for use in a list. A cached reason for the same
+    /// stage may be up to [`LISTED_FOR`] old. Blocking.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -121,8 +125,8 @@ impl Waits {
             return Ok(None);
         }
         let decide = || {
-            // The answer is kept as that of `view`, and the caller may have read its head from an
-            // older one.
+            // Reload the rollout: the result is cached under the index of `view`, but the caller
+            // may have read the head from an older view.
             let Some(open) =
                 Rollout::load(view, rollout.id)?.filter(|present| !present.state.is_end())
             else {

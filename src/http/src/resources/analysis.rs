@@ -13,10 +13,11 @@ use swell_model::{
     routing::traffic::{SeriesKey, SeriesPoint},
 };
 
-/// The most bakes in one answer.
+/// Maximum number of bakes in one response.
 const ROUNDS_MAX: usize = 20;
 
-/// Shows errors, latency and evidence during each bake of a rollout, with the limits of the judge.
+/// Shows errors, latency and evidence during each bake of a rollout, together with the judge's
+/// limits.
 #[utoipa::path(
     get, path = "/v1/rollouts/{id}/analysis", operation_id = "getRolloutAnalysis", tag = "rollouts",
     params(("id" = String, Path)),
@@ -60,8 +61,8 @@ pub async fn get(
     Ok(Json(AnalysisView { rounds }))
 }
 
-/// None where the series is missing: it is stored just after its verdict, and deleted when its
-/// rollout is archived.
+/// Reads a stored series. Returns `None` if it is missing: a series is stored just after its
+/// verdict, and deleted when its rollout is archived.
 async fn stored(app: &App, series: Option<Digest>) -> Option<Vec<SeriesPoint>> {
     let (digest, content) = (series?, &app.content);
     let size = content.stat(digest).await.ok()??.size;

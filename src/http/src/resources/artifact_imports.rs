@@ -54,11 +54,11 @@ pub struct ImportQuery {
     /// Commit that the artifact was built from.
     #[param(value_type = String)]
     commit: CommitId,
-    /// Full name of the commit's ref, such as `refs/heads/main`. A branch named in `auto` is
-    /// deployed.
+    /// Full name of the commit's ref, such as `refs/heads/main`. The release is deployed if `auto`
+    /// in the pipeline file names this branch.
     #[serde(rename = "ref", default = "head")]
     git_ref: String,
-    /// Size of the pipeline file at the start of the body; the archive follows.
+    /// Size in bytes of the pipeline file at the start of the body. The archive follows it.
     file_bytes: usize,
 }
 
@@ -83,7 +83,7 @@ pub async fn create(
     body: Body,
 ) -> Result<Answer<BuildView>, Problem> {
     let name = pipeline.clone();
-    // Before receiving gigabytes.
+    // Check this before receiving what may be gigabytes.
     app.read(move |view| {
         existing::<Pipeline>(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
     })
@@ -100,7 +100,7 @@ pub async fn create(
         pieces: content.pieces,
         unpacked_digest,
         unpacked_size,
-        // Not part of the manifest.
+        // The number of files is not part of the manifest.
         files: 0,
     };
     let (commit, git_ref) = (query.commit, query.git_ref);
@@ -143,7 +143,7 @@ pub async fn create(
 
 type Chunks = futures::stream::BoxStream<'static, io::Result<Bytes>>;
 
-/// The body, with a time-out for each chunk.
+/// The body as a stream, with a timeout for each chunk.
 pub(super) fn incoming(app: &App, body: Body) -> Chunks {
     let chunks =
         tokio_stream::StreamExt::timeout(body.into_data_stream(), app.options.idle_timeout);
@@ -151,7 +151,8 @@ pub(super) fn incoming(app: &App, body: Body) -> Chunks {
     chunks.map(move |chunk| chunk.map_err(ended)?.map_err(io::Error::other)).boxed()
 }
 
-/// The pipeline file at the start of the body with its digest, and the first bytes of the archive.
+/// Reads the pipeline file at the start of the body. Returns it with its digest and the first bytes
+/// of the archive.
 async fn pipeline_file(
     chunks: &mut Chunks,
     bytes: usize,
@@ -196,8 +197,8 @@ async fn store(
     Ok((stored, content))
 }
 
-/// The digest and size of the tar inside. An archive that targets would refuse to unpack is refused
-/// here.
+/// Returns the digest and size of the uncompressed tar. Refuses an archive that targets would
+/// refuse to unpack.
 async fn unpacked(store: &dyn ContentStore, stored: Stored) -> Result<(Digest, u64), Problem> {
     let content = store.get_range(stored.digest, 0..stored.size).await?;
     let limits = Limits::of_upload(stored.size);
@@ -226,7 +227,7 @@ fn not_unpacked(error: &UnpackError) -> Problem {
         _ => (
             "harmful_archive",
             format!("{error}; targets refuse to unpack it, so no release was made"),
-            "remove it from the archive, or pack the folder with `swell artifact push`",
+            "remove it from the archive, or pack the directory with `swell artifact push`",
         ),
     };
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, code, detail, hint)

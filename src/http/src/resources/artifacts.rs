@@ -45,7 +45,8 @@ pub struct ArtifactFilter {
     /// Returns only artifacts of this pipeline.
     #[param(value_type = Option<String>)]
     pipeline: Option<PipelineName>,
-    /// Returns only artifacts whose digest begins with these hexadecimal digits, at most 63.
+    /// Returns only artifacts whose digest begins with this prefix of at most 63 hexadecimal
+    /// digits.
     prefix: Option<String>,
     /// `next` of the previous page.
     cursor: Option<String>,
@@ -54,15 +55,16 @@ pub struct ArtifactFilter {
     limit: Option<usize>,
 }
 
-/// The target for which a regional cache downloads. Nobody else gives these.
+/// The target on whose behalf a regional cache downloads. Other clients omit these parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct Reader {
-    /// For caches only: the name of the target that asks the cache.
+    /// For regional caches only: the name of the target that requested the artifact from the cache.
     #[param(value_type = Option<String>)]
     target: Option<TargetName>,
-    /// For caches only: the hash of the key that this target proved to the cache.
+    /// For regional caches only: the hash of the key with which this target authenticated to the
+    /// cache.
     #[param(value_type = Option<String>)]
     peer_key: Option<Digest>,
 }
@@ -87,7 +89,7 @@ pub async fn list(
         return Err(Problem::invalid(format!("`prefix` is `{digits}`"), hint));
     }
     app.read(move |view| {
-        // What has the prefix follows where it would stand itself.
+        // All digests with the prefix sort directly after the prefix itself.
         let from =
             after.map(|digest| digest.hex()).or((!digits.is_empty()).then(|| digits.clone()));
         let (mut artifacts, mut last) = match pipeline {
@@ -136,8 +138,8 @@ pub async fn get(
     .await
 }
 
-/// Downloads an artifact, whole or by range. A request with `Priority: u=7` gives way to all
-/// others, and may be answered with 503.
+/// Downloads an artifact, whole or by range. A request with `Priority: u=7` has the lowest
+/// priority, and may be answered with 503.
 #[utoipa::path(
     get, path = "/v1/artifacts/{digest}/content", operation_id = "getArtifactContent", tag = "artifacts",
     params(("digest" = String, Path), Reader),
@@ -154,7 +156,7 @@ pub async fn content(
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    // Only agents count, so that a person's slow download does not hold up early fetches.
+    // Only agents count, so that a person's slow download does not delay agents' early fetches.
     let lane = (caller.0.role == Role::Agent).then(|| app.artifact_lanes.enter(is_early(&headers)));
     if let Some(None) = lane {
         let busy = Problem::new(
@@ -199,8 +201,8 @@ pub async fn manifest(
     Ok(serve(&app, artifact.manifest, &method, &headers).await)
 }
 
-/// The artifact with this digest, if the caller may download it. Other objects of the content store
-/// have endpoints and roles of their own.
+/// Returns the artifact with this digest, if the caller may download it. Other objects in the
+/// content store have their own endpoints and roles.
 async fn known(
     app: &App,
     Caller(caller): Caller,
@@ -230,7 +232,7 @@ async fn known(
     .await
 }
 
-/// An answer with the content of `digest`.
+/// Responds with the content of `digest`.
 pub async fn serve(app: &App, digest: Digest, method: &Method, headers: &HeaderMap) -> Response {
     serve_content(&*app.content, digest, headers, method).await.map(Body::new).into_response()
 }

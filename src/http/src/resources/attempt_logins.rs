@@ -1,5 +1,5 @@
-//! `/v1/attempts/{build}/{attempt}/logins`: the deploy keys and tokens with which a runner checks
-//! out. Knows nothing of git.
+//! `/v1/attempts/{build}/{attempt}/logins`: the deploy keys and tokens that a runner needs to check
+//! out a commit.
 
 use axum::extract::State;
 use futures::future::try_join_all;
@@ -31,7 +31,7 @@ pub async fn open(
         Ok((build.pipeline, logins))
     });
     let (pipeline, logins) = read.await?;
-    // At once: while Vault does not answer, each takes seconds.
+    // Open them concurrently, because each takes seconds if Vault does not respond.
     let values = try_join_all(
         logins.iter().map(|login| app.secrets.open(&login.secret, login.purpose(&pipeline))),
     )

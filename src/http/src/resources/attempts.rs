@@ -1,5 +1,5 @@
-//! `/v1/attempts/{build}/{attempt}/…`: reports and uploads of runners. A runner is who its token
-//! says, and is listened to only about the live attempts that are assigned to it.
+//! `/v1/attempts/{build}/{attempt}/…`: reports and uploads from runners. A runner is identified by
+//! its token, and may only report on live attempts that are assigned to it.
 
 use std::{collections::BTreeSet, io};
 
@@ -40,14 +40,15 @@ use swell_model::{
     tables::{ReadTables as _, key},
 };
 
-/// The largest stored log, in bytes: twice the output that a runner keeps, for output that does not
-/// compress.
+/// Maximum size of a stored log, in bytes. It is twice the output that a runner keeps, to allow for
+/// output that does not compress.
 const LOG_BYTES_MAX: u64 = 512 << 20;
 
 /// The first bytes of every archive: the magic number of Zstandard.
 const ARCHIVE_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-/// The runner that `principal` is. An administrator is none, whatever the name.
+/// Returns the runner that `principal` identifies. An administrator is never a runner, even with
+/// the same name.
 pub fn runner_of(principal: &Principal) -> Result<RunnerName, Problem> {
     principal.name.parse().ok().filter(|_| principal.role == Role::Runner).ok_or_else(|| {
         Problem::new(
@@ -59,14 +60,14 @@ pub fn runner_of(principal: &Principal) -> Result<RunnerName, Problem> {
     })
 }
 
-/// Refuses a runner that has no attempt which builds from `repository`.
+/// Refuses a runner unless one of its attempts builds from `repository`.
 pub async fn check_fetch(
     app: &App,
     principal: &Principal,
     repository: RepositoryName,
 ) -> Result<(), Problem> {
     let runner = runner_of(principal)?;
-    // The runner may have its assignment from a server that is ahead of this one.
+    // The runner may have received its assignment from a server that is ahead of this one.
     app.read_latest(move |view| {
         if may_fetch(view, &runner, &repository)? {
             return Ok(());
@@ -78,7 +79,7 @@ pub async fn check_fetch(
     .await
 }
 
-/// Records an [`AttemptReport`] in MessagePack, and answers when it is applied.
+/// Records an [`AttemptReport`] sent as MessagePack, and responds once it is applied.
 pub async fn report(
     State(app): State<App>,
     caller: Caller,
@@ -86,14 +87,15 @@ pub async fn report(
     body: Body,
 ) -> Result<StatusCode, Problem> {
     let runner = runner_of(&caller.0)?;
-    // The latest state, since a runner deletes an attempt that it hears is not live.
+    // Read the latest state, because a runner deletes an attempt when it is told that the attempt
+    // is not live.
     let build = app
         .read_latest(move |view| {
             assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))
         })
         .await?;
     let mut report = receive_report(&app, body).await?;
-    // The artifact of a fork is not stored, and the rules record nothing of it.
+    // The artifact of a fork's build is neither stored nor recorded in state.
     if let AttemptReport::Succeeded { artifact, file, .. } = &mut report
         && !build.is_of_fork()
     {
@@ -104,7 +106,8 @@ pub async fn report(
     let action = tokio::task::spawn_blocking(move || report.into_action(attempt))
         .await
         .map_err(Problem::internal)??;
-    // A repeated report changes nothing, or finds the attempt ended.
+    // No idempotency key is needed: a repeated report changes nothing, or finds that the attempt
+    // has ended.
     app.propose(
         caller,
         Guards { idempotency_key: None, fingerprint: None, if_revision: None },
@@ -128,8 +131,8 @@ async fn receive_report(app: &App, body: Body) -> Result<AttemptReport, Problem>
         .map_err(|error| Problem::invalid(format!("failed to parse the report: {error}"), hint))
 }
 
-/// Checks that the artifact is stored, with a manifest that describes it as one of `build`. Leases
-/// both until state names them.
+/// Checks that the artifact is stored, and that its manifest describes an artifact of `build`.
+/// Leases both objects, so that they are kept until state refers to them.
 async fn check_artifact(
     app: &App,
     build: &Build,
@@ -149,7 +152,7 @@ async fn check_artifact(
         }
     }
     let manifest = read_small(&*app.content, artifact.manifest, MANIFEST_BYTES_MAX as u64).await?;
-    // Without the parser's message, which would quote an object that the runner may not read.
+    // Omit the parser's message, which could quote an object that the runner may not read.
     let manifest = Manifest::from_bytes(&manifest)
         .map_err(|_| wrong(format!("{} is not a manifest", artifact.manifest)))?;
     let has_size = app
@@ -166,7 +169,8 @@ async fn check_artifact(
             artifact.manifest, artifact.digest, build.id
         )));
     }
-    // Retention deletes an artifact's bytes, which must not be those of a repository's bundle.
+    // Retention deletes an artifact's bytes, so a runner must not pass off a repository's bundle as
+    // an artifact.
     let head = app
         .content
         .get_range(artifact.digest, 0..artifact.size.0.min(ARCHIVE_MAGIC.len() as u64))
@@ -177,8 +181,8 @@ async fn check_artifact(
     Ok(manifest)
 }
 
-/// The manifest that state has for an artifact that was built before, if the content store has lost
-/// it.
+/// For an artifact that was built before, returns the manifest that state refers to if the content
+/// store has lost it.
 async fn lost_manifest(app: &App, artifact: Digest) -> Result<Option<Digest>, Problem> {
     let known: Option<Artifact> =
         app.read_here(|view| Ok(view.get(&key(artifact.hex().as_str()))?))?;
@@ -186,11 +190,11 @@ async fn lost_manifest(app: &App, artifact: Digest) -> Result<Option<Digest>, Pr
     Ok(is_lost(&*app.content, manifest).await?.then_some(manifest))
 }
 
-/// The place of a body within its object.
+/// The position of an upload's body within its object.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UploadQuery {
-    /// Bytes that were sent before, to any server.
+    /// Number of bytes that were already sent, to any server.
     #[serde(default)]
     offset: u64,
 }
@@ -205,7 +209,7 @@ pub async fn upload_offset(
     Ok(app.content.upload_offset(upload).await?.to_string())
 }
 
-/// Stores an object of an attempt, if the body has the digest of the path.
+/// Stores an object of an attempt, if the body matches the digest in the path.
 pub async fn upload(
     State(app): State<App>,
     caller: Caller,
@@ -226,8 +230,8 @@ pub async fn upload(
         Err(StoreError::Incoming(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
             Err(StoreError::TooLarge(bytes_max).into())
         }
-        // The runner's file is not what it was: sending it again does not help. The beginning of a
-        // resumed upload may be at fault instead.
+        // The runner's file has changed, so sending it again does not help. A resumed upload is
+        // worth a retry, because its earlier part may be at fault instead.
         Err(error @ StoreError::Mismatch { .. }) => {
             Err(Problem::from(error).retryable_if(offset > 0))
         }
@@ -265,7 +269,8 @@ async fn admit(
         .map_err(Problem::internal)
 }
 
-/// The body as a stream that fails beyond `bytes_max`. The content store ends one that stalls.
+/// The body as a stream that fails after `bytes_max` bytes. The content store aborts a stream that
+/// stalls.
 fn at_most(body: Body, bytes_max: u64) -> ByteStream {
     let mut left = bytes_max;
     let counted = body.into_data_stream().map(move |chunk| {
@@ -276,7 +281,8 @@ fn at_most(body: Body, bytes_max: u64) -> ByteStream {
     counted.boxed()
 }
 
-/// The same answer whether the attempt has ended, is another runner's or never was.
+/// The error for an attempt that has ended, belongs to another runner, or never existed. All three
+/// cases look the same.
 pub(super) fn stale((build, attempt): AttemptKey) -> Problem {
     Rejection::StaleAttempt(Subject::Build(build), attempt).into()
 }

@@ -1,4 +1,4 @@
-//! `/v1/audit/chain`: recomputes the hash chain of events, a bounded part a request.
+//! `/v1/audit/chain`: recomputes the hash chain of events. Each request covers a bounded range.
 
 use axum::{Json, extract::State};
 use serde::Deserialize;
@@ -19,7 +19,7 @@ const EVENTS_MAX: usize = 2000;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ChainQuery {
-    /// Begins after this event, such as `120.3`. Without it, with the oldest.
+    /// Begins after this event, such as `120.3`. Default: begins with the oldest event.
     #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
     after: Option<String>,
     /// Ends with this event at the latest.

@@ -1,4 +1,4 @@
-//! `/v1/cluster/ca`: the certificate authority of the cluster. Its key is in no answer.
+//! `/v1/cluster/ca`: the cluster's certificate authority. No response contains its private key.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,8 +16,8 @@ use swell_api::cluster::AuthorityView;
 use swell_model::identity::{Authority, IdentityAction};
 use swell_security::ServerIdentity;
 
-/// How often a request looks whether servers have a new CA. The request's time-out bounds the wait
-/// for this one.
+/// Interval at which a request checks whether the servers have a new CA. The request timeout limits
+/// the wait for this server itself.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a rotation waits for the other servers to confirm it.
@@ -38,8 +38,8 @@ pub async fn get(State(app): State<App>) -> Result<Json<AuthorityView>, Problem>
     }))
 }
 
-/// Replaces the certificate authority. Servers follow at once, other machines with their next daily
-/// renewal.
+/// Replaces the certificate authority. Servers switch to the new one immediately, and other
+/// machines at their next daily renewal.
 #[utoipa::path(
     post, path = "/v1/cluster/ca/rotate", operation_id = "rotateAuthority", tag = "cluster",
     request_body = Why, responses((status = OK, body = AuthorityView)),
@@ -59,13 +59,13 @@ pub async fn rotate(
     Ok(Json(AuthorityView { unconfirmed_servers, ..get(State(app)).await?.0 }))
 }
 
-/// The names of the servers that do not say within [`CONFIRMED_WITHIN`] that they have applied the
-/// log up to `index`, by id.
+/// Returns the ids and names of the servers that do not confirm within [`CONFIRMED_WITHIN`] that
+/// they have applied the log up to `index`.
 async fn servers_behind(app: &App, index: u64) -> Result<BTreeMap<u64, String>, Problem> {
     let deadline = Instant::now() + CONFIRMED_WITHIN;
     loop {
-        // Before the survey: a silent server makes it last, and the answers of the others are old
-        // by then.
+        // Check the deadline before the survey. An unresponsive server prolongs the survey, and the
+        // other servers' answers are stale by its end.
         let is_last = Instant::now() >= deadline;
         let survey = app.node.survey().await?;
         let behind = survey.behind(index);
@@ -80,8 +80,8 @@ async fn servers_behind(app: &App, index: u64) -> Result<BTreeMap<u64, String>, 
     }
 }
 
-/// This server and the CA, once the server's own certificate is of that CA: a client that is told
-/// to trust it must not refuse the server.
+/// Returns this server's identity and the CA, once the server's own certificate is issued by that
+/// CA. Otherwise a client that is told to trust the CA would refuse this server.
 pub(super) async fn signer(app: &App) -> Result<(&ServerIdentity, Authority), Problem> {
     loop {
         let authority = app.read_here(|view| Ok(Authority::read(view)?))?;

@@ -1,4 +1,5 @@
-//! `/v1/backup` and `/v1/cluster/seal-key`: all that is needed to go on after the servers are lost.
+//! `/v1/backup` and `/v1/cluster/seal-key`: everything needed to restore the cluster after its
+//! servers are lost.
 
 use axum::{
     Json,
@@ -32,12 +33,12 @@ pub async fn status(State(app): State<App>) -> Result<Json<BackupStatusView>, Pr
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewBackup {
-    /// Public keys of age that begin with `age1pq1`, 1 to 16. The secret key of each opens the
-    /// backup.
+    /// 1 to 16 public keys in the format of age, each beginning with `age1pq1`. The secret key of
+    /// any of them decrypts the backup.
     recipients: Vec<String>,
 }
 
-/// Streams an encrypted backup. If it fails on the way, the connection breaks.
+/// Streams an encrypted backup. If the backup fails midway, the connection is aborted.
 #[utoipa::path(
     post, path = "/v1/backup", operation_id = "createBackup", tag = "cluster",
     request_body = NewBackup, responses((status = OK, content_type = "application/octet-stream")),
@@ -56,7 +57,7 @@ pub async fn create(
 /// Key that encrypts the secrets in the cluster's state.
 #[derive(Serialize, ToSchema)]
 pub struct SealKeyView {
-    /// Content of the file `identity/seal.key` in a server's data folder.
+    /// Content of the file `identity/seal.key` in a server's data directory.
     seal_key: String,
 }
 

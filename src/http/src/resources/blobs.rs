@@ -1,4 +1,4 @@
-//! `/v1/blobs`: output of failed instances that agents upload, by its digest.
+//! `/v1/blobs`: the output of failed instances, uploaded by agents and addressed by digest.
 
 use axum::RequestExt as _;
 use axum::{
@@ -70,7 +70,8 @@ pub async fn get(
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    // Read first: a power failure may have damaged what was not synced.
+    // Read the whole blob before responding, because a power failure may have damaged data that was
+    // not synced.
     match read_small(&*app.content, digest, BLOB_BYTES_MAX as u64).await {
         Ok(_) => Ok(serve(&app, digest, &method, &headers).await),
         Err(StoreError::NotFound(_) | StoreError::TooLarge(_) | StoreError::Mismatch { .. }) => {

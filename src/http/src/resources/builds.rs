@@ -44,7 +44,8 @@ pub struct BuildFilter {
     /// Returns only builds of this pipeline.
     #[param(value_type = Option<String>)]
     pipeline: Option<PipelineName>,
-    /// Returns only builds in this state, such as `queued`; or `open` or `ended` ones.
+    /// Returns only builds in this state, such as `queued`. `open` and `ended` select groups of
+    /// states.
     state: Option<String>,
     /// `next` of the previous page.
     cursor: Option<String>,
@@ -53,9 +54,9 @@ pub struct BuildFilter {
     limit: Option<usize>,
 }
 
-/// Lists builds, newest first, without attempts. Goes on into the archive, where ended builds are
-/// after the time that their pipeline keeps its history; a filter that few builds match may give
-/// short pages with a cursor.
+/// Lists builds, newest first, without their attempts. The list includes archived builds: an ended
+/// build is archived when its pipeline's history retention has passed. If few builds match a
+/// filter, a page may be short and still have a cursor.
 #[utoipa::path(
     get, path = "/v1/builds", operation_id = "listBuilds", tag = "builds",
     params(BuildFilter), responses((status = OK, body = Page<BuildView>)),
@@ -101,7 +102,7 @@ pub async fn list(
     .await
 }
 
-/// The part of a list that is in state: newest first, below `before`.
+/// Returns the part of the list that is in state: builds older than `before`, newest first.
 fn live(
     view: &View,
     pipeline: Option<&PipelineName>,
@@ -142,7 +143,7 @@ fn live(
     Ok(Part { items, more_below: more_below.map(|id| id.0) })
 }
 
-/// Shows a build with its attempts, also one that is in the archive.
+/// Shows a build with its attempts, even if it is archived.
 #[utoipa::path(
     get, path = "/v1/builds/{id}", operation_id = "getBuild", tag = "builds",
     params(("id" = String, Path)),
@@ -155,7 +156,7 @@ pub async fn get(
     shown(&app, id).await
 }
 
-/// The answer to a request for a build.
+/// The response to a request for one build.
 pub async fn shown(app: &App, id: BuildId) -> Result<Answer<BuildView>, Problem> {
     let waits = Arc::clone(&app.waits);
     let build = live_or_archived(app, id).await?;
@@ -166,7 +167,7 @@ pub async fn shown(app: &App, id: BuildId) -> Result<Answer<BuildView>, Problem>
     .await
 }
 
-/// The build `id` from state, else from the archive, or the problem that it does not exist.
+/// Reads the build `id` from state or else from the archive. Fails if it is in neither.
 pub async fn live_or_archived(app: &App, id: BuildId) -> Result<Build, Problem> {
     if let Some(build) = app.read(move |view| Ok(view.get::<Build>(&key(id.0))?)).await? {
         return Ok(build);
@@ -181,8 +182,8 @@ pub fn full(view: &View, waits: &Waits, build: Build) -> Result<BuildView, Probl
     Ok(BuildView::full(build, wait))
 }
 
-/// A build to request. Without `commit`, the commit that `ref` points to is built; without both,
-/// the head of the default branch.
+/// A request for a build. Without `commit`, the commit that `ref` points to is built. If both are
+/// omitted, the head of the default branch is built.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateBuild {
@@ -195,7 +196,8 @@ pub struct CreateBuild {
     /// Branch or tag, by its short or full name.
     #[serde(rename = "ref")]
     git_ref: Option<String>,
-    /// Builds the commit again even if it has a build, or its inputs are those of an earlier one.
+    /// Builds the commit even if it already has a build, or if an earlier build had the same
+    /// inputs.
     #[serde(default)]
     again: bool,
 }
@@ -251,8 +253,9 @@ pub fn build_id(outcome: &Outcome) -> Result<BuildId, Problem> {
     }
 }
 
-/// Builds the commit of a build a second time without caches, on another runner if there is one.
-/// The new build makes no release, and fails unless its artifact has the same digest.
+/// Checks that a build is reproducible: builds its commit again without caches, on another runner
+/// if there is one. The new build makes no release, and fails unless its artifact has the same
+/// digest.
 #[utoipa::path(
     post, path = "/v1/builds/{id}/verify", operation_id = "verifyBuild", tag = "builds",
     params(("id" = String, Path)),
@@ -273,8 +276,8 @@ pub async fn verify(
         }
         .into());
     };
-    // An unchanged rebuild took its artifact from an earlier build, perhaps of another runner and
-    // another commit.
+    // A build with unchanged inputs reused the artifact of an earlier build, which may have had
+    // another runner and commit.
     let maker = live_or_archived(&app, first.reuse.unchanged_since.unwrap_or(id)).await?;
     let runner = maker.attempts.last().map(|attempt| attempt.runner.clone());
     let cause = Cause::Verify(Box::new(Verification { build: maker.id, artifact, runner }));
@@ -307,7 +310,7 @@ pub async fn cancel(
     Ok(shown(&app, id).await?.after(&outcome))
 }
 
-/// Queues a failed build again. The answer may be a new build of the same commit.
+/// Queues a failed build again. The response may be a new build of the same commit.
 #[utoipa::path(
     post, path = "/v1/builds/{id}/retry", operation_id = "retryBuild", tag = "builds",
     params(("id" = String, Path)),

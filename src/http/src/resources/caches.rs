@@ -1,6 +1,6 @@
-//! `/v1/attempts/{build}/{attempt}/caches/…`: the caches of a live attempt. The rules say what it
-//! is offered and where it may save; here its runner is held to the objects of its pipeline's
-//! caches.
+//! `/v1/attempts/{build}/{attempt}/caches/…`: the build caches of a live attempt. The model decides
+//! which caches an attempt is offered and where it may save. This module restricts the runner to
+//! objects of its pipeline's caches.
 
 use axum::{
     body::{Body, Bytes, to_bytes},
@@ -35,16 +35,17 @@ use swell_model::{
     tables::{ReadTables as _, key},
 };
 
-/// The largest request that is no object, in bytes.
+/// Maximum size of a request that does not upload an object, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// The least bytes that an upload counts as, so that their number is bounded too.
+/// Minimum size that an upload is charged as, so that the byte limit also bounds the number of
+/// uploads.
 const CHARGED_BYTES_MIN: u64 = 32 << 10;
 
-/// Objects of a new cache that are checked at a time.
+/// Number of a new cache's objects that are checked concurrently.
 const CHECKED_AT_ONCE: usize = 16;
 
-/// A repeated call does no harm.
+/// Cache calls need no guards, because repeating one does no harm.
 const UNGUARDED: Guards = Guards { idempotency_key: None, fingerprint: None, if_revision: None };
 
 /// Answers a [`CacheCall`].
@@ -101,7 +102,8 @@ async fn look_up(
     if let Some(found) =
         app.read_here(|view| Ok(Scopes::of(view, &build)?.unchanged(view, lookup.inputs)?))?
     {
-        // A restored cluster has few of its artifacts.
+        // Check that the artifact is still stored: a cluster restored from a backup has only a few
+        // of its artifacts.
         let leased = try_join_all(
             [found.artifact.digest, found.artifact.manifest]
                 .map(|digest| app.content.lease(digest)),
@@ -117,7 +119,8 @@ async fn look_up(
     Ok(offer)
 }
 
-/// The size of an object with this header, which is then kept until state names it.
+/// Returns the size of an object if it begins with `header`, and leases it so that it is kept until
+/// state refers to it.
 async fn leased_size(app: &App, header: &[u8], digest: Digest) -> Result<Option<u64>, StoreError> {
     let size = size_if_begins_with(&*app.content, digest, header).await?;
     Ok(if size.is_some() && app.content.lease(digest).await? { size } else { None })
@@ -131,8 +134,8 @@ async fn missing(
     if digests.len() > CacheCall::DIGESTS_MAX {
         return Err(refused("too many digests in one call"));
     }
-    // While a server is away, nobody can say that an object is not stored. Storing it again does no
-    // harm.
+    // An error counts as missing. While a server is unreachable, nobody can tell whether an object
+    // is stored, and storing it again does no harm.
     let sizes = futures::future::join_all(
         digests.clone().into_iter().map(|digest| leased_size(app, header, digest)),
     )

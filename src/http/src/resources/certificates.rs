@@ -32,7 +32,7 @@ use swell_system::clock::unix_ms;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// A request for a certificate. It agrees to the terms of the authority.
+/// A request for a certificate. Sending it accepts the certificate authority's terms of service.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateRequest {
@@ -41,18 +41,19 @@ pub struct CertificateRequest {
     /// The environment whose gateways get the certificate, if they serve the host.
     #[schema(value_type = String)]
     environment: EnvironmentName,
-    /// Names of the only gateways that get it.
+    /// If given, only the gateways with these names get the certificate.
     #[serde(default)]
     gateways: BTreeSet<String>,
     /// The https URL of an ACME directory. Default: that of Let's Encrypt.
     authority: Option<String>,
-    /// PEM of the certificates that the authority's https is verified by. Default: the system's.
+    /// PEM certificates with which the authority's https endpoint is verified. Default: the
+    /// system's trust store.
     ca: Option<String>,
-    /// An address for the authority's notices.
+    /// Email address for the authority's notices.
     email: Option<String>,
     /// The key id of an external account binding.
     eab_key_id: Option<String>,
-    /// The secret that has the key of that binding, in base64url.
+    /// Name of the secret that holds the key of that binding, in base64url.
     #[schema(value_type = Option<String>)]
     eab_secret: Option<SecretName>,
 }
@@ -96,8 +97,8 @@ pub async fn get(
     app.read(move |view| shown(view, &host)).await
 }
 
-/// Has the cluster order a certificate, and renew it from then on. For a host that has one, it
-/// replaces the settings and orders another.
+/// Orders a certificate, which the cluster renews from then on. If the host already has a
+/// certificate, its settings are replaced and a new one is ordered.
 #[utoipa::path(
     post, path = "/v1/certificates", operation_id = "requestCertificate", tag = "cluster",
     request_body = CertificateRequest, responses((status = OK, body = CertificateView)),
@@ -132,7 +133,7 @@ pub async fn request(
     app.read_here(|view| shown(view, &host))
 }
 
-/// Forgets a certificate, and gateways stop serving it. It is not revoked.
+/// Removes a certificate, so that gateways stop serving it. The certificate is not revoked.
 #[utoipa::path(
     delete, path = "/v1/certificates/{host}", operation_id = "removeCertificate", tag = "cluster",
     params(("host" = String, Path)), responses((status = NO_CONTENT)),
@@ -147,8 +148,8 @@ pub async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Answers a gateway with the certificates that it may have, and with the keys of those hosts that
-/// its body names. Both are MessagePack.
+/// Returns the certificates that a gateway may have, with the private keys for the hosts that the
+/// request body names. Request and response are MessagePack.
 pub async fn to_gateway(
     State(app): State<App>,
     Caller(by): Caller,

@@ -55,7 +55,7 @@ pub async fn get(State(app): State<App>) -> Result<Json<ClusterView>, Problem> {
     .await
 }
 
-/// Shows the identity that the token proves.
+/// Shows the identity of the caller's token.
 #[utoipa::path(
     get, path = "/v1/whoami", operation_id = "getIdentity", tag = "cluster",
     responses((status = OK, body = WhoamiView)),

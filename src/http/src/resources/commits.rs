@@ -1,4 +1,4 @@
-//! `/v1/pipelines/{name}/commits`: authors and subjects, read from git when somebody asks.
+//! `/v1/pipelines/{name}/commits`: the authors and subjects of commits, read from git on demand.
 
 use std::time::Duration;
 
@@ -23,15 +23,16 @@ use swell_model::{
 };
 use swell_repositories::{CommitFiles, CommitSummary, ResolveError};
 
-/// The most commits that are asked for by id, and that are listed between two releases.
+/// Maximum number of commits that can be requested by id. The next constant limits those listed
+/// between two releases.
 const IDS_MAX: usize = 50;
 const BETWEEN_MAX: usize = 100;
 
-/// Time for reading commits, which may include a fetch.
+/// Timeout for reading commits, which may include a fetch.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// Requests that run git at the same time; the others wait in turn. A slow forge does not hold up
-/// hosted repositories.
+/// Limits the requests that run git concurrently; further ones queue. Hosted and remote
+/// repositories have separate limits, so that a slow forge does not delay hosted repositories.
 static READING_HOSTED: Semaphore = Semaphore::const_new(8);
 static READING_REMOTE: Semaphore = Semaphore::const_new(8);
 
@@ -42,16 +43,16 @@ static READING_REMOTE: Semaphore = Semaphore::const_new(8);
 pub struct CommitQuery {
     /// Up to 50 full ids, separated by commas. Commits that cannot be read are left out.
     ids: Option<String>,
-    /// Release whose commits are left out.
+    /// Release at which the range begins. Its commits are left out.
     #[param(value_type = Option<String>)]
     from: Option<ReleaseId>,
-    /// Release whose other commits are listed, at most 100.
+    /// Release at which the range ends. Up to 100 of its commits that `from` lacks are listed.
     #[param(value_type = Option<String>)]
     to: Option<ReleaseId>,
 }
 
-/// Describes commits of a pipeline's repository: some by id, or those that one release has and
-/// another lacks.
+/// Describes commits of a pipeline's repository, either by id or as the commits that one release
+/// has and another lacks.
 #[utoipa::path(
     get, path = "/v1/pipelines/{name}/commits", operation_id = "listCommits", tag = "pipelines",
     params(("name" = String, Path), CommitQuery), responses((status = OK, body = CommitsView)),
@@ -118,7 +119,7 @@ pub async fn list(
     }))
 }
 
-/// Those of `ids` that can be read in time.
+/// Describes the commits in `ids` that can be read within the timeout.
 pub async fn described(
     app: &App,
     pipeline: &Pipeline,

@@ -1,12 +1,13 @@
-//! `/` and `/ui/`: the dashboard. Every path that is not a file gets the page, which shows what the
-//! path names.
+//! `/` and `/ui/`: the dashboard. Every path that is not a file returns the page, which then shows
+//! the view for that path.
 
 use axum::{extract::State, response::Response};
 use hyper::{HeaderMap, StatusCode, Uri};
 
 use crate::{app::App, dashboard_files::INDEX, problem::Problem};
 
-/// Serves the page or one of its files, to anybody: they hold no data.
+/// Serves the page or one of its files. No token is needed, because the files contain no data of
+/// the cluster.
 pub async fn get(
     State(app): State<App>,
     uri: Uri,

@@ -1,5 +1,5 @@
-//! `/v1/discovery/prometheus`: the instances that answer, in the format of Prometheus's HTTP
-//! service discovery.
+//! `/v1/discovery/prometheus`: the healthy instances, in the format of Prometheus's HTTP service
+//! discovery.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -26,7 +26,8 @@ use swell_model::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
 
-/// The most reports of targets that one answer reads: those of one pipeline on the largest fleet.
+/// Maximum number of target reports that one request reads. It is enough for one pipeline on the
+/// largest fleet.
 const REPORTS_MAX: u64 = 50_000;
 
 /// The instances to list.
@@ -55,9 +56,9 @@ pub struct ScrapeGroupView {
     labels: BTreeMap<String, String>,
 }
 
-/// Lists the instances that pass their probes, warm ones included, for `http_sd_configs` of
-/// Prometheus. Fails rather than leave any out, if the deployments have more than 50,000 targets
-/// together.
+/// Lists the instances that pass their probes, including warm ones, for `http_sd_configs` of
+/// Prometheus. If the deployments have more than 50,000 targets in total, the request fails instead
+/// of returning an incomplete list.
 #[utoipa::path(
     get, path = "/v1/discovery/prometheus", operation_id = "listScrapeTargets", tag = "health",
     params(DiscoveryFilter),

@@ -22,8 +22,8 @@ pub async fn spread(
     app.read(move |view| Ok(Json(SpreadView::of(view, &rollout, spread)?))).await
 }
 
-/// Shows which peer ports the agents could not reach during the newest rollouts, and who sent wrong
-/// bytes.
+/// Shows which peer ports the agents could not reach during the newest rollouts, and which peers
+/// sent corrupt data.
 #[utoipa::path(
     get, path = "/v1/peer-ports", operation_id = "getPeerPorts", tag = "fleet",
     responses((status = OK, body = PeerPortsView)),

@@ -67,12 +67,13 @@ pub async fn get(
     with_names(&app, name).await
 }
 
-/// The environment with the names of its first targets, each of which is a record.
+/// Shows the environment with the names of its first targets. Each name costs one record to read.
 async fn with_names(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Problem> {
     app.read(move |view| shown(view, &name, NAMED_MAX)).await
 }
 
-/// The answer to a change that concerns no target: one record, however large the environment is.
+/// The response to a change that affects no target. It reads one record, however large the
+/// environment is.
 pub(super) fn changed(
     app: &App,
     name: &EnvironmentName,
@@ -138,7 +139,7 @@ pub struct DeploymentFilter {
     limit: Option<usize>,
 }
 
-/// The position of a deployment in the list of all: `ENVIRONMENT/PIPELINE`.
+/// The cursor in the list of all deployments: `ENVIRONMENT/PIPELINE`.
 struct Position(EnvironmentName, PipelineName);
 
 impl FromStr for Position {
@@ -200,13 +201,14 @@ pub struct CreateEnvironment {
     /// Name of the environment.
     #[schema(value_type = String)]
     name: EnvironmentName,
-    /// Labels that its targets have. Without any, it has every target.
+    /// Labels that a target must have to belong to the environment. An empty selector matches every
+    /// target.
     #[serde(default)]
     selector: BTreeMap<String, String>,
-    /// Least time of every bake, such as `5m`.
+    /// Minimum duration of every bake, such as `5m`.
     #[schema(value_type = Option<String>)]
     min_bake: Option<Millis>,
-    /// Largest first wave: a number of targets such as `3`, or a share such as `10%`.
+    /// Maximum size of the first wave: a number of targets such as `3`, or a share such as `10%`.
     #[schema(value_type = Option<String>)]
     max_first_wave: Option<Amount>,
     /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
@@ -247,7 +249,7 @@ pub async fn create(
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FreezeEnvironment {
-    /// Reason, shown to everyone who tries to deploy. Not blank.
+    /// Reason, shown to everyone who tries to deploy. Must not be blank.
     why: String,
 }
 

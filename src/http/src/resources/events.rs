@@ -48,10 +48,9 @@ use swell_model::{
 };
 use swell_projections::event_tail::EncodedEvent;
 
-/// How many events about one build or rollout are shown with it.
+/// Maximum number of events that are shown with one build or rollout.
 const ABOUT_MAX: usize = 200;
-/// Events about a build or rollout that happened so long after its end are not looked for in the
-/// archive.
+/// The archive is searched for a build's or rollout's events only up to this long after its end.
 const ABOUT_AFTER_END: Millis = Millis(3_600_000);
 /// How long a WebSocket client may take to accept a frame.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,25 +60,25 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct EventQuery {
-    /// Returns only events after this one, such as `120.3`; `0.0` starts with the oldest. Without
-    /// it, a stream starts with the next event (or after `Last-Event-ID`), and a page with the
-    /// oldest.
+    /// Returns only events after this one, such as `120.3`. `0.0` starts with the oldest event. By
+    /// default a stream starts with the next event (or after `Last-Event-ID`), and a page starts
+    /// with the oldest.
     after: Option<String>,
-    /// Returns only events about these subjects, separated by commas: `rollout/r7`, or all of a
-    /// kind: `build/`.
+    /// Returns only events about these subjects, separated by commas. Name one subject as
+    /// `rollout/r7`, or all of a kind as `build/`.
     subject: Option<String>,
-    /// Pages only: `audit` returns only what people did, changes of tokens, and denials; `changes`
-    /// leaves out routine steps.
+    /// Pages only: `audit` returns only people's actions, events about tokens and secrets, denials,
+    /// joins of servers, and losses of events. `changes` leaves out routine steps.
     #[param(inline)]
     only: Option<Only>,
-    /// Pages only: returns only what the person with this name did.
+    /// Pages only: returns only actions of the person with this name.
     by: Option<String>,
     /// Pages only: returns only events that name this pipeline, or one of its releases.
     #[param(value_type = Option<String>)]
     pipeline: Option<PipelineName>,
     /// Pages only: returns only events from this time on, in milliseconds since 1970.
     since: Option<u64>,
-    /// Pages only: returns only events up to this time.
+    /// Pages only: returns only events up to this time, in milliseconds since 1970.
     until: Option<u64>,
     /// Pages only: `newest` begins with the last event and goes back in time. Default: `oldest`.
     #[param(inline)]
@@ -99,11 +98,12 @@ enum Order {
     Newest,
 }
 
-/// Lists events, or follows them: as server-sent events (`Accept: text/event-stream`), over a
-/// WebSocket (an upgrade), or else as a page. Streams send a `cursor` at the start and as a
-/// heartbeat, from which a client can resume. Old events are read from the archive: pages and
-/// streams from there are slower, and a page may be short, with a cursor. A cursor after which this
-/// server lacks events fails with 410 and the current one.
+/// Lists or follows events. The response is a stream of server-sent events for
+/// `Accept: text/event-stream`, a WebSocket for an upgrade request, and otherwise a page. Streams
+/// send a `cursor` at the start and as a heartbeat, from which a client can resume. Old events are
+/// read from the archive, which is slower, and such a page may be short and still have a cursor. If
+/// this server lacks events after the given cursor, the request fails with 410 and the current
+/// cursor.
 #[utoipa::path(
     get, path = "/v1/events", operation_id = "listEvents", tag = "events",
     params(EventQuery),
@@ -180,8 +180,8 @@ pub async fn events(
     }
 }
 
-/// The items of a stream, without end, as many at a time as there are: first its cursor, so that a
-/// client knows where it starts.
+/// Yields the items of an event stream endlessly, in batches of all that are available. The first
+/// item is the cursor, so that the client knows where the stream starts.
 fn items(stream: EventStream) -> impl Stream<Item = Vec<StreamItem>> + Send {
     let first = vec![StreamItem::Cursor(stream.cursor())];
     let later = stream::unfold(Some(stream), |stream| async move {
@@ -197,7 +197,7 @@ fn items(stream: EventStream) -> impl Stream<Item = Vec<StreamItem>> + Send {
 fn over_sse(stream: EventStream) -> Response {
     let frames =
         items(stream).flat_map(stream::iter).map(|item| Ok::<_, Infallible>(sse_frame(item)));
-    // The last one keeps proxies from buffering events.
+    // The last header keeps proxies from buffering events.
     let headers = [
         (CONTENT_TYPE.as_str(), "text/event-stream"),
         (CACHE_CONTROL.as_str(), "no-cache"),
@@ -206,11 +206,11 @@ fn over_sse(stream: EventStream) -> Response {
     (headers, Body::from_stream(frames)).into_response()
 }
 
-/// The frame of an item. All streams share an event's.
+/// Returns the SSE frame of an item. All streams share the frame of an event.
 fn sse_frame(item: StreamItem) -> Bytes {
     match item {
         StreamItem::Event(EncodedEvent { encoded, .. }) => Bytes::from_owner(encoded),
-        // The `id` moves the client's `Last-Event-ID` past events that it does not want.
+        // The `id` moves the client's `Last-Event-ID` past events that its filter excludes.
         StreamItem::Cursor(seq) => format!("event: cursor\nid: {seq}\ndata: {seq}\n\n").into(),
         StreamItem::End(problem) => format!("event: problem\ndata: {}\n\n", json!(problem)).into(),
     }
@@ -242,7 +242,7 @@ async fn over_websocket(mut socket: WebSocket, stream: EventStream, _slot: Slot)
         let Some(items) = items else { return };
         let frames: Vec<_> =
             items.into_iter().map(|item| Ok(Message::text(websocket_frame(item)))).collect();
-        // Flushes once, after the last.
+        // `send_all` flushes only once, after the last frame.
         let sent =
             tokio::time::timeout(SEND_TIMEOUT, socket.send_all(&mut stream::iter(frames))).await;
         if !matches!(sent, Ok(Ok(()))) {
@@ -251,9 +251,9 @@ async fn over_websocket(mut socket: WebSocket, stream: EventStream, _slot: Slot)
     }
 }
 
-/// The newest events about `subject`, oldest first, from the event log and the archive. `from` and
-/// `to`: when it was created and when it ended; none of its events that happened much later is
-/// archived with the others, and none is read.
+/// Returns the newest events about `subject`, oldest first, from the event log and the archive.
+/// `from` and `to` are the times at which the subject was created and ended. Events from much later
+/// are archived elsewhere, and are not read from the archive.
 pub async fn about(
     app: &App,
     subject: Subject,
@@ -274,7 +274,7 @@ pub async fn about(
         let oldest = newest.last().map(|event| event.seq);
         let archived = archive::events_about(app, &subject, (from, to), ABOUT_MAX).await?;
         is_truncated = archived.is_truncated;
-        // What is sealed leaves the event log a little later.
+        // Skip duplicates: archived events stay in the event log for a short while.
         newest.extend(
             archived
                 .events

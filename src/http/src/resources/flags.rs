@@ -75,15 +75,15 @@ async fn shown(
     .await
 }
 
-/// What to do with a flag.
+/// The operation to perform on a flag.
 #[derive(Debug, Default, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FlagOperation {
-    /// Creates or changes it. A new flag without `variants` is off.
+    /// Creates or changes the flag. A new flag without `variants` is off.
     #[default]
     Set,
     Remove,
-    /// Takes back its last change.
+    /// Undoes the flag's last change.
     Undo,
 }
 
@@ -91,28 +91,28 @@ pub enum FlagOperation {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeFlag {
-    /// Default: the only one that the pipeline runs in.
+    /// Environment of the flag. Default: the only one that the pipeline runs in.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// The kind of change; without it the flag is set.
+    /// Kind of change. Default: `set`.
     operation: Option<FlagOperation>,
-    /// The share of each variant, which add up to 100%. `{"on": "10%", "off": "90%"}` makes a
-    /// boolean. Empty: they stay.
+    /// Share of each variant. The shares must add up to 100%. `{"on": "10%", "off": "90%"}` makes a
+    /// boolean flag. If empty, the shares stay unchanged.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
     variants: BTreeMap<String, BasisPoints>,
-    /// Users who always get one variant.
+    /// Users who always get a fixed variant, each with that variant.
     #[serde(default)]
     users: BTreeMap<String, String>,
-    /// Users to take off that list.
+    /// Users to remove from the flag's `users`.
     #[serde(default)]
     unlist: BTreeSet<String>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Sets or removes a flag, or undoes its last change. In a protected environment only operators and
-/// admins may. Returns the flags there.
+/// Sets or removes a flag, or undoes its last change, and returns the environment's flags. In a
+/// protected environment, only operators and admins may do this.
 #[utoipa::path(
     post, path = "/v1/pipelines/{name}/flags/{flag}", operation_id = "changeFlag", tag = "flags",
     params(("name" = String, Path), ("flag" = String, Path)),

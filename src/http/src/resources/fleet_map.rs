@@ -1,5 +1,5 @@
-//! `/v1/fleet/layout` and `/v1/fleet/map`: the place and the state of every target, for drawing
-//! them all.
+//! `/v1/fleet/layout` and `/v1/fleet/map`: the location and state of every target, for drawing the
+//! whole fleet.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -15,7 +15,8 @@ use crate::{
 use swell_api::map::{FleetLayoutView, FleetMapView};
 use swell_model::{event::Subject, ids::PipelineName, pipeline::Pipeline, tables::key};
 
-/// Shows the zone of every target. Ask again when `layout` of the map differs from its `tag`.
+/// Shows the zone of every target. Fetch the layout again when `layout` in the fleet map differs
+/// from the `tag` returned here.
 #[utoipa::path(
     get, path = "/v1/fleet/layout", operation_id = "getFleetLayout", tag = "fleet",
     responses((status = OK, body = FleetLayoutView)),
@@ -25,7 +26,7 @@ pub async fn layout(State(app): State<App>) -> Result<Json<FleetLayoutView>, Pro
     app.read(move |view| Ok(Json(summaries.map(view, None)?.0.clone()))).await
 }
 
-/// Selection of a map.
+/// Options of the fleet map.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -38,7 +39,7 @@ pub struct MapQuery {
     known: Option<String>,
 }
 
-/// Shows the state of every target in one byte. Meant to be asked once a second.
+/// Shows the state of every target, in one byte each. Designed to be polled once a second.
 #[utoipa::path(
     get, path = "/v1/fleet/map", operation_id = "getFleetMap", tag = "fleet",
     params(MapQuery), responses((status = OK, body = FleetMapView)),

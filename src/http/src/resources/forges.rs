@@ -21,26 +21,28 @@ use swell_model::{
     trigger::{Forge, Provider, TriggerAction},
 };
 
-/// A forge, or the part of one that belongs to an owner. It delivers to `/hooks/PROVIDER`.
+/// A forge, or the part of a forge that belongs to one owner. The forge sends its webhooks to
+/// `/hooks/PROVIDER`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForgeView {
     /// Name of the forge.
     #[schema(value_type = String)]
     name: ForgeName,
-    /// Program that it runs.
+    /// Software that the forge runs.
     #[schema(value_type = String)]
     #[serde(deserialize_with = "provider")]
     provider: Provider,
-    /// Address of its front page, such as `https://github.com`.
+    /// URL of the forge's front page, such as `https://github.com`.
     url: String,
-    /// Organization, group or project to which it is limited.
+    /// Organization, group or project to which this entry is limited.
     owner: Option<String>,
-    /// Host in its addresses for ssh. Default: that of `url`.
+    /// Host name in the forge's ssh addresses. Default: the host of `url`.
     ssh_host: Option<String>,
-    /// Address of its API. Default: the provider's usual one.
+    /// URL of the forge's API. Default: the provider's usual one.
     api_url: Option<String>,
-    /// Name of the secret that signs its deliveries. Without one they are refused.
+    /// Name of the secret that signs the forge's webhook deliveries. Without it, deliveries are
+    /// refused.
     #[schema(value_type = Option<String>)]
     hook_secret: Option<SecretName>,
     /// Name of the secret with which commit statuses are sent: a token, or `USER:PASSWORD`.
@@ -48,7 +50,7 @@ pub struct ForgeView {
     token_secret: Option<SecretName>,
 }
 
-/// Only from a string: serde would take `{"gitea": null}` as well.
+/// Accepts only a string. serde alone would also accept `{"gitea": null}`.
 fn provider<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Provider, D::Error> {
     Provider::deserialize(serde::de::value::StringDeserializer::new(String::deserialize(from)?))
 }
@@ -84,8 +86,8 @@ pub async fn list(
     })
 }
 
-/// Registers a forge, or replaces all of its settings. The pipelines of its repositories build
-/// their branches from now on.
+/// Registers a forge, or replaces all of its settings. From then on, pipelines whose repositories
+/// are on this forge build their branches when they are pushed.
 #[utoipa::path(
     post, path = "/v1/forges", operation_id = "setForge", tag = "triggers",
     request_body = ForgeView, responses((status = OK, body = ForgeView)),
@@ -100,7 +102,8 @@ pub async fn set(
         wanted;
     let forge = Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret };
     let action = TriggerAction::SetForge(forge.clone().into());
-    // The log keeps what the rules refuse, too, and an address may hold a password.
+    // Do a dry run first: the Raft log also stores rejected commands, and an invalid URL may
+    // contain a password.
     let (tried, principal) = (action.clone(), caller.0.clone());
     app.read_latest(move |view| Ok(apply::dry_run(view, tried.into(), principal, None)?)).await?;
     for secret in forge.hook_secret.iter().chain(&forge.token_secret) {
@@ -110,8 +113,8 @@ pub async fn set(
     Ok(Answer::read(&app.node.view(), ForgeView::from(forge), None).after(&outcome))
 }
 
-/// Removes a forge. Its pipelines follow their repositories no more, unless they have a trigger of
-/// their own.
+/// Removes a forge. Its pipelines stop following their repositories, unless they have their own
+/// trigger.
 #[utoipa::path(
     delete, path = "/v1/forges/{name}", operation_id = "removeForge", tag = "triggers",
     params(("name" = String, Path)), responses((status = NO_CONTENT)),

@@ -37,7 +37,7 @@ pub async fn serve(
     if caller.role == Role::Runner {
         attempts::check_fetch(&app, &caller, name.clone()).await?;
     }
-    // From the verified role, however the guard classified the request.
+    // Access follows from the verified role, regardless of how the guard classified the request.
     let access = if caller.role.allows(Role::Developer) {
         Access::Write { pusher: caller }
     } else {

@@ -13,17 +13,17 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// Answers if the process is alive.
+/// Responds as long as the process is alive.
 #[utoipa::path(get, path = "/livez", operation_id = "getLiveness", tag = "health", responses((status = OK, body = String)))]
 pub async fn live() -> &'static str {
     "alive\n"
 }
 
-/// Detail of the answer.
+/// Level of detail of the response.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ReadyQuery {
-    /// Includes each check in the answer; any value.
+    /// If set to any value, the response lists each check.
     verbose: Option<String>,
 }
 
@@ -43,7 +43,7 @@ pub async fn ready(
     let usage = app.content.usage().await;
     let check =
         |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
-    // Consensus names its last leader until there is another.
+    // Raft keeps reporting the last leader until a new one is elected.
     let leader = status.leader.filter(|_| *app.node.in_touch().borrow());
     let mut checks = vec![
         check(

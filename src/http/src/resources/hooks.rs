@@ -1,5 +1,6 @@
-//! `/hooks`: deliveries of forges, to a whole forge or to one pipeline. Anybody can send here, so
-//! nothing is parsed or proposed before the signature holds. Asks git nothing.
+//! `/hooks`: webhook deliveries from forges, addressed to a whole forge or to one pipeline. Anybody
+//! can send requests here, so nothing is parsed or proposed until the signature is verified. This
+//! module never calls git.
 
 use std::{
     borrow::Cow,
@@ -44,19 +45,19 @@ use swell_model::{
 use swell_security::hook_signatures::verify;
 use swell_system::clock::unix_ms;
 
-/// The largest body: that of GitHub.
+/// Maximum size of a body, which is GitHub's limit.
 const BODY_BYTES_MAX: usize = 25 << 20;
-/// A larger body needs one of a few places, so that strangers cannot fill the memory.
+/// A larger body needs one of a few permits, so that unauthenticated senders cannot exhaust memory.
 const SMALL_BYTES_MAX: usize = 512 << 10;
-/// Forges wait ten seconds for an answer.
+/// Timeout for reading the body. Forges wait ten seconds for a response.
 const BODY_WITHIN: Duration = Duration::from_secs(10);
 const LEADER_WITHIN: Duration = Duration::from_secs(8);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The most pipelines in one command.
 const PIPELINES_AT_ONCE: usize = 250;
 
-/// Takes a delivery. The answer, which forges show, says how it was understood and which pipelines
-/// now ask their repository.
+/// Handles a delivery. The response, which forges display, says how the delivery was interpreted
+/// and which pipelines will now check their repository.
 pub async fn deliver(
     State(app): State<App>,
     At(hook): At<Hook>,
@@ -75,7 +76,7 @@ pub async fn deliver(
         timeout(BODY_WITHIN, receive(body, &app.large_deliveries)).await.map_err(too_slow)??;
     let (mut secrets, mut is_incomplete) = open_secrets(&app, &hook).await?;
     if secrets.is_empty() && !is_incomplete {
-        // The hook may have been set at another server just now.
+        // The hook may have just been configured on another server.
         app.token_freshness.wait(&app.node).await?;
         (secrets, is_incomplete) = open_secrets(&app, &hook).await?;
     }
@@ -133,7 +134,7 @@ async fn receive(
     Ok((bytes, place))
 }
 
-/// Opens the secrets of `hook`. Also returns whether one is missing for a reason that may pass.
+/// Opens the secrets of `hook`. Also returns whether any secret is temporarily unavailable.
 async fn open_secrets(
     app: &App,
     hook: &Hook,
@@ -157,7 +158,7 @@ async fn open_secrets(
     Ok((secrets, is_incomplete))
 }
 
-/// Verifies and parses a delivery. None unless one of `secrets` signed it. Blocking.
+/// Verifies and parses a delivery. Returns `None` unless one of `secrets` signed it. Blocking.
 fn read(
     provider: Provider,
     headers: &HeaderMap,
@@ -166,7 +167,8 @@ fn read(
 ) -> Result<Option<(Vec<Reach>, Delivery)>, Problem> {
     let header = |name: &str| std::str::from_utf8(headers.get(name)?.as_bytes()).ok();
     let (payload, now) = (payload(body), Timestamp(unix_ms()));
-    // Of a form, GitHub signs the whole, and the others the payload in it.
+    // For a form-encoded body, GitHub signs the whole body, while the other forges sign only the
+    // payload.
     let signed = if provider == Provider::Github { body } else { &*payload };
     secrets.retain(|(_, secret)| verify(provider, header, signed, &secret.0, now));
     if secrets.is_empty() {
@@ -184,7 +186,7 @@ fn read(
     Ok(Some((secrets.into_iter().map(|(reach, _)| reach).collect(), delivery)))
 }
 
-/// The JSON in a body, which may be a form: that is GitHub's default.
+/// Extracts the JSON payload from a body. The body may be form-encoded, which is GitHub's default.
 fn payload(body: &[u8]) -> Cow<'_, [u8]> {
     let Some(encoded) = body.strip_prefix(b"payload=") else { return body.into() };
     let spaced: Vec<u8> =
@@ -192,7 +194,8 @@ fn payload(body: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(percent_encoding::percent_decode(&spaced).collect())
 }
 
-/// The same for a hook that does not exist, so that strangers learn no names.
+/// Refuses a delivery. A hook that does not exist gets the same error, so that senders cannot
+/// discover names.
 fn refuse(app: &App, head: &Parts) -> Problem {
     let origin = head
         .extensions
@@ -220,7 +223,7 @@ fn unavailable() -> Problem {
     .retryable()
 }
 
-/// Proposes the delivery for the pipelines to which it is news, and returns them.
+/// Proposes the delivery for the pipelines that it affects, and returns their names.
 async fn pass_on(
     app: &App,
     sender: &Principal,

@@ -1,5 +1,5 @@
-//! `/v1/images`: the images in which builds and services run, and their layers for runners with a
-//! live attempt.
+//! `/v1/images`: the images in which builds and services run. Also serves their layers to runners
+//! that have a live attempt.
 
 use std::sync::Arc;
 
@@ -33,16 +33,16 @@ use swell_model::{
     tables::{Key, key},
 };
 
-/// The choice of an image, and its name in the cluster.
+/// Selects an image, and sets its name in the cluster.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ImageQuery {
-    /// Name for `image` in pipeline files. Default: the one that it has in the archive or the
+    /// Name to use for `image` in pipeline files. Default: the image's name in the archive or the
     /// registry.
     #[param(value_type = Option<String>)]
     image: Option<ImageName>,
-    /// Kind of CPU, such as `arm64`. Default: that of the server.
+    /// CPU architecture, such as `arm64`. Default: the server's architecture.
     architecture: Option<String>,
 }
 
@@ -76,8 +76,8 @@ pub async fn list(
     .await
 }
 
-/// Imports the tar of an OCI layout or of `docker save`, plain or compressed with gzip or
-/// Zstandard. The name moves to the new image.
+/// Imports an image from a tar file in the OCI layout or from `docker save`, plain or compressed
+/// with gzip or Zstandard. If the name is in use, it then refers to the new image.
 #[utoipa::path(
     post, path = "/v1/images", operation_id = "importImage", tag = "images", params(ImageQuery),
     request_body(content = String, content_type = "application/octet-stream"),
@@ -100,7 +100,8 @@ pub async fn import(
     record(&app, caller, guards, name, image).await
 }
 
-/// Pulls an image from a registry that the server's file names. The name moves to the new image.
+/// Pulls an image from a registry that is listed in the server's settings. If the name is in use,
+/// it then refers to the new image.
 #[utoipa::path(
     post, path = "/v1/image-pulls/{reference}", operation_id = "pullImage", tag = "images",
     params(("reference" = String, Path, description = "`HOST/REPOSITORY` with `:TAG` or `@DIGEST`"), ImageQuery),
@@ -147,7 +148,8 @@ async fn record(
     Ok(Json(stored.ok_or_else(|| not_found(digest))?.into()))
 }
 
-/// Removes a name, and the image with its last one; or, by digest, an image with all its names.
+/// Given a name, removes that name, and removes the image too if it has no other name. Given a
+/// digest, removes the image with all its names.
 #[utoipa::path(
     delete, path = "/v1/images/{image}", operation_id = "removeImage", tag = "images",
     params(("image" = String, Path)), responses((status = NO_CONTENT)),
@@ -162,7 +164,7 @@ pub async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Returns an image to a runner, or null. Any commit may name any image.
+/// Returns an image to a runner, or null if it does not exist. Any commit may use any image.
 pub async fn of_attempt(
     State(app): State<App>,
     caller: Caller,
@@ -171,7 +173,7 @@ pub async fn of_attempt(
     find_for(&app, caller, (build, number), name.to_string()).await.map(Json)
 }
 
-/// Sends a runner a layer of an image, from a byte on.
+/// Sends a layer of an image to a runner, starting at a byte offset.
 pub async fn layer(
     State(app): State<App>,
     caller: Caller,

@@ -1,6 +1,6 @@
-//! `/v1/join-tokens`, `/v1/join` and `/v1/renew`: how machines get their certificates. Only a key
-//! that the connection's handshake proved is certified, and no body is read before the secret of a
-//! join token is known.
+//! `/v1/join-tokens`, `/v1/join` and `/v1/renew`: how machines get their certificates. A key is
+//! certified only if the machine proved it in the TLS handshake. No body is read until the join
+//! token is verified.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ use swell_security::{JoinToken, certificate::PublicKey, tokens};
 
 const DEFAULT_LIFETIME: Millis = Millis::from_secs(3600);
 
-/// A join token to create. Among regions, zones and values of labels, `*` stands for any.
+/// A join token to create. In regions, zones and label values, `*` matches any value.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewJoinToken {
@@ -48,32 +48,35 @@ pub struct NewJoinToken {
     role: Role,
     /// Number of machines that may join with it. Default: 1.
     uses: Option<u32>,
-    /// Time until it expires, at most two years. Default: an hour.
+    /// Time until the token expires, at most two years. Default: an hour.
     lifetime_ms: Option<u64>,
-    /// Regions that agents may name. Default: only `default`.
+    /// Regions that agents may declare. Default: only `default`.
     #[serde(default)]
     regions: Vec<String>,
-    /// Zones that agents may name. Default: only `default`.
+    /// Zones that agents may declare. Default: only `default`.
     #[serde(default)]
     zones: Vec<String>,
-    /// Labels that agents may have, each with its allowed values. Runners get them all, each with
-    /// its one value.
+    /// Labels that agents may have, each with its allowed values. For runners, give one value per
+    /// label: a runner gets all of these labels.
     #[serde(default)]
     labels: BTreeMap<String, Vec<String>>,
-    /// IP addresses of which each agent must name one. Default: the one that it connects from.
+    /// IP addresses that agents may declare. Each agent must declare one of them. Default: the
+    /// address that the agent connects from.
     #[serde(default)]
     addresses: Vec<String>,
-    /// Environments whose routes gateways get. They need not exist yet.
+    /// Environments whose routes the gateways receive. They need not exist yet.
     #[serde(default)]
     environments: Vec<String>,
-    /// Whether gateways get the routes of every environment, in place of `environments`.
+    /// Whether the gateways receive the routes of every environment, instead of those in
+    /// `environments`.
     #[serde(default)]
     all_environments: bool,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Creates a token with which machines join. It is listed, renewed and revoked below `/v1/tokens`.
+/// Creates a token with which machines join the cluster. Use `/v1/tokens` to list, renew or revoke
+/// it.
 #[utoipa::path(
     post, path = "/v1/join-tokens", operation_id = "createJoinToken", tag = "tokens",
     request_body = NewJoinToken, responses((status = CREATED, body = TokenView)),
@@ -108,7 +111,7 @@ pub async fn create_token(
     created(&app, &outcome, TokenId::of(&hash), token.to_string())
 }
 
-/// Lets a machine in, and certifies its key.
+/// Admits a machine to the cluster, and issues a certificate for its key.
 pub async fn join(
     State(app): State<App>,
     Caller(sender): Caller,
@@ -116,7 +119,7 @@ pub async fn join(
     Body(applicant): Body<Applicant>,
 ) -> Result<Json<JoinAnswer>, Problem> {
     let (key, role) = (proved_key(&peer)?, applicant.role());
-    // A token that has ended puts nothing into the log.
+    // Check before proposing, so that an ended token cannot add entries to the log.
     let view = app.node.linearizable_view().await?;
     let token = token_of(&app, &sender)?;
     let join = Join { token: &token, key: key.hash, applicant: &applicant, peer: peer.address };
@@ -150,8 +153,8 @@ pub async fn join(
     Ok(Json(JoinAnswer { credentials: certify(&app, key, role, name).await?, seal_key }))
 }
 
-/// Certifies the key of a machine anew. The leader decides, so a server that has not heard of a
-/// revocation renews nothing.
+/// Issues a new certificate for a machine's key. The leader decides, so a server that has missed a
+/// revocation cannot renew the certificate.
 pub async fn renew(
     State(app): State<App>,
     Caller(sender): Caller,
@@ -170,7 +173,8 @@ fn proved_key(peer: &Peer) -> Result<&PublicKey, Problem> {
         .ok_or_else(|| Problem::invalid("the connection proves no P-256 key", hint))
 }
 
-/// Proposes `action`, and waits until this server has applied it, with or without an event.
+/// Proposes `action`, and waits until this server has applied it, whether or not it produced an
+/// event.
 async fn propose(app: &App, sender: Principal, action: IdentityAction) -> Result<(), Problem> {
     let outcome = match app.proposer.propose(Proposal::new(action, sender.clone())).await {
         Err(ProposeError::Rejected(rejection)) => return Err(refuse(app, sender, rejection)),

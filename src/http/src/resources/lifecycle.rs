@@ -1,5 +1,5 @@
-//! Edits, renames and removals of resources, undeploys and drains. Each can be tried first, and
-//! answers with its effect on dependents.
+//! Edits, renames and removals of resources, as well as undeploys and drains. Each supports a dry
+//! run, and responds with its effect on dependent resources.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,16 +41,16 @@ use swell_model::{
 
 type Impact = Result<Answer<ImpactView>, Problem>;
 
-/// Query of a change that can be tried.
+/// Query of a change that supports a dry run.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct DryRun {
-    /// Answers or refuses as the change would, and changes nothing.
+    /// Returns the response or error that the change would produce, without changing anything.
     dry_run: Option<bool>,
 }
 
-/// A request for a change, without the change itself.
+/// The parts that all these requests have in common, apart from the change itself.
 pub struct Change {
     app: App,
     caller: Caller,
@@ -94,7 +94,7 @@ impl Change {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rename {
-    /// Name that the resource gets.
+    /// New name of the resource.
     to: String,
 }
 
@@ -106,16 +106,17 @@ fn forbidden(detail: &str) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin")
 }
 
-/// New settings of an environment; those that are left out stay.
+/// New settings of an environment. Omitted fields stay unchanged.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditEnvironment {
-    /// Labels that its targets have. Without any, it has every target.
+    /// Labels that a target must have to belong to the environment. An empty selector matches every
+    /// target.
     selector: Option<BTreeMap<String, String>>,
-    /// Least time of every bake; `0s` lifts the limit.
+    /// Minimum duration of every bake. `0s` removes the limit.
     #[schema(value_type = Option<String>)]
     min_bake: Option<Millis>,
-    /// Largest first wave, such as `3` or `10%`; `100%` lifts the limit.
+    /// Maximum size of the first wave, such as `3` or `10%`. `100%` removes the limit.
     #[schema(value_type = Option<String>)]
     max_first_wave: Option<Amount>,
     /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
@@ -123,8 +124,8 @@ pub struct EditEnvironment {
     pause_inconclusive: Option<bool>,
 }
 
-/// Changes the selector or the policy of an environment. Targets that come and go start and stop at
-/// once.
+/// Changes the selector or the policy of an environment. Services start immediately on targets that
+/// enter the environment, and stop on those that leave it.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/edit", operation_id = "editEnvironment", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = EditEnvironment, responses((status = OK, body = ImpactView)),
@@ -146,7 +147,7 @@ pub async fn edit_environment(
         .await
 }
 
-/// Renames an environment that runs nothing.
+/// Renames an environment in which nothing is deployed.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/rename", operation_id = "renameEnvironment", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
@@ -159,7 +160,7 @@ pub async fn rename_environment(
     change.make(EnvironmentAction::Rename { name, to: parsed(&rename.to)? }.into()).await
 }
 
-/// Removes an environment that runs nothing. Its targets stay in the fleet.
+/// Removes an environment in which nothing is deployed. Its targets stay in the fleet.
 #[utoipa::path(
     delete, path = "/v1/environments/{name}", operation_id = "removeEnvironment", tag = "environments",
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
@@ -179,8 +180,8 @@ pub struct Undeploy {
     why: Option<String>,
 }
 
-/// Stops a pipeline in an environment: its routes go first, then its instances. Declared data stays
-/// on the targets.
+/// Stops a pipeline in an environment. Its routes are removed first, and then its instances are
+/// stopped. Declared data stays on the targets.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/undeploy", operation_id = "undeployPipeline", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = Undeploy, responses((status = OK, body = ImpactView)),
@@ -197,36 +198,36 @@ pub async fn undeploy_pipeline(
         .await
 }
 
-/// New settings of a pipeline; those that are left out stay.
+/// New settings of a pipeline. Omitted fields stay unchanged.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditPipeline {
-    /// Repository that its commits come from. Takes an admin.
+    /// Repository that the pipeline's commits come from. Requires an admin.
     #[schema(value_type = Option<SourceView>)]
     source: Option<Source>,
-    /// Login to add, or to put in the place of the one with its address. Takes an admin.
+    /// Login to add. It replaces any login with the same address. Requires an admin.
     #[schema(value_type = Option<GitLoginView>)]
     login: Option<GitLogin>,
-    /// Address whose login is removed. Takes an admin.
+    /// Address whose login is removed. Requires an admin.
     logout: Option<String>,
-    /// Hosted repositories that may be its submodules. Takes an admin.
+    /// Hosted repositories that the pipeline may use as submodules. Requires an admin.
     #[schema(value_type = Option<Vec<String>>)]
     submodule_repos: Option<BTreeSet<RepositoryName>>,
-    /// Path of the pipeline file in the repository. Takes an admin.
+    /// Path of the pipeline file in the repository. Requires an admin.
     file: Option<String>,
     /// Number of its builds that may run at once.
     concurrency: Option<u32>,
     /// Whether a newer push replaces a queued build of the same ref.
     supersede: Option<bool>,
-    /// Order, runners and times of its builds.
+    /// Scheduling of the pipeline's builds: their order, runners and times.
     scheduling: Option<EditScheduling>,
     /// Number of newest releases whose artifacts are kept.
     retention_releases: Option<u32>,
     /// Age up to which artifacts are kept, such as `30d`.
     #[schema(value_type = Option<String>)]
     retention_age: Option<Millis>,
-    /// Time for which builds, rollouts and releases stay in state after their end. A shorter one
-    /// holds for what ends from now on.
+    /// Time after their end at which builds, rollouts and releases are archived. A shorter time
+    /// applies only to those that end from now on.
     #[schema(value_type = Option<String>)]
     retention_history: Option<Millis>,
 }
@@ -254,7 +255,7 @@ pub async fn edit_pipeline(
         retention_age,
         retention_history,
     } = edit;
-    // They decide whose code runs with the pipeline's data and grants.
+    // These settings decide whose code runs with the pipeline's data and grants.
     if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
         return Err(forbidden("only an admin may change the source or the file of a pipeline"));
     }
@@ -338,7 +339,8 @@ pub async fn edit_repository(
         .await
 }
 
-/// Renames a hosted repository. Its pipelines follow; clones need its new address.
+/// Renames a hosted repository. Its pipelines are updated, but existing clones need the new
+/// address.
 #[utoipa::path(
     post, path = "/v1/repositories/{name}/rename", operation_id = "renameRepository", tag = "repositories",
     params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
@@ -360,8 +362,8 @@ pub async fn remove_repository(change: Change, At(name): At<RepositoryName>) -> 
     change.make(RepositoryAction::Remove { name }.into()).await
 }
 
-/// Takes a target out of the routes and then stops its instances, until it is uncordoned. An agent
-/// may drain its own target.
+/// Removes a target from the routes and then stops its instances. The target stays drained until it
+/// is uncordoned. An agent may drain its own target.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/drain", operation_id = "drainTarget", tag = "fleet",
     params(("name" = String, Path), DryRun), request_body = Why, responses((status = OK, body = ImpactView)),
@@ -390,8 +392,8 @@ pub async fn rename_target(
     change.make(FleetAction::Rename { name, to: parsed(&rename.to)? }.into()).await
 }
 
-/// Removes a target that is drained, cordoned or lost, once its agent is stopped. An agent of its
-/// name that connects later joins as a new target.
+/// Removes a target that is drained, cordoned or lost. Its agent must be stopped. If an agent with
+/// the same name connects later, it joins as a new target.
 #[utoipa::path(
     delete, path = "/v1/targets/{name}", operation_id = "removeTarget", tag = "fleet",
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
@@ -400,7 +402,7 @@ pub async fn remove_target(change: Change, At(name): At<TargetName>) -> Impact {
     change.make(FleetAction::Remove { name }.into()).await
 }
 
-/// Kind of resource that may leave something behind.
+/// Kind of resource that may have unfinished cleanup.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LeftoverKind {
@@ -409,8 +411,8 @@ pub enum LeftoverKind {
     Target,
 }
 
-/// Shows what an undeploy, a drain, a rename or a removal has left to do under a name. Nothing for
-/// a name that is not known.
+/// Shows the work that remains after an undeploy, a drain, a rename or a removal of the named
+/// resource. The result is empty for an unknown name.
 #[utoipa::path(
     get, path = "/v1/leftovers/{kind}/{name}", operation_id = "getLeftovers", tag = "cluster",
     params(("kind" = inline(LeftoverKind), Path), ("name" = String, Path)), responses((status = OK, body = LeftoversView)),

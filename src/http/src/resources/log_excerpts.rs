@@ -1,5 +1,5 @@
-//! `/v1/builds/{id}/log/excerpt`: a log searched or folded on the server, so that a client need not
-//! fetch it.
+//! `/v1/builds/{id}/log/excerpt`: searches a log on the server, or reduces it to its errors, so
+//! that a client need not download it.
 
 use std::time::Duration;
 
@@ -26,17 +26,18 @@ use swell_model::{
     interfaces::LogChunk,
 };
 
-/// Time for reading one log: less than a client waits for an answer.
+/// Timeout for reading one log. It is shorter than a client's timeout.
 const READ_WITHIN: Duration = Duration::from_secs(20);
 
-/// Chunks that are searched at once: at most a megabyte from an honest runner.
+/// Number of chunks that are searched as one batch. With a well-behaved runner this is at most a
+/// megabyte.
 const BATCH_CHUNKS: usize = 64;
 
-/// Threads that search at a time. Requests take turns by the batch, so a long log keeps no short
-/// one waiting.
+/// Limits the threads that search concurrently. Requests take turns batch by batch, so a long log
+/// does not delay a short one.
 static SEARCHING: Semaphore = Semaphore::const_new(2);
 
-/// Lines around an error, unless the request says.
+/// Default number of lines shown around an error.
 const ERROR_CONTEXT: u32 = 5;
 
 /// Lines of a log to return.
@@ -46,7 +47,7 @@ const ERROR_CONTEXT: u32 = 5;
 pub struct ExcerptQuery {
     /// Number of the attempt. Default: the last.
     attempt: Option<u32>,
-    /// Text to find, in upper or lower case. Default: lines that look like errors, and the end of
+    /// Text to find, ignoring case. By default, returns lines that look like errors, and the end of
     /// the log.
     #[param(max_length = 200)]
     search: Option<String>,
@@ -55,7 +56,7 @@ pub struct ExcerptQuery {
     context: Option<u32>,
 }
 
-/// Searches the log of an attempt, or folds it around its errors.
+/// Searches the log of an attempt, or returns the lines around its errors.
 #[utoipa::path(
     get, path = "/v1/builds/{id}/log/excerpt", operation_id = "getBuildLogExcerpt", tag = "builds",
     params(("id" = String, Path), ExcerptQuery),
@@ -89,7 +90,7 @@ pub async fn get(
     }))
 }
 
-/// The excerpt, and whether all chunks were read in time.
+/// Returns the excerpt, and whether all chunks were read before the timeout.
 async fn read(
     mut filter: LineFilter,
     chunks: BoxStream<'static, Result<LogChunk, Problem>>,

@@ -22,10 +22,12 @@ use swell_model::{event::cut, ids::BuildId};
 const COUNT_DEFAULT: usize = 200;
 const COUNT_MAX: usize = 1000;
 
-/// A longer line loses its middle. Its end stays, since that is what a progress bar shows last.
+/// Longer lines are shortened in the middle. The end is kept, because it has the final state of a
+/// progress bar.
 const LINE_BYTES_MAX: usize = 4000;
 
-/// The longest name of a phase. A runner may send anything as a log.
+/// Maximum length of a phase's name. The limit is needed because a runner can upload anything as a
+/// log.
 const PHASE_BYTES_MAX: usize = 32;
 
 /// Lines of a log to return.

@@ -1,5 +1,5 @@
-//! `/v1/builds/{id}/log`: the log of an attempt as NDJSON, from its runner while it runs, from the
-//! content store afterwards.
+//! `/v1/builds/{id}/log`: the log of an attempt as NDJSON. It comes from the runner while the
+//! attempt runs, and from the content store afterward.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -36,8 +36,8 @@ use swell_system::clock::unix_ms;
 /// Without `follow`, the log of a running attempt ends after this long without output.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// The most bytes of the last lines of a running attempt, which are held while it is read to its
-/// end.
+/// Maximum bytes of trailing lines that are buffered while the log of a running attempt is read to
+/// its end.
 const LIVE_TAIL_BYTES_MAX: usize = 2 << 20;
 
 /// Part of a log to return.
@@ -50,15 +50,16 @@ pub struct LogQuery {
     /// Waits for more output until the attempt ends.
     #[serde(default)]
     follow: bool,
-    /// Byte of the raw log to start from: `end` of the last line received.
+    /// Byte offset in the raw log at which to start. To resume, pass `end` of the last line
+    /// received.
     #[serde(default)]
     start: u64,
-    /// Begins with this many lines before the present end.
+    /// Starts this many lines before the current end of the log.
     #[param(maximum = 10000)]
     tail: Option<u32>,
 }
 
-/// Streams the log of an attempt, a JSON object per line. Resume with `start`.
+/// Streams the log of an attempt, with one JSON object per line. Resume with `start`.
 #[utoipa::path(
     get, path = "/v1/builds/{id}/log", operation_id = "getBuildLog", tag = "builds",
     params(("id" = String, Path), LogQuery),
@@ -116,7 +117,7 @@ pub(super) async fn so_far(
     Ok(chunks.boxed())
 }
 
-/// The log of an attempt that has no stored one, from its runner.
+/// Streams the log from the runner, for an attempt whose log is not stored yet.
 fn live(
     app: &App,
     id: BuildId,
@@ -139,7 +140,7 @@ fn live(
     Ok(live)
 }
 
-/// Refuses a number of last lines that is too high.
+/// Refuses a `tail` that is too large.
 pub fn checked_tail(tail: Option<u32>) -> Result<Option<u32>, Problem> {
     match tail {
         Some(lines) if lines > LOG_TAIL_MAX => {
@@ -194,7 +195,8 @@ pub(super) async fn attempt(
     })
 }
 
-/// Not 404, which says that there is no such build.
+/// The error for a build without attempts. It is not 404, which would mean that the build does not
+/// exist.
 fn no_attempts(id: BuildId, has_ended: bool) -> Problem {
     let (detail, hint) = match has_ended {
         true => (
@@ -213,7 +215,7 @@ fn no_log(detail: String, hint: &str) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "no_log", detail, hint)
 }
 
-/// An answer that streams a JSON object per line.
+/// A response that streams one JSON object per line.
 pub fn ndjson(lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Response {
     ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }
@@ -234,7 +236,7 @@ async fn kept(
     read_log(Arc::clone(&app.content), digest, start, tail).await.map_err(unreadable)
 }
 
-/// The problem that a stored log cannot be read.
+/// The error for a stored log that cannot be read.
 pub(super) fn unreadable(error: LogError) -> Problem {
     match error {
         LogError::Store(StoreError::NotFound(_)) => {

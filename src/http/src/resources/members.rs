@@ -1,4 +1,5 @@
-//! The servers below `/v1/cluster`: their health, their removal, who leads, and the feature level.
+//! The endpoints for servers below `/v1/cluster`: health, removal, leadership, and the feature
+//! level.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,11 +25,11 @@ use swell_model::{
     server::{ServerAction, ServerRejection, Servers, majority::successor},
 };
 
-/// How long an answer waits for the end of a removal.
+/// Maximum time that a request waits for a removal to complete.
 const REMOVED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Lists the servers after asking each how it is. Needs no leader, and takes two seconds while a
-/// server is silent.
+/// Lists the servers with the status that each reports. Works without a leader, and takes two
+/// seconds if a server does not respond.
 #[utoipa::path(
     get, path = "/v1/cluster/servers", operation_id = "listClusterServers", tag = "cluster",
     responses((status = OK, body = MembersView)),
@@ -55,7 +56,8 @@ pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> 
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct ServerRemovalQuery {
-    /// Removes it even if the others are then no majority, or lack content or events that it has.
+    /// Removes the server even if the remaining ones would have no majority, or would lack content
+    /// or events that only it has.
     #[serde(default)]
     force: bool,
 }
@@ -63,11 +65,12 @@ pub struct ServerRemovalQuery {
 /// Progress of a server's removal.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ServerRemovalView {
-    /// Whether it is out already. If not, the leader goes on with it.
+    /// Whether the server is already removed. If not, the leader continues the removal.
     removed: bool,
 }
 
-/// Removes a server for good, running or not. Its process ends when it learns of that.
+/// Permanently removes a server, whether or not it is running. Its process exits when it learns of
+/// the removal.
 #[utoipa::path(
     delete, path = "/v1/cluster/servers/{name}", operation_id = "removeClusterServer", tag = "cluster",
     params(("name" = String, Path, description = "Name or id of the server"), ServerRemovalQuery),
@@ -87,7 +90,7 @@ pub async fn remove(
     }
     let server = found?;
     if !force {
-        // No content is moved for a removal that will be refused.
+        // Do a dry run first, so that no content is moved for a removal that will be refused.
         let survey = app.node.survey().await?;
         let healthy = survey.healthy();
         let is_healthy = healthy.contains(&server);
@@ -97,14 +100,14 @@ pub async fn remove(
             return Err(events_not_fetched(&name));
         }
         app.content.hand_over(server).await?;
-        // It may have fallen silent just before it was asked to hand over.
+        // The server may have become unreachable just before it was asked to hand over its content.
         if !is_healthy || !app.node.survey().await?.healthy().contains(&server) {
             check_content_is_found(&app, &name).await?;
         }
     }
     let healthy = app.node.survey().await?.healthy();
     app.propose(caller, guards, ServerAction::Remove { server, healthy, force }).await?;
-    // The log no longer reaches a server that is out.
+    // A removed server no longer receives the log, so it cannot wait for its own removal.
     let removed = server != app.node.id()
         && tokio::time::timeout(REMOVED_WITHIN, until_removed(&app, server))
             .await
@@ -120,7 +123,8 @@ fn events_not_fetched(leaving: &ServerName) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", detail, hint).retryable()
 }
 
-/// A silent server hands nothing over, and may have the only copy of what the cluster needs.
+/// Checks that all needed content can be found without an unreachable server. That server cannot
+/// hand anything over, and may have the only copy of an object.
 async fn check_content_is_found(app: &App, silent: &ServerName) -> Result<(), Problem> {
     let content = Arc::clone(&app.content);
     let cause = match app.read_latest(move |view| Ok(count_missing_objects(view, &content))).await?
@@ -146,11 +150,11 @@ async fn until_removed(app: &App, server: u64) -> Result<bool, Problem> {
     Ok(true)
 }
 
-/// Request for another leader.
+/// Request to transfer leadership.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// Name or id of the server that is to lead; without it, any other healthy voter.
+    /// Name or id of the new leader. Default: any other healthy voter.
     #[schema(value_type = Option<String>)]
     to: Option<ServerName>,
 }
@@ -181,7 +185,7 @@ pub async fn transfer(
     let chosen = successor(&servers, before, wanted, &healthy).map_err(Rejection::from)?;
     let outcome =
         app.propose(caller, guards, ServerAction::RecordTransfer { server: chosen }).await?;
-    // A retry completes the first transfer, which may have failed, and begins no other.
+    // A retry completes the first transfer, which may have failed, instead of starting another.
     let leader = if outcome.replayed {
         recorded_successor(&app, outcome.index).await?.or(wanted).unwrap_or(before)
     } else {
@@ -200,7 +204,8 @@ pub async fn transfer(
     Ok(Json(TransferView { leader }))
 }
 
-/// The server that the transfer at the log index `index` named, if this server has its event.
+/// Returns the successor that the transfer at log index `index` named, if this server has that
+/// event.
 async fn recorded_successor(app: &App, index: u64) -> Result<Option<u64>, Problem> {
     let events = app.node.events();
     app.read_latest(move |_| {
@@ -218,11 +223,12 @@ async fn recorded_successor(app: &App, index: u64) -> Result<Option<u64>, Proble
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FeatureLevel {
-    /// Level that the programs of all servers support.
+    /// Feature level that the binaries of all servers support.
     level: u32,
 }
 
-/// Raises the feature level for good: programs that lack it can no longer be servers.
+/// Permanently raises the feature level. Binaries that do not support the level can no longer run
+/// as servers.
 #[utoipa::path(
     post, path = "/v1/cluster/feature-level", operation_id = "raiseFeatureLevel", tag = "cluster",
     request_body = FeatureLevel,

@@ -1,4 +1,4 @@
-//! A file for each kind of resource of the API. Table of contents.
+//! The handlers of the API, with one file for each kind of resource.
 
 pub mod analysis;
 pub mod artifact_imports;

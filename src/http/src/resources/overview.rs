@@ -1,5 +1,5 @@
-//! `/v1/overview`: the first page of the dashboard and `swell status`, in one answer of bounded
-//! size.
+//! `/v1/overview`: the data for the dashboard's first page and for `swell status`, in one response
+//! of bounded size.
 
 use axum::{Json, extract::State};
 use futures::future::try_join_all;
@@ -27,10 +27,12 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// The most items in each list of work in progress, and of things to look at.
+/// Maximum number of items in each list of work in progress, and in the list of issues that need
+/// attention.
 const LISTED_MAX: usize = 50;
 
-/// The most rollouts whose bakes are shown with figures. Each takes a question to every server.
+/// Maximum number of rollouts whose bakes are shown with measurements. Each requires a query to
+/// every server.
 const MEASURED_MAX: usize = 5;
 
 /// Filters of the overview.
@@ -38,10 +40,10 @@ const MEASURED_MAX: usize = 5;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct OverviewQuery {
-    /// Returns only what concerns this pipeline.
+    /// Returns only entries of this pipeline.
     #[param(value_type = Option<String>)]
     pipeline: Option<PipelineName>,
-    /// Returns only what concerns pipelines whose names contain this text.
+    /// Returns only entries of pipelines whose names contain this text.
     search: Option<String>,
     /// `next` of the previous page.
     cursor: Option<String>,
@@ -57,7 +59,8 @@ impl OverviewQuery {
     }
 }
 
-/// Shows what needs a person, what is in progress, and a page of pipelines with their deployments.
+/// Shows issues that need attention, work in progress, and a page of pipelines with their
+/// deployments.
 #[utoipa::path(
     get, path = "/v1/overview", operation_id = "getOverview", tag = "pipelines",
     params(OverviewQuery), responses((status = OK, body = OverviewView)),
@@ -84,7 +87,7 @@ pub async fn get(
     Ok(Json(overview))
 }
 
-/// The overview without the figures of bakes, and the heads of its rollouts.
+/// Returns the overview without the measurements of bakes, and the heads of its rollouts.
 fn read(
     app: &App,
     view: &View,
@@ -158,8 +161,8 @@ fn read(
     Ok((overview, heads))
 }
 
-/// The names on the page, and the last one if more follow. Only a search relies on `known`, which
-/// may lack the newest pipelines.
+/// Returns the pipeline names on the page, and the last name if more follow. Only a search uses
+/// `known`, which may lack the newest pipelines.
 fn page_of_names(
     view: &View,
     query: &OverviewQuery,

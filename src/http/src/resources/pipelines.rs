@@ -104,8 +104,8 @@ pub struct CreatePipeline {
     /// Age up to which artifacts are kept, such as `30d`.
     #[schema(value_type = Option<String>)]
     retention_age: Option<Millis>,
-    /// How long builds with their logs, rollouts and releases stay in state after their end. Then
-    /// logs are deleted, and the others are read from the archive. Default: `30d`.
+    /// Time after their end at which builds, rollouts and releases are archived, and build logs are
+    /// deleted. Archived records can still be read. Default: `30d`.
     #[schema(value_type = Option<String>)]
     retention_history: Option<Millis>,
 }

@@ -23,11 +23,11 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// Sizes of the reads of one pipeline's rollouts. Most questions are about the last days, and the
-/// first read answers them.
+/// Sizes of the successive reads of one pipeline's rollouts. Most queries are about the last few
+/// days, which the small first read covers.
 const READS: [usize; 11] = [20, 500, 500, 500, 500, 500, 500, 500, 500, 500, 500];
 
-/// The time and the pipelines that are asked about.
+/// The time and the pipelines to query.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -44,9 +44,9 @@ pub struct PlacementQuery {
     limit: Option<usize>,
 }
 
-/// Lists what ran where at a time, by pipeline and environment. Reads up to 5,000 rollouts of each
-/// pipeline, also from the archive. Pipelines that were removed since are missing, and an
-/// environment is missing if no rollout had begun there.
+/// Lists which releases ran at a given time, by pipeline and environment. Reads up to 5,000
+/// rollouts of each pipeline, including archived ones. Omits pipelines that have since been
+/// removed, and environments in which no rollout had begun by then.
 #[utoipa::path(
     get, path = "/v1/placements", operation_id = "listPlacements", tag = "rollouts",
     params(PlacementQuery), responses((status = OK, body = Page<PlacementView>)),

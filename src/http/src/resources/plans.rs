@@ -17,7 +17,8 @@ use swell_model::{
     tables::{ReadTables as _, key},
 };
 
-/// Time for reading the commit's subject: the plan of a rollback does not wait for a repository.
+/// Timeout for reading the commit's subject. It is short, so that a slow repository cannot delay
+/// the plan of a rollback.
 const SUBJECT_WITHIN: Duration = Duration::from_secs(2);
 
 /// A plan to compute.
@@ -30,8 +31,8 @@ pub struct CreatePlan {
     /// Environment to plan for. May be omitted with `rollback` if the pipeline runs in only one.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Release to plan for. Default: the newest of the default branch, or with `rollback` the last
-    /// good one.
+    /// Release to plan for. Default: the newest release of the default branch, or the last good
+    /// release if `rollback` is set.
     #[schema(value_type = Option<String>)]
     release: Option<ReleaseId>,
     /// Plans a rollback.
@@ -39,9 +40,9 @@ pub struct CreatePlan {
     rollback: bool,
 }
 
-/// Computes the waves, gates, least duration and blocking reason of a rollout without starting it.
-/// Its `digest` is for `if_plan`: it is valid until the plan changes, for example because a target
-/// joins or disconnects.
+/// Computes the waves, gates and minimum duration of a rollout, and anything that blocks it,
+/// without starting it. Pass the `digest` as `if_plan` to start exactly this plan. The digest is
+/// valid until the plan changes, for example because a target joins or disconnects.
 #[utoipa::path(
     post, path = "/v1/plans", operation_id = "createPlan", tag = "rollouts",
     request_body = CreatePlan, responses((status = OK, body = PlanView)),
@@ -51,7 +52,8 @@ pub async fn create(
     Body(wanted): Body<CreatePlan>,
 ) -> Result<Json<PlanView>, Problem> {
     let CreatePlan { pipeline, environment, release, rollback } = wanted;
-    // A rollback judges no traffic, so its plan does not wait for other servers.
+    // A rollback does not analyze traffic, so its plan need not wait for other servers'
+    // measurements.
     let recent = if rollback {
         RecentTotals::default()
     } else {
@@ -84,7 +86,7 @@ pub async fn create(
         ))
     });
     let (mut plan, pipeline, commit) = read.await?;
-    // A rollback does not wait for a repository elsewhere.
+    // A rollback must not wait for a remote repository.
     if let Some(pipeline) = pipeline.filter(|pipeline| matches!(pipeline.source, Source::Hosted(_)))
     {
         plan.subject = commits::described(&app, &pipeline, &[commit], SUBJECT_WITHIN)

@@ -1,5 +1,5 @@
 //! `/v1/rollouts/{id}/preview`: the header with which testers reach a release on trial. No other
-//! answer has its token.
+//! response contains the header's token.
 
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CACHE_CONTROL};

@@ -1,5 +1,5 @@
-//! The protection of environments: their demands, freeze windows and holds, and what lets a rollout
-//! in.
+//! The protection of environments: requirements for releases, freeze windows, holds, approvals and
+//! overrides.
 
 use axum::extract::State;
 use serde::Deserialize;
@@ -20,7 +20,7 @@ use swell_model::{
 };
 use swell_system::cron::window_at;
 
-/// Replaces what an environment demands of releases. An empty object ends its protection.
+/// Replaces an environment's requirements for releases. An empty object removes its protection.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/protection", operation_id = "protectEnvironment", tag = "environments",
     params(("name" = String, Path)),
@@ -56,22 +56,23 @@ pub async fn protect(
     changed(&app, &name, &outcome)
 }
 
-/// A time in which no deploy begins.
+/// A freeze window: a period in which no deploy starts.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddWindow {
-    /// Its name, such as `weekend`. It replaces a window of the same name.
+    /// Name of the window, such as `weekend`. An existing window with this name is replaced.
     name: String,
-    /// A local date and time such as `2027-12-24T12:00`, or a cron expression such as
-    /// `0 18 * * FRI`.
+    /// Start of the window: a local date and time such as `2027-12-24T12:00`, or a cron expression
+    /// such as `0 18 * * FRI`.
     from: String,
-    /// Its end, of the same kind as `from`.
+    /// End of the window, in the same format as `from`.
     until: String,
-    /// Name in the IANA database, such as `Europe/Berlin`. Default: `UTC`.
+    /// IANA name of the time zone, such as `Europe/Berlin`. Default: `UTC`.
     time_zone: Option<String>,
 }
 
-/// Adds a freeze window. A deploy that is due in it waits for its end; rollbacks do not.
+/// Adds a freeze window. A deploy that becomes due during the window waits until it ends. Rollbacks
+/// do not wait.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/freeze-windows", operation_id = "addFreezeWindow", tag = "environments",
     params(("name" = String, Path)),
@@ -123,7 +124,7 @@ pub async fn remove_window(
     changed(&app, &environment, &outcome)
 }
 
-/// Stops automatic deploys of a pipeline to an environment. A person's rollback does the same.
+/// Stops automatic deploys of a pipeline to an environment. A manual rollback sets the same hold.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/deployments/{pipeline}/hold", operation_id = "holdDeploys", tag = "environments",
     params(("name" = String, Path), ("pipeline" = String, Path)),
@@ -147,7 +148,8 @@ pub async fn hold(
     changed(&app, &name, &outcome)
 }
 
-/// Resumes automatic deploys, with the next release. Those that were skipped stay so.
+/// Resumes automatic deploys, starting with the next release. Releases that were skipped during the
+/// hold are not deployed.
 #[utoipa::path(
     delete, path = "/v1/environments/{name}/deployments/{pipeline}/hold", operation_id = "liftHold", tag = "environments",
     params(("name" = String, Path), ("pipeline" = String, Path)),
@@ -165,8 +167,8 @@ pub async fn lift_hold(
     changed(&app, &name, &outcome)
 }
 
-/// Approves a rollout that waits for approval. Nobody approves a release that they pushed or asked
-/// for.
+/// Approves a rollout that waits for approval. You cannot approve a release that you pushed or
+/// requested yourself.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/approve", operation_id = "approveRollout", tag = "rollouts",
     params(("id" = String, Path)),
@@ -183,7 +185,8 @@ pub async fn approve(
     act(&app, caller, guards, id, ProtectionAction::Approve { rollout: id, why }).await
 }
 
-/// Lets a waiting rollout begin during a freeze. It needs a reason, and skips no approval.
+/// Lets a waiting rollout begin during a freeze. Requires a reason. Required approvals are still
+/// needed.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/override-freeze", operation_id = "overrideFreeze", tag = "rollouts",
     params(("id" = String, Path)),

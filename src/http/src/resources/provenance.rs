@@ -45,7 +45,7 @@ pub async fn public_key(State(app): State<App>) -> Result<Json<SigningKeyView>, 
     Ok(Json(SigningKeyView { id: signer.id().to_string(), public_key: signer.public_pem() }))
 }
 
-/// Downloads the provenance of a release's artifact: a DSSE envelope with a statement of SLSA v1.
+/// Downloads the provenance of a release's artifact: a DSSE envelope with a SLSA v1 statement.
 #[utoipa::path(
     get, path = "/v1/releases/{id}/provenance", operation_id = "getProvenance", tag = "releases",
     params(("id" = String, Path)), responses((status = OK, body = Object)),
@@ -66,7 +66,7 @@ pub async fn get(State(app): State<App>, At(id): At<ReleaseId>) -> Result<Json<V
 }
 
 /// Signs and stores the provenance of the live attempt of `build`, which ran the pipeline file
-/// `file`. Never for a fork's commit.
+/// `file`. A fork's commit never gets provenance.
 pub(super) async fn store(
     app: &App,
     build: &Build,

@@ -35,7 +35,7 @@ pub struct CreateReconfiguration {
     /// Environment to change.
     #[schema(value_type = String)]
     environment: EnvironmentName,
-    /// Text of a pipeline file that replaces the present one. Its phases must be the same.
+    /// Text of a pipeline file that replaces the current one. Its build phases must be unchanged.
     file: Option<String>,
     /// Variables to set for all services in this environment; `null` removes one.
     #[serde(default)]
@@ -44,8 +44,8 @@ pub struct CreateReconfiguration {
     why: Option<String>,
 }
 
-/// Makes a release of the artifact that an environment runs, with other run-time settings, and
-/// starts its rollout.
+/// Makes a new release from the artifact that an environment runs and the changed run-time
+/// settings, and starts its rollout.
 #[utoipa::path(
     post, path = "/v1/reconfigurations", operation_id = "createReconfiguration", tag = "rollouts",
     request_body = CreateReconfiguration,

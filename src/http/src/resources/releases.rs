@@ -43,8 +43,8 @@ pub struct ReleaseFilter {
     limit: Option<usize>,
 }
 
-/// Lists releases, newest first within each pipeline, without pipeline files. Goes on into the
-/// archive.
+/// Lists releases, newest first within each pipeline, without their pipeline files. The list
+/// includes archived releases.
 #[utoipa::path(
     get, path = "/v1/releases", operation_id = "listReleases", tag = "releases",
     params(ReleaseFilter),
@@ -92,8 +92,9 @@ pub async fn list(
     .await
 }
 
-/// Whether state has every number of a page of one pipeline, so that the archive adds nothing. A
-/// release that is in use stays in state when younger ones leave; the newest always stays.
+/// Whether the page of one pipeline's releases from state has no gaps in its numbers, so that the
+/// archive has nothing to add. Gaps arise because a release that is in use stays in state while
+/// newer ones are archived. The newest release always stays in state.
 fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
     let (Order::Number { before, .. }, Some(first), Some(last)) =
         (order, live.items.first(), &live.more_below)
@@ -104,7 +105,7 @@ fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
     last.number + live.items.len() as u64 == end
 }
 
-/// Shows a release with its pipeline file, also one that is in the archive.
+/// Shows a release with its pipeline file, even if it is archived.
 #[utoipa::path(
     get, path = "/v1/releases/{id}", operation_id = "getRelease", tag = "releases",
     params(("id" = String, Path)),
@@ -118,7 +119,7 @@ pub async fn get(
     app.read(move |view| Ok(Answer::read(view, ReleaseView::full(release), None))).await
 }
 
-/// The release `id` from state, else from the archive, or the problem that it does not exist.
+/// Reads the release `id` from state or else from the archive. Fails if it is in neither.
 pub async fn live_or_archived(app: &App, id: ReleaseId) -> Result<Release, Problem> {
     let wanted = id.clone();
     if let Some(release) =
@@ -130,18 +131,19 @@ pub async fn live_or_archived(app: &App, id: ReleaseId) -> Result<Release, Probl
     archived.ok_or_else(|| Rejection::NotFound(Subject::Release(id)).into())
 }
 
-/// The release `id`, or the problem that it does not exist.
+/// Reads the release `id` from state. Fails if it is not there.
 pub fn of(view: &View, id: &ReleaseId) -> Result<Release, Problem> {
     existing(view, &release_key(id), || Subject::Release(id.clone()))
 }
 
-/// The release `wanted`, which must belong to the pipeline, else the newest of its default branch.
+/// Returns the release `wanted`, which must belong to the pipeline. Without `wanted`, returns the
+/// newest release of the default branch.
 pub fn chosen(
     view: &View,
     pipeline: &PipelineName,
     wanted: Option<ReleaseId>,
 ) -> Result<ReleaseId, Problem> {
-    // A mistyped pipeline is reported as such, not as one without releases.
+    // A mistyped pipeline must be reported as unknown, not as having no releases.
     let record: Pipeline =
         existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     match wanted {
@@ -176,7 +178,7 @@ fn no_default(pipeline: &PipelineName, newest: Option<Release>) -> Problem {
     Problem::new(StatusCode::CONFLICT, "no_release", detail, hint)
 }
 
-/// Parses the pipeline file of a release that is not built here.
+/// Parses the pipeline file of a release that is made without a build.
 pub fn parse_file(text: &str) -> Result<PipelineFile, Problem> {
     PipelineFile::parse(text).map_err(|found| {
         let detail =

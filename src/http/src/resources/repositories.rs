@@ -20,7 +20,7 @@ use swell_model::{
     tables::{Key, ReadTables, Scan, key},
 };
 
-/// How many refs a repository is shown with.
+/// Maximum number of refs that are shown with a repository.
 const REFS_SHOWN_MAX: usize = 1000;
 
 /// Lists hosted repositories by name, without refs.
@@ -78,7 +78,7 @@ async fn shown(app: &App, name: RepositoryName) -> Result<Answer<RepositoryView>
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BranchPattern {
-    /// Name of a branch, such as `main`, or the beginning of names and `*`, such as `release/*`.
+    /// Name of a branch, such as `main`, or a prefix followed by `*`, such as `release/*`.
     #[schema(min_length = 1, max_length = 239)]
     branch: String,
 }
@@ -102,7 +102,7 @@ pub async fn protect(
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
-/// Allows force pushes to branches and their deletion again.
+/// Removes the protection of branches, which allows force pushes and deletion again.
 #[utoipa::path(
     post, path = "/v1/repositories/{name}/unprotect", operation_id = "unprotectBranch", tag = "repositories",
     params(("name" = String, Path)),

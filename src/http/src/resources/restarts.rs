@@ -1,4 +1,4 @@
-//! `/v1/restarts`: new instances of the release that runs.
+//! `/v1/restarts`: replaces the instances of the running release with new ones.
 
 use axum::extract::State;
 use serde::Deserialize;
@@ -28,15 +28,15 @@ pub struct CreateRestart {
     /// Environment to restart it in. Default: the only one that the pipeline runs in.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// The only target to restart it on. Default: all that are not cordoned.
+    /// Restarts only on this target. Default: all targets that are not cordoned.
     #[schema(value_type = Option<String>)]
     target: Option<TargetName>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Begins to replace the instances of a pipeline by new ones, in batches of `max_unavailable`.
-/// `restart` of the deployment shows the progress.
+/// Starts replacing a pipeline's instances with new ones, in batches of `max_unavailable`. The
+/// deployment's `restart` field shows the progress.
 #[utoipa::path(
     post, path = "/v1/restarts", operation_id = "createRestart", tag = "environments",
     request_body = CreateRestart,

@@ -1,5 +1,5 @@
-//! `/v1/rollbacks`: returns to an earlier release. The name of the pipeline is enough where it
-//! identifies the environment.
+//! `/v1/rollbacks`: returns to an earlier release. The environment may be omitted if the pipeline
+//! runs in only one.
 
 use axum::extract::State;
 use hyper::StatusCode;
@@ -35,16 +35,16 @@ pub struct CreateRollback {
     /// Environment to roll back. Default: the only one that the pipeline runs in.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Release to return to. Default: that of the rollback in progress, else the last good one
-    /// before the current.
+    /// Release to return to. Default: the release of the rollback in progress, or else the last
+    /// good release before the current one.
     #[schema(value_type = Option<String>)]
     to: Option<ReleaseId>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Starts a rollback to an earlier release, or returns the one in progress. It skips bakes, ignores
-/// freezes and replaces a deploy.
+/// Starts a rollback to an earlier release, or returns the rollback that is already in progress. A
+/// rollback skips bakes, ignores freezes, and replaces a running deploy.
 #[utoipa::path(
     post, path = "/v1/rollbacks", operation_id = "createRollback", tag = "rollouts",
     request_body = CreateRollback,
@@ -98,7 +98,8 @@ pub fn goal(
     Ok((deployment.environment, release))
 }
 
-/// The deployment of `pipeline` in `environment`, or without one its only deployment.
+/// Returns the deployment of `pipeline` in `environment`. Without an environment, returns the
+/// pipeline's only deployment.
 pub fn chosen_deployment(
     view: &View,
     pipeline: &PipelineName,
@@ -125,11 +126,11 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
     {
         deployments.extend(view.get::<Deployment>(&deployment_key(&there.environment, pipeline))?);
     }
-    // One that was undeployed may stay for its quarantines.
+    // The record of an undeployed pipeline may remain in order to keep its quarantines.
     deployments.retain(|deployment| {
         !deployment.history.is_empty() || deployment.open_rollouts().next().is_some()
     });
-    // Nothing runs where the first deploy has failed.
+    // Nothing runs in an environment whose first deploy failed.
     let runs = |deployment: &Deployment| {
         deployment.stable.is_some() || deployment.open_rollouts().next().is_some()
     };

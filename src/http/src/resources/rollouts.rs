@@ -50,7 +50,8 @@ pub struct RolloutFilter {
     /// Returns only rollouts in this environment.
     #[param(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Returns only rollouts in this state, such as `deployed`; or `open` or `ended` ones.
+    /// Returns only rollouts in this state, such as `deployed`. `open` and `ended` select groups of
+    /// states.
     state: Option<String>,
     /// `next` of the previous page.
     cursor: Option<String>,
@@ -59,8 +60,8 @@ pub struct RolloutFilter {
     limit: Option<usize>,
 }
 
-/// Lists rollouts, newest first, without waves and failures. Goes on into the archive, as the list
-/// of builds does.
+/// Lists rollouts, newest first, without their waves and failures. The list includes archived
+/// rollouts. If few rollouts match a filter, a page may be short and still have a cursor.
 #[utoipa::path(
     get, path = "/v1/rollouts", operation_id = "listRollouts", tag = "rollouts",
     params(RolloutFilter),
@@ -112,8 +113,8 @@ pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutVi
     Ok(item)
 }
 
-/// Up to `limit` rollouts below `before` that match the filters, newest first and without their
-/// targets, from state and the archive.
+/// Returns up to `limit` rollouts older than `before` that match the filters, from state and the
+/// archive. They come newest first and without their targets.
 pub async fn newest(
     app: &App,
     pipeline: Option<PipelineName>,
@@ -174,8 +175,8 @@ pub async fn newest(
     .await
 }
 
-/// A page of open rollouts, newest first. They are few and kept by pipeline, so that all of them,
-/// or all of `pipeline`, are looked through.
+/// Returns a page of open rollouts, newest first. Their index is ordered by pipeline, so this scans
+/// all open rollouts, or all those of `pipeline`. There are few of them.
 fn open_rollouts(
     view: &View,
     pipeline: Option<&PipelineName>,
@@ -198,8 +199,8 @@ fn open_rollouts(
     Ok((heads, None))
 }
 
-/// Shows a rollout with its waves, gate, reason for waiting, traffic, verdicts and failures, also
-/// one that is in the archive.
+/// Shows a rollout with its waves, gate, reason for waiting, traffic, verdicts and failures, even
+/// if it is archived.
 #[utoipa::path(
     get, path = "/v1/rollouts/{id}", operation_id = "getRollout", tag = "rollouts",
     params(("id" = String, Path)),
@@ -212,7 +213,7 @@ pub async fn get(
     shown(&app, id).await
 }
 
-/// The rollout `id` from state, else from the archive, or the problem that it does not exist.
+/// Reads the rollout `id` from state or else from the archive. Fails if it is in neither.
 pub async fn live_or_archived(app: &App, id: RolloutId) -> Result<Rollout, Problem> {
     if let Some(rollout) = app.read(move |view| Ok(Rollout::load(view, id)?)).await? {
         return Ok(rollout);
@@ -221,7 +222,8 @@ pub async fn live_or_archived(app: &App, id: RolloutId) -> Result<Rollout, Probl
     archived.ok_or_else(|| Rejection::NotFound(Subject::Rollout(id)).into())
 }
 
-/// Refuses at once what the leader could not plan, and a plan other than the one that was approved.
+/// Fails early if the leader would be unable to plan the rollout, or if the plan differs from
+/// `if_plan`.
 pub fn plannable(
     view: &View,
     environment: EnvironmentName,
@@ -241,8 +243,8 @@ pub fn plannable(
     Ok((environment, release))
 }
 
-/// Refuses a rollout that would wait for the end of a freeze, and then start when nobody expects
-/// it.
+/// Refuses a rollout in a frozen environment. Otherwise it would wait for the freeze to end, and
+/// then start when nobody expects it.
 pub fn check_unfrozen(view: &View, name: &EnvironmentName, way_out: &str) -> Result<(), Problem> {
     let environment: Environment =
         existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
@@ -257,8 +259,8 @@ pub fn deployment_of(app: &App, rollout: &RolloutHead) -> Result<Option<Deployme
     app.read_here(|view| Ok(view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?))
 }
 
-/// What the gateways have measured in the present bake of `rollout`, for its most telling service.
-/// None between two bakes.
+/// Returns the gateways' measurements in the current bake of `rollout`, for the service with the
+/// strongest evidence. `None` between two bakes.
 pub async fn measured(
     app: &App,
     rollout: &RolloutHead,
@@ -277,7 +279,7 @@ pub async fn measured(
     Ok(checks::assess(rollout, split, &traffic).into_iter().next())
 }
 
-/// The view of a rollout with all there is to it.
+/// The view of a rollout with all its details.
 pub fn full(
     view: &View,
     waits: &Waits,
@@ -315,7 +317,7 @@ pub struct CreateRollout {
     /// Release to deploy. Default: the newest of the default branch.
     #[schema(value_type = Option<String>)]
     release: Option<ReleaseId>,
-    /// `digest` of a plan: fails if the plan has changed since.
+    /// `digest` of a plan. The request fails if the plan has changed since.
     #[schema(value_type = Option<String>)]
     if_plan: Option<Digest>,
     /// Waits until the environment is unfrozen, instead of failing.
@@ -471,15 +473,15 @@ pub async fn abort(
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Promote {
-    /// Goes on although targets are not healthy. Takes effect only with `why`.
+    /// Continues even if targets are unhealthy. Takes effect only together with `why`.
     #[serde(default)]
     force: bool,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Skips the waiting time of the current gate. Fails while targets are not healthy, unless it is
-/// forced.
+/// Skips the waiting time of the current gate. Fails while targets are unhealthy, unless `force` is
+/// set.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/promote", operation_id = "promoteRollout", tag = "rollouts",
     params(("id" = String, Path)),

@@ -89,13 +89,13 @@ async fn shown(app: &App, name: RunnerName) -> Result<Answer<RunnerView>, Proble
     .await
 }
 
-/// New settings of a runner; those that are left out stay.
+/// New settings of a runner. Omitted fields stay unchanged.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditRunner {
-    /// All of its labels but `os` and `arch`.
+    /// Replaces all of the runner's labels except `os` and `arch`.
     labels: Option<BTreeMap<String, String>>,
-    /// Whether it is assigned no further builds. Those that it has go on.
+    /// Whether the runner gets no further builds. Its current builds continue.
     drained: Option<bool>,
 }
 
@@ -121,8 +121,8 @@ pub async fn edit(
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
-/// Removes a runner that was stopped. It returns without its labels if it connects again, unless
-/// its token is revoked.
+/// Removes a stopped runner. Unless its token is revoked, the runner can connect again, and then
+/// returns without its labels.
 #[utoipa::path(
     delete, path = "/v1/runners/{name}", operation_id = "removeRunner", tag = "fleet",
     params(("name" = String, Path)), responses((status = NO_CONTENT, description = "The runner is removed.")),

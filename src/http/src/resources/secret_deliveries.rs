@@ -1,5 +1,5 @@
-//! Values for machines, by name in MessagePack: a runner gets those of its live attempt, an agent
-//! those of a release that its environment runs.
+//! Delivers the values of secrets to machines, as a MessagePack map by name. A runner gets the
+//! secrets of its live attempt. An agent gets those of a release that runs in its environment.
 
 use axum::{body::Bytes, extract::State};
 use futures::future::try_join_all;
@@ -22,10 +22,10 @@ use swell_model::{
     },
 };
 
-/// More names than the phases of a pipeline file can have.
+/// Maximum number of names in a request. It is more than the phases of a pipeline file can use.
 const NAMES_MAX: usize = 256;
 
-/// Answers a list of names with their values. Each is an event.
+/// Returns the values for a list of names. Each read is recorded as an event.
 pub async fn to_runner(
     State(app): State<App>,
     Caller(by): Caller,
@@ -55,16 +55,16 @@ pub async fn to_runner(
     encode(&granted, try_join_all(reads).await?)
 }
 
-/// Answers with the values of a release. Writes nothing: the event of the rollout stands for all of
-/// its targets.
+/// Returns the secrets of a release. No event is recorded here, because the rollout's event covers
+/// all of its targets.
 pub async fn to_agent(
     State(app): State<App>,
     Caller(by): Caller,
     At((environment, release)): At<(EnvironmentName, ReleaseId)>,
 ) -> Result<Vec<u8>, Problem> {
     let grant = token_of(&app, &by)?.grant;
-    // The latest state, since the agent keeps what it gets, and a version may just have been
-    // revoked.
+    // Read the latest state, because the agent keeps what it receives, and a version may have just
+    // been revoked.
     let granted = app
         .read_latest(move |view| {
             let Some(granted) = access::for_target(view, &grant, &environment, &release)? else {

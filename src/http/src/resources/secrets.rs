@@ -71,32 +71,33 @@ async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Proble
     .await
 }
 
-/// A new version, a new scope, or both. At most one of `value`, `value_base64` and `vault` is
-/// given.
+/// A new version of a secret, a new scope, or both. Give at most one of `value`, `value_base64` and
+/// `vault`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSecret {
     /// Name of the secret.
     #[schema(value_type = String)]
     name: SecretName,
-    /// Environment whose services get this value in the place of the general one.
+    /// Environment whose services get this value instead of the general one.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Text of at most 64 KiB.
+    /// Value as text, at most 64 KiB.
     value: Option<String>,
-    /// Any bytes, at most 64 KiB, in base64.
+    /// Binary value in base64, at most 64 KiB when decoded.
     value_base64: Option<String>,
-    /// Place in Vault, such as `secret/data/shop#password`. Its present version is referred to.
+    /// Location in Vault, such as `secret/data/shop#password`. The secret refers to the version
+    /// that is current there now.
     vault: Option<String>,
-    /// Replaces the whole scope. Default: it stays.
-    // A map first, since serde would take a list for a struct.
+    /// Replaces the whole scope. By default the scope stays unchanged.
+    // Parsed as a map first, because serde would also accept a list for a struct.
     #[schema(value_type = Option<SecretScope>)]
     scope: Option<Map<String, Value>>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Creates a secret or changes it. Releases that run keep their versions.
+/// Creates or changes a secret. Running releases keep the versions that they have.
 #[utoipa::path(
     post, path = "/v1/secrets", operation_id = "setSecret", tag = "secrets",
     request_body = SetSecret, responses((status = CREATED, body = SecretView)),
@@ -173,7 +174,7 @@ async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevealSecret {
-    /// Environment whose current version is meant.
+    /// Environment whose current version is revealed.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
     /// Number of the version. Default: the current one.
@@ -209,7 +210,8 @@ pub async fn reveal(
         })
         .await?;
     let (value, version) = (app.secrets.value(&granted).await?, granted.version.number);
-    // With its key, a repeated request would read without an event.
+    // Drop the idempotency key. With it, a repeated request would reveal the value without an
+    // event.
     let guards = Guards { idempotency_key: None, fingerprint: None, ..guards };
     app.propose(
         caller,
@@ -230,8 +232,8 @@ pub struct RevokeSecretVersion {
     why: Option<String>,
 }
 
-/// Destroys a former version. Releases that pin it get the current one in later rollouts, rollbacks
-/// and restarts.
+/// Destroys an earlier version of a secret. Releases that pin it get the current version in later
+/// rollouts, rollbacks and restarts.
 #[utoipa::path(
     post, path = "/v1/secrets/{name}/revoke", operation_id = "revokeSecretVersion", tag = "secrets",
     params(("name" = String, Path)), request_body = RevokeSecretVersion, responses((status = OK, body = SecretView)),
@@ -257,7 +259,7 @@ pub struct RemoveSecret {
     /// Removes only the value of this environment.
     #[param(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Removes it although releases run with it.
+    /// Removes the secret even if running releases use it.
     force: Option<bool>,
 }
 

@@ -1,5 +1,5 @@
-//! `/v1/pipelines/{name}/logs`: the output of running services as NDJSON.
-//! `/v1/agents/logs/{ticket}`: the pages that agents send for it.
+//! `/v1/pipelines/{name}/logs`: the output of running services as NDJSON. Agents send the pages of
+//! that output to `/v1/agents/logs/{ticket}`.
 
 use std::{collections::BTreeSet, io};
 
@@ -39,7 +39,7 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// The most targets of one log.
+/// Maximum number of targets whose output one request merges.
 const TARGETS_MAX: usize = 50;
 
 const TAIL_DEFAULT: u32 = 100;
@@ -61,17 +61,17 @@ pub struct ServiceLogQuery {
     /// Returns only the output on this target. Default: up to 50 targets, the unhealthy ones first.
     #[param(value_type = Option<String>)]
     target: Option<TargetName>,
-    /// Number of earlier lines of each target. Default: 100, or 10,000 with `since_ms`.
+    /// Number of past lines to return for each target. Default: 100, or 10,000 with `since_ms`.
     #[param(maximum = 10000)]
     tail: Option<u32>,
     /// Leaves out lines that are older than this, in milliseconds.
     since_ms: Option<u64>,
-    /// Waits for more output without end. Empty lines are sent while there is none.
+    /// Keeps the stream open for new output. Empty lines are sent while there is no output.
     #[serde(default)]
     follow: bool,
 }
 
-/// Streams the output of a pipeline's services, a JSON object per line, merged by time.
+/// Streams the output of a pipeline's services, merged by time, with one JSON object per line.
 #[utoipa::path(
     get, path = "/v1/pipelines/{name}/logs", operation_id = "getServiceLogs", tag = "pipelines",
     params(("name" = String, Path), ServiceLogQuery),
@@ -120,7 +120,7 @@ fn lines_of(entries: &[ServiceLogEntry]) -> io::Result<Bytes> {
     Ok((lines?.join("\n") + "\n").into())
 }
 
-/// The targets to read, as numbers with names, and how many there are in all.
+/// Returns the number and name of each target to read, and the total number of targets.
 fn targets(
     view: &View,
     pipeline: &PipelineName,
@@ -189,7 +189,7 @@ fn no_log(detail: String, hint: String) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "no_log", detail, hint)
 }
 
-/// Takes the page that an agent was asked for.
+/// Receives the page that an agent was asked to send.
 pub async fn answer(
     State(app): State<App>,
     At(ticket): At<u128>,

@@ -1,5 +1,5 @@
-//! `/v1/{agents,gateways,runners}/session`: WebSockets with one MessagePack message a frame, handed
-//! over as a [`Link`]. Knows nothing of what the messages mean but the first, which is held to the
+//! `/v1/{agents,gateways,runners}/session`: WebSockets with one MessagePack message per frame,
+//! passed on as a [`Link`]. Only the first message is interpreted here, to check it against the
 //! token.
 
 use std::{sync::Arc, time::Duration};
@@ -27,7 +27,7 @@ use swell_model::{
     wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX},
 };
 
-/// How long a goodbye may take.
+/// Timeout for closing a session.
 const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// An agent's session.
@@ -43,7 +43,8 @@ pub async fn agent(
         let mut link = link(socket, servers_for(&app, &peer), FRAME_BYTES_MAX);
         async move {
             let _slot = slot;
-            // On the heap only while it lasts: a session at rest is small.
+            // Boxed so that this future is freed after admission, which keeps an idle session
+            // small.
             if Box::pin(admission.agent(&app, &mut link)).await {
                 app.sessions.agent(&mut link).await;
             }
@@ -94,14 +95,15 @@ pub async fn gateway(
     }))
 }
 
-/// A machine that joined may move to any server; a token works only where the machine is.
+/// Returns the list of servers for a machine that joined with a certificate, because it may move to
+/// any server. A machine that uses a token gets no list, and stays with its server.
 fn servers_for(app: &App, peer: &Peer) -> Option<Arc<ServerList>> {
     peer.key.is_some().then(|| Arc::clone(&app.server_list))
 }
 
-/// A link over `socket` that sends frames of at most `sent_bytes_max`. It ends at the first frame
-/// that cannot be read. A text frame with `servers` goes before the first message, and before the
-/// next one when they have changed.
+/// Creates a link over `socket` that sends frames of at most `sent_bytes_max` bytes. The link ends
+/// at the first frame that cannot be read. A text frame with `servers` precedes the first message,
+/// and the next message after each change of that list.
 fn link<In, Out>(
     socket: SessionSocket,
     servers: Option<Arc<ServerList>>,

@@ -39,15 +39,16 @@ use swell_model::{
 };
 use swell_security::tokens;
 
-/// Time for opening a link. Far shorter than state remembers that it was used.
+/// Lifetime of a sign-in link. It is far shorter than the time for which state remembers that a
+/// link was used.
 const LINK_LIFETIME: Millis = Millis::from_secs(600);
 
-/// Lifetime of a session that can change something. That of a viewer lasts as long as its token,
-/// for screens on walls.
+/// Lifetime of a session that may make changes. A viewer's session lasts as long as its token,
+/// which suits wall displays.
 const SESSION_LIFETIME: Millis = Millis::from_secs(7 * 86_400);
 
-/// Creates the code of a link with which one browser signs in as the caller, within ten minutes.
-/// Takes a token, not a session.
+/// Creates the code for a sign-in link. One browser can use it within ten minutes to sign in as the
+/// caller. Requires a token, not a browser session.
 #[utoipa::path(
     post, path = "/v1/sign-in-links", operation_id = "createSignInLink", tag = "tokens",
     responses((status = OK, body = SignInLinkView)),
@@ -78,7 +79,7 @@ pub async fn create_link(
     }))
 }
 
-/// Proof of a person: one of the two fields.
+/// The credential for signing in. Give one of the two fields.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignIn {
@@ -88,9 +89,9 @@ pub struct SignIn {
     code: Option<String>,
 }
 
-/// Signs a browser in. The answer has one half of the session, and its cookie the other. A viewer's
-/// session lasts as long as its token, and others at most seven days. Only a link needs a majority
-/// of the servers.
+/// Signs a browser in. The response body has one half of the session, and the cookie has the other.
+/// A viewer's session lasts as long as its token. Other sessions last at most seven days. Signing
+/// in with a link needs a majority of the servers; signing in with a token does not.
 #[utoipa::path(
     post, path = "/v1/browser-sessions", operation_id = "createBrowserSession", tag = "tokens",
     request_body = SignIn, responses((status = OK, body = BrowserSessionView)),
@@ -147,7 +148,8 @@ pub async fn create_session(
         .into_response())
 }
 
-/// Records the use of a link. Its idempotency key lets that happen once in the whole cluster.
+/// Records the use of a link. The idempotency key ensures that a link is used only once in the
+/// whole cluster.
 async fn use_link(
     app: &App,
     link: Digest,
@@ -183,8 +185,8 @@ fn random_key() -> Result<(String, Digest), Problem> {
     Ok((key, hash))
 }
 
-/// Signs a browser out by deleting its cookie. To end a session whose two halves were copied,
-/// revoke its token.
+/// Signs a browser out by deleting its cookie. If someone has copied both halves of the session,
+/// revoke its token instead.
 #[utoipa::path(
     delete, path = "/v1/browser-sessions", operation_id = "deleteBrowserSession", tag = "tokens",
     responses((status = NO_CONTENT)),

@@ -38,7 +38,7 @@ pub struct TargetFilter {
     /// Returns only targets of this environment.
     #[param(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Returns only the target with this number, as the map of the fleet has it.
+    /// Returns only the target with this index in the fleet map.
     index: Option<u32>,
     /// Returns only targets whose names begin with this text.
     prefix: Option<String>,
@@ -55,7 +55,7 @@ pub struct TargetFilter {
     limit: Option<usize>,
 }
 
-/// Lists targets by name, without observations.
+/// Lists targets by name, without their agents' reports.
 #[utoipa::path(
     get, path = "/v1/targets", operation_id = "listTargets", tag = "fleet",
     params(TargetFilter), responses((status = OK, body = Page<TargetView>)),
@@ -119,8 +119,8 @@ pub async fn list(
     .await
 }
 
-/// A text that sorts just before all names that begin with `prefix`. No name has a character after
-/// `~`.
+/// Returns a string that sorts just before all names that begin with `prefix`. This relies on names
+/// having no character that sorts after `~`.
 fn before_names_with(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
     let last = text.pop()?;
@@ -206,7 +206,7 @@ pub async fn cordon(
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
-/// Includes a cordoned target in rollouts and traffic again, and a drained one in its environments.
+/// Returns a cordoned target to rollouts and traffic, and a drained target to its environments.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/uncordon", operation_id = "uncordonTarget", tag = "fleet",
     params(("name" = String, Path)),

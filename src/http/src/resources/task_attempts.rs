@@ -1,6 +1,6 @@
-//! `/v1/agents/tasks/{id}/{attempt}/{step}`: what an agent asks and reports about its attempt of a
-//! task, in MessagePack. Every step reads the latest state, and answers 409 once the attempt is not
-//! this agent's to work on.
+//! `/v1/agents/tasks/{id}/{attempt}/{step}`: an agent's requests and reports about its attempt of a
+//! task, in MessagePack. Every step reads the latest state, and returns 409 once the attempt is no
+//! longer assigned to this agent.
 
 use axum::{body::Bytes, extract::State};
 use futures::future::try_join_all;
@@ -28,7 +28,7 @@ use swell_model::{
     token::target_of,
 };
 
-/// The largest report: MessagePack takes up to two bytes for each of the output.
+/// Maximum size of a report. MessagePack needs up to two bytes for each byte of output.
 pub const REPORT_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX + (64 << 10);
 
 /// The last segment of the path.
@@ -41,7 +41,7 @@ pub enum Step {
     End,
 }
 
-/// Takes one step of an attempt.
+/// Handles one step of an attempt.
 pub async fn step(
     State(app): State<App>,
     Caller(by): Caller,
@@ -78,7 +78,8 @@ pub async fn step(
             let TaskReport { exit, mut output } = decode(&body)?;
             output.append(&[]);
             let (last_output, skipped) = (output.last_lines(), output.offset);
-            // A full content store must not hide how a migration ended.
+            // The result is recorded even if the output cannot be stored: a full content store must
+            // not hide how a migration ended.
             let stored = if output.bytes.is_empty() {
                 None
             } else {

@@ -42,8 +42,8 @@ pub struct TaskFilter {
     limit: Option<usize>,
 }
 
-/// Lists the newest runs of a pipeline's tasks, and its schedules. State keeps 20 runs of each task
-/// in each environment.
+/// Lists the newest runs of a pipeline's tasks, and its schedules. The cluster keeps 20 runs of
+/// each task in each environment.
 #[utoipa::path(
     get, path = "/v1/pipelines/{name}/tasks", operation_id = "listTasks", tag = "tasks",
     params(("name" = String, Path), TaskFilter),
@@ -111,7 +111,7 @@ pub struct TerminalSize {
 pub struct CreateTask {
     #[schema(value_type = String)]
     pipeline: PipelineName,
-    /// Default: the only one that the pipeline runs in.
+    /// Environment to run in. Default: the only one that the pipeline runs in.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
     /// The program and its arguments. Give either this or `task`.
@@ -119,24 +119,26 @@ pub struct CreateTask {
     command: Vec<String>,
     /// Name of a task of the pipeline file.
     task: Option<String>,
-    /// The service whose settings it gets. Default: the first that speaks HTTP, else the first.
+    /// Service whose settings the command gets. Default: the first HTTP service, or else the first
+    /// service.
     #[schema(value_type = Option<String>)]
     service: Option<ServiceName>,
-    /// Default: any connected target of that service.
+    /// Target to run on. Default: any connected target of that service.
     #[schema(value_type = Option<String>)]
     target: Option<TargetName>,
-    /// Time after which it is stopped, such as `10m`. Default: that of the task, or one hour.
+    /// Time after which the command is stopped, such as `10m`. Default: the task's timeout, or one
+    /// hour.
     #[schema(value_type = Option<String>)]
     timeout: Option<Millis>,
-    /// Whether it reads what is posted to `/v1/tasks/{id}/input`.
+    /// Whether the command reads input that is posted to `/v1/tasks/{id}/input`.
     #[serde(default)]
     input: bool,
-    /// Gives it a terminal of this size, which implies `input`.
+    /// Gives the command a terminal of this size. Implies `input`.
     terminal: Option<TerminalSize>,
 }
 
-/// Runs a command or a task on one target. In a protected environment only operators and admins
-/// may.
+/// Runs a command or a task on one target. In a protected environment, only operators and admins
+/// may do this.
 #[utoipa::path(
     post, path = "/v1/tasks", operation_id = "createTask", tag = "tasks",
     request_body = CreateTask,
@@ -202,16 +204,16 @@ pub async fn cancel(
     Ok(shown(&app, id)?.after(&outcome))
 }
 
-/// A decision about a run whose end is unknown.
+/// A decision about a run whose outcome is unknown.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResolveTask {
     decision: Decision,
-    /// The findings that the decision rests on. Not blank.
+    /// Findings that the decision is based on. Must not be blank.
     why: String,
 }
 
-/// Says how a run ended whose end is unknown, or lets it run again.
+/// Resolves a run whose outcome is unknown: records how it ended, or lets it run again.
 #[utoipa::path(
     post, path = "/v1/tasks/{id}/resolve", operation_id = "resolveTask", tag = "tasks",
     params(("id" = String, Path)),
@@ -229,18 +231,18 @@ pub async fn resolve(
     Ok(shown(&app, id)?.after(&outcome))
 }
 
-/// The place in a run's output from which to read.
+/// The position in a run's output from which to read.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct OutputQuery {
-    /// `next` of the previous answer. Default: 0.
+    /// `next` of the previous response. Default: 0.
     #[serde(default)]
     offset: u64,
 }
 
-/// Reads a run's masked output, of which the last 512 KiB are kept. While the command runs, the
-/// answer waits up to two seconds for more.
+/// Reads a run's output, with secrets masked. The last 512 KiB are kept. While the command runs,
+/// the request waits up to two seconds for more output.
 #[utoipa::path(
     get, path = "/v1/tasks/{id}/output", operation_id = "getTaskOutput", tag = "tasks",
     params(("id" = String, Path), OutputQuery),
@@ -285,7 +287,8 @@ pub async fn output(
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TaskInput {
-    /// Number of bytes that were sent before these. A repeated request passes nothing twice.
+    /// Number of bytes that were sent before these. This ensures that a repeated request does not
+    /// deliver input twice.
     offset: u64,
     /// Up to 16 KiB, in base64.
     data: String,
@@ -294,14 +297,14 @@ pub struct TaskInput {
     last: bool,
 }
 
-/// How much input a command has taken.
+/// The amount of input that a command has accepted.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TaskInputView {
-    /// Number of all bytes taken so far. Send the rest again.
+    /// Total number of bytes accepted so far. Send any bytes beyond this offset again.
     next: u64,
 }
 
-/// Passes input to a command that the caller runs.
+/// Passes input to a command that the caller started.
 #[utoipa::path(
     post, path = "/v1/tasks/{id}/input", operation_id = "sendTaskInput", tag = "tasks",
     params(("id" = String, Path)),
@@ -349,8 +352,8 @@ fn not_own(run: &TaskRun, what: &str) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "`swell task show` says how it ended")
 }
 
-/// Asks the agent that runs the command. None where it is not running, or the agent does not
-/// answer.
+/// Sends `exchange` to the agent that runs the command. Returns `None` if the command is not
+/// running, or the agent does not respond.
 async fn exchange(app: &App, run: &TaskRun, exchange: TaskExchange) -> Option<OutputPart> {
     let (target, _) = AssignedTask::of(run).filter(|_| run.state != TaskState::Queued)?;
     app.log_relay.task(target, run.release.pipeline.clone(), exchange).await

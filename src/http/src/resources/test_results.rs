@@ -13,7 +13,7 @@ use swell_model::{
     ids::BuildId,
 };
 
-/// Returns the test results of a build's last attempt, once that has ended.
+/// Returns the test results of a build's last attempt, once that attempt has ended.
 #[utoipa::path(
     get, path = "/v1/builds/{id}/tests", operation_id = "getBuildTests", tag = "builds",
     params(("id" = String, Path)),
@@ -26,7 +26,7 @@ pub async fn get(
     let build = builds::live_or_archived(&app, id).await?;
     let summary = build.attempts.last().and_then(|attempt| attempt.facts.tests).ok_or_else(|| {
         let hint = "a build has them at its end, if it ran [test] and `reports` there names its JUnit files";
-        // Not 404, which says that there is no such build.
+        // This is not 404, which would mean that the build does not exist.
         Problem::new(StatusCode::CONFLICT, "no_tests", format!("{id} has no test results"), hint)
     })?;
     let failures = match summary.failures {
@@ -37,7 +37,8 @@ pub async fn get(
     Ok(Json(TestResultsView { counts: summary.into(), failures }))
 }
 
-/// The stored list. Empty where it was deleted, or where a runner named something else.
+/// Reads the stored list of failed tests. The result is empty if the list was deleted, or if the
+/// runner's digest refers to something else.
 async fn failures(app: &App, digest: Digest) -> Result<Vec<FailedTest>, Problem> {
     match read_small(&*app.content, digest, FAILED_TESTS_BYTES_MAX).await {
         Ok(bytes) => Ok(rmp_serde::from_slice(&bytes).unwrap_or_default()),

@@ -1,5 +1,5 @@
-//! `/v1/tokens`: the tokens of people and machines. A secret is in the answer that creates it, and
-//! nowhere else.
+//! `/v1/tokens`: the tokens of people and machines. A token's secret appears only in the response
+//! that creates it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +51,8 @@ pub struct TokenFilter {
     limit: Option<usize>,
 }
 
-/// Lists tokens by the names of their holders. Those that ended are kept for at least 30 days.
+/// Lists tokens by the names of their holders. Expired and revoked tokens are kept for at least 30
+/// days.
 #[utoipa::path(
     get, path = "/v1/tokens", operation_id = "listTokens", tag = "tokens",
     params(TokenFilter), responses((status = OK, body = Page<TokenView>)),
@@ -110,7 +111,8 @@ pub struct NewToken {
     /// Role of its holder.
     #[schema(value_type = String, pattern = "^(admin|developer|viewer|agent|gateway|runner)$")]
     role: Role,
-    /// Time until it expires, at most two years. Default: 90 days for people, a year for machines.
+    /// Time until the token expires, at most two years. Default: 90 days for people, a year for
+    /// machines.
     lifetime_ms: Option<u64>,
     /// Region of an agent. Default: `default`.
     region: Option<String>,
@@ -119,13 +121,14 @@ pub struct NewToken {
     /// All labels of an agent.
     #[serde(default)]
     labels: BTreeMap<String, String>,
-    /// IP addresses that an agent may name. Default: only the one that it connects from.
+    /// IP addresses that an agent may declare. Default: only the address that it connects from.
     #[serde(default)]
     addresses: Vec<String>,
-    /// Environments whose routes a gateway gets. They need not exist yet.
+    /// Environments whose routes a gateway receives. They need not exist yet.
     #[serde(default)]
     environments: Vec<String>,
-    /// Whether a gateway gets the routes of every environment, in place of `environments`.
+    /// Whether a gateway receives the routes of every environment, instead of those in
+    /// `environments`.
     #[serde(default)]
     all_environments: bool,
     /// Reason, recorded in the event log.
@@ -149,7 +152,8 @@ impl NewToken {
     }
 }
 
-/// The environments of a gateway. None for all, and for other roles.
+/// Returns the environments that a gateway's token grants. `None` if it grants all environments, or
+/// if the role is not a gateway.
 pub(super) fn granted_environments(
     role: Role,
     names: &[String],
@@ -194,7 +198,7 @@ pub async fn create(
     created(&app, &outcome, TokenId::of(&hash), secret)
 }
 
-/// The one answer that shows `secret`.
+/// The only response that shows `secret`.
 pub(super) fn created(
     app: &App,
     outcome: &Outcome,
@@ -229,15 +233,15 @@ pub async fn get(
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Renewal {
-    /// Time from now until it expires, at most two years. Default: as when it was created or last
-    /// renewed.
+    /// Time from now until the token expires, at most two years. Default: the lifetime with which
+    /// it was created or last renewed.
     lifetime_ms: Option<u64>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Moves the expiry of a token, also after it has passed. The secret stays, so its holder changes
-/// nothing.
+/// Changes the expiry of a token, even if it has already expired. The secret stays the same, so its
+/// holder need not change anything.
 #[utoipa::path(
     post, path = "/v1/tokens/{id}/renew", operation_id = "renewToken", tag = "tokens",
     params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")),
@@ -260,7 +264,7 @@ pub async fn renew(
     Ok(shown(&app, token, None)?.after(&outcome))
 }
 
-/// Revokes a token for good, and closes its sessions and streams.
+/// Permanently revokes a token, and closes its sessions and streams.
 #[utoipa::path(
     post, path = "/v1/tokens/{id}/revoke", operation_id = "revokeToken", tag = "tokens",
     params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")),

@@ -1,4 +1,4 @@
-//! `/v1/pipelines/{name}/trigger`: how a pipeline follows a repository elsewhere.
+//! `/v1/pipelines/{name}/trigger`: how a pipeline follows a remote repository.
 
 use axum::extract::State;
 use hyper::StatusCode;
@@ -23,7 +23,7 @@ use swell_model::{
     units::Millis,
 };
 
-/// Shows the trigger of a pipeline, and why it fails if it does.
+/// Shows the trigger of a pipeline, and its error if it is failing.
 #[utoipa::path(
     get, path = "/v1/pipelines/{name}/trigger", operation_id = "getTrigger", tag = "triggers",
     params(("name" = String, Path)), responses((status = OK, body = TriggerView)),
@@ -47,25 +47,24 @@ pub async fn get(
     })
 }
 
-/// All settings of a trigger. Without any, a pipeline follows its repository only where a forge has
-/// that.
+/// All settings of a trigger. Without any settings, a pipeline follows its repository only if that
+/// repository is on a registered forge.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetTrigger {
-    /// Time between two comparisons with the repository, from `5s` to `1d`. Default: `10m`.
+    /// Interval at which the repository is polled, from `5s` to `1d`. Default: `10m`.
     #[schema(value_type = Option<String>)]
     poll: Option<Millis>,
     /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
     #[schema(value_type = Option<String>)]
     hook_secret: Option<SecretName>,
-    /// Whether pull requests of forks are built, without secrets, cache writes or release. Only an
-    /// admin turns it on.
+    /// Whether pull requests from forks are built. Such builds get no secrets, write no caches, and
+    /// make no release. Only an admin can turn this on.
     #[serde(default)]
     forks: bool,
 }
 
-/// Replaces the settings of a pipeline's trigger, and has the pipeline compared with its
-/// repository.
+/// Replaces the settings of a pipeline's trigger, and then checks the repository for changes.
 #[utoipa::path(
     post, path = "/v1/pipelines/{name}/trigger", operation_id = "setTrigger", tag = "triggers",
     params(("name" = String, Path)), request_body = SetTrigger, responses((status = OK, body = TriggerView)),
@@ -81,8 +80,8 @@ pub async fn set(
     let settings = TriggerSettings { poll, hook_secret, forks };
     let by_name = key(name.as_str());
     let before: Option<Trigger> = app.read_latest(move |view| Ok(view.get(&by_name)?)).await?;
-    // Asked here for the status 403. `apply` asks again, since an admin may turn forks off
-    // meanwhile.
+    // Checked here in order to return 403. `apply` checks again, because an admin may turn forks
+    // off meanwhile.
     if !settings
         .may_replace(&before.map(|before| before.settings).unwrap_or_default(), caller.0.role)
     {

@@ -17,7 +17,7 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// Explains the state of a build (`b42`) or rollout (`r7`), also of one that is in the archive.
+/// Explains the state of a build (`b42`) or rollout (`r7`), even if it is archived.
 #[utoipa::path(
     get, path = "/v1/why/{id}", operation_id = "getExplanation", tag = "events",
     params(("id" = String, Path)),
@@ -128,7 +128,7 @@ fn of_rollout(
     })
 }
 
-/// The words after a build's id that say its state.
+/// The phrase that describes a build's state, to follow its id in a sentence.
 fn predicate(state: BuildState) -> String {
     match state {
         BuildState::BuildFailed => "failed".to_owned(),

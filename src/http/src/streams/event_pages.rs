@@ -1,5 +1,4 @@
-//! Pages of the event log in both directions, from the event store and the archive. Knows nothing
-//! of streams.
+//! Reads pages of the event log, forward or backward, from the event store and the archive.
 
 use axum::Json;
 use serde::Deserialize;
@@ -25,10 +24,10 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// How many events one read of a page returns.
+/// Maximum number of events that one read returns while a page is filled.
 const READ_EVENTS_MAX: usize = 256;
-/// How many events one page decodes, for a filter that few of them match. The page may then be
-/// short, with a cursor.
+/// Maximum number of events that are decoded for one page. If few events match the filter, the page
+/// may be short and still have a cursor.
 const DECODED_MAX: usize = 2000;
 
 /// Part of the event log.
@@ -39,7 +38,7 @@ pub enum Only {
     Changes,
 }
 
-/// The events that a page is asked for.
+/// The filters that select the events of a page.
 #[derive(Clone, Default)]
 pub struct Selection {
     pub filter: SubjectFilter,
@@ -52,8 +51,9 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The index that has them all, and as a rule the fewest others. The audit has every join of a
-    /// machine, and the subject `cluster` every change of the fleet's presence.
+    /// Chooses the index that contains all selected events and usually the fewest others. Neither
+    /// candidate is small: the audit index has every join of a machine, and the subject `cluster`
+    /// has every change of the fleet's presence.
     fn index(&self) -> Wanted<'_> {
         match self.filter.wanted() {
             Wanted::All | Wanted::About(Subject::Cluster)
@@ -86,7 +86,7 @@ impl Selection {
     }
 }
 
-/// The page of events after `after`, or from the first of all.
+/// Returns the page of events after `after`, or the page that starts with the oldest event.
 pub async fn oldest_first(
     app: &App,
     after: Option<EventSeq>,
@@ -152,7 +152,7 @@ pub async fn oldest_first(
     .await
 }
 
-/// The page of events before `before`, or from the last of all.
+/// Returns the page of events before `before`, or the page that starts with the newest event.
 pub async fn newest_first(
     app: &App,
     before: Option<EventSeq>,
@@ -188,8 +188,8 @@ pub async fn newest_first(
     }))
 }
 
-/// Some events just before `before`, newest first, among which are all that `selection` has there.
-/// Empty at the beginning of the log.
+/// Returns some events just before `before`, newest first. They include all events in that range
+/// that `selection` matches. The result is empty at the beginning of the log.
 async fn earlier(
     app: &App,
     before: Option<EventSeq>,

@@ -1,4 +1,4 @@
-//! Reads of the event store after a cursor. Knows nothing of pages and streams.
+//! Reads from the event store, starting at a cursor. Both pages and streams use these functions.
 
 use hyper::StatusCode;
 
@@ -16,7 +16,7 @@ pub fn read_events(
     events.range(after, limit).map_err(|error| problem(events, error))
 }
 
-/// The same of one subject, from the index of subjects.
+/// Up to `limit` events about `subject` after `after`, from the index of subjects.
 pub fn read_subject(
     events: &EventStore,
     subject: &Subject,
@@ -28,7 +28,7 @@ pub fn read_subject(
     })
 }
 
-/// The same of what the audit lists, from its index.
+/// Up to `limit` audited events after `after`, from the audit index.
 pub fn read_audited(
     events: &EventStore,
     after: EventSeq,
@@ -59,8 +59,8 @@ pub fn read_newest(
     Ok(found)
 }
 
-/// An index alone does not tell whether events after `after` were deleted, or are still to come
-/// from another server.
+/// Runs `read` on an index, and checks that no events after `after` were deleted or are still being
+/// fetched from another server. An index alone cannot show such gaps.
 fn read_index(
     events: &EventStore,
     after: EventSeq,
@@ -71,7 +71,7 @@ fn read_index(
         return Err(problem(events, EventsError::Fetching));
     }
     let found = read()?;
-    // They may have been deleted meanwhile.
+    // Check again, because events may have been deleted during the read.
     read_events(events, after, 1)?;
     Ok(found)
 }

@@ -1,6 +1,6 @@
-//! Live streams of events, all served from one shared tail: a stream that keeps up never reads the
-//! database. A stream that is further behind reads the event store, under a limit of its own, until
-//! the tail serves it. Knows nothing of how events are framed.
+//! Live event streams. All are served from one shared in-memory tail, so a stream that keeps up
+//! never reads the database. A stream that is further behind reads the event store, under a
+//! separate concurrency limit, until it reaches the tail.
 
 use std::sync::Arc;
 
@@ -21,16 +21,16 @@ use swell_artifacts::segments::events::Wanted;
 use swell_model::event::{Event, EventSeq, Subject};
 use swell_projections::event_tail::{EncodedEvent, Read};
 
-/// How many events one read returns.
+/// Maximum number of events that one read returns.
 const READ_EVENTS_MAX: usize = 256;
-/// How many subjects one filter names.
+/// Maximum number of subjects in one filter.
 const SUBJECTS_MAX: usize = 32;
 
-/// The subjects that a client wants; without any, all events.
+/// The subjects that a client wants. An empty filter matches all events.
 #[derive(Debug, Clone, Default)]
 pub struct SubjectFilter {
     wanted: Vec<String>,
-    /// The only subject wanted, if it is a single one: the tail has an index of it.
+    /// The subject, if the filter names exactly one. The tail has an index by subject.
     only: Option<Subject>,
 }
 
@@ -56,8 +56,8 @@ impl SubjectFilter {
         Ok(Self { wanted, only })
     }
 
-    /// The subject, if the filter names exactly one: the tail and the event store have an index of
-    /// it.
+    /// The subject, if the filter names exactly one. The tail and the event store have an index by
+    /// subject.
     pub fn only(&self) -> Option<&Subject> {
         self.only.as_ref()
     }
@@ -88,7 +88,7 @@ impl SubjectFilter {
 /// An item of an event stream.
 pub enum StreamItem {
     Event(EncodedEvent),
-    /// Everything up to here was sent, or is not wanted.
+    /// All events up to this cursor were sent or filtered out.
     Cursor(EventSeq),
     /// The stream ends; the client may reconnect.
     End(Problem),
@@ -98,19 +98,19 @@ pub enum StreamItem {
 pub struct EventStream {
     app: App,
     share: Arc<Share>,
-    /// The newest event when the stream began. Each read up to there counts as a request of its
-    /// client, as a page would.
+    /// The newest event when the stream began. Each read of older events counts against the
+    /// client's quota as one request, as a page would.
     history_end: EventSeq,
     filter: SubjectFilter,
-    /// Everything up to here was sent, or is not wanted.
+    /// All events up to this cursor were sent or filtered out.
     cursor: EventSeq,
     newest: watch::Receiver<EventSeq>,
     heartbeat_at: Instant,
 }
 
 impl EventStream {
-    /// A stream of the events after `after`; without it, of those from now on. Fails if events
-    /// after it were deleted.
+    /// Starts a stream of the events after `after`, or by default of new events. Fails if events
+    /// after `after` were deleted.
     pub async fn start(
         app: App,
         share: Arc<Share>,
@@ -118,8 +118,8 @@ impl EventStream {
         filter: SubjectFilter,
     ) -> Result<Self, Problem> {
         let newest = app.events.newest();
-        // The tail may be a moment behind state: a client that has just made a change does not want
-        // to see it again.
+        // Use the newest event in state, because the tail may lag slightly. A client that has just
+        // made a change does not want to see it again.
         let history_end = *app.node.last_event().borrow();
         let cursor = after.unwrap_or(history_end);
         let heartbeat_at = Instant::now() + app.options.heartbeat;
@@ -128,7 +128,7 @@ impl EventStream {
             let permit = stream.app.events.database_read_permit().await?;
             let events = stream.app.node.events();
             let check = stream.app.read(move |view| match archive::sealed_up_to(view)? {
-                // The archive has what follows.
+                // The events after the cursor are in the archive.
                 sealed if cursor < sealed => Ok(()),
                 _ => read_events(&events, cursor, 1).map(drop),
             });
@@ -138,7 +138,7 @@ impl EventStream {
         Ok(stream)
     }
 
-    /// Where the stream begins or stands.
+    /// The stream's current position.
     pub fn cursor(&self) -> EventSeq {
         self.cursor
     }
@@ -150,7 +150,7 @@ impl EventStream {
                 tokio::time::sleep_until(self.share.reserve(std::time::Instant::now()).into())
                     .await;
             }
-            // Before the read, so that an event that comes during it is not missed.
+            // Mark before reading, so that an event that arrives during the read is not missed.
             self.newest.mark_unchanged();
             let (events, read_up_to) = match self.read_tail() {
                 Some(read) => read,
@@ -184,8 +184,8 @@ impl EventStream {
         }
     }
 
-    /// The wanted events after the cursor and how far was read; none if the tail does not reach
-    /// back to the cursor.
+    /// Returns the matching events after the cursor, and the position up to which the tail was
+    /// read. `None` if the tail does not reach back to the cursor.
     fn read_tail(&self) -> Option<(Vec<EncodedEvent>, Option<EventSeq>)> {
         self.app.events.read(|tail| {
             if let Some(only) = &self.filter.only {
@@ -210,7 +210,7 @@ impl EventStream {
         })
     }
 
-    /// The same from the database, where few streams read at a time.
+    /// Like `read_tail`, but reads the database. Only a few streams may do that at a time.
     async fn read_state(&self) -> Result<(Vec<EncodedEvent>, Option<EventSeq>), Problem> {
         let permit = self.app.events.database_read_permit().await?;
         let (cursor, filter, events) = (self.cursor, self.filter.clone(), self.app.node.events());
@@ -232,7 +232,7 @@ impl EventStream {
                 None => read_events(&events, cursor, READ_EVENTS_MAX)?,
             };
             let last = found.last().map(|event| event.seq);
-            // All of a subject's events up to `newest` were found, unless there may be more.
+            // Unless the read hit its limit, it found all of the subject's events up to `newest`.
             let is_all = filter.only().is_some() && found.len() < READ_EVENTS_MAX;
             let read_up_to =
                 if is_all { Some(last.map_or(newest, |last| last.max(newest))) } else { last };

@@ -1,5 +1,5 @@
-//! Merges the output of several targets by time, holding at most one page of each. Agents are asked
-//! only as fast as the client reads. Knows nothing of how pages travel.
+//! Merges the output of several targets by time, holding at most one page per target. Agents are
+//! asked for pages only as fast as the client reads.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,17 +10,18 @@ use crate::streams::log_relay::{LogReader, NoPage};
 use swell_api::log::ServiceLogEntry;
 use swell_model::service_logs::{LogPage, LogStart, ServiceLine};
 
-/// Interval at which a followed target is asked for news.
+/// Interval at which a followed target is polled for new output.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
-/// Pause after a target did not answer, since the others wait while it is asked.
+/// Delay before a target that did not respond is asked again. The delay is needed because the other
+/// targets wait while it is asked.
 const SILENT_PAUSE: Duration = Duration::from_secs(20);
 
 /// The most targets that one reader asks at once.
 const ASKED_MAX: usize = 16;
 
-/// The most full pages of a target in a row for which the others wait: 16 MiB. One that prints
-/// without end must not hide them.
+/// Maximum number of consecutive full pages (16 MiB) from one target for which the other targets
+/// wait. A target that prints endlessly must not hide the others.
 const FULL_PAGES_MAX: u32 = 512;
 
 /// The log of one target.
@@ -28,15 +29,16 @@ struct Source {
     target: u32,
     name: String,
     start: LogStart,
-    /// The time from which an age in `start` counts, however late the target answers.
+    /// The reference time for an age in `start`, so that the range does not depend on how late the
+    /// target responds.
     began: Instant,
     lines: VecDeque<ServiceLine>,
-    /// Full pages in a row. Unless it is 0, the next page may have lines that come before those of
-    /// other targets.
+    /// Number of consecutive full pages. Unless it is 0, the next page may have lines that are
+    /// older than those of other targets.
     full_pages: u32,
-    /// Time to ask for the next page; None after the last.
+    /// Time at which to request the next page. `None` after the last page.
     due: Option<Instant>,
-    /// Whether the last page was missing, which is said once.
+    /// Whether the last page was missing. The reader is notified only once.
     is_missing: bool,
 }
 
@@ -48,8 +50,8 @@ pub struct MergedLog {
 }
 
 impl MergedLog {
-    /// The log of `targets`, which are numbers with names. Without `follow` it ends after the lines
-    /// that there are.
+    /// Creates the merged log of `targets`, given as number and name. Without `follow`, the log
+    /// ends after the existing lines.
     pub fn new(
         reader: LogReader,
         targets: Vec<(u32, String)>,
@@ -70,8 +72,8 @@ impl MergedLog {
         Self { reader, sources: targets.into_iter().map(source).collect(), follow }
     }
 
-    /// Asks the targets that are due and returns the entries whose turn has come, which may be
-    /// none. None at the end.
+    /// Polls the targets that are due, and returns the entries that are next in time order,
+    /// possibly none. Returns `None` at the end of the log.
     pub async fn next(&mut self) -> Option<Vec<ServiceLogEntry>> {
         let due = |source: &Source| source.due.filter(|_| source.lines.is_empty());
         sleep_until(self.sources.iter().filter_map(due).min()?).await;
@@ -86,7 +88,7 @@ impl MergedLog {
         let mut entries: Vec<_> = notices.into_iter().flatten().collect();
         entries.extend(std::iter::from_fn(|| self.earliest()));
         if self.sources.iter().all(|source| source.full_pages == 0) {
-            // Asked together next time, their news is merged too.
+            // Poll the targets together next time, so that their new lines are merged too.
             let soon = now + FOLLOW_EVERY;
             self.sources
                 .iter_mut()
@@ -116,7 +118,7 @@ impl MergedLog {
 }
 
 impl Source {
-    /// Reads the next page. Returns a notice where output is missing.
+    /// Reads the next page. Returns a notice if output is missing.
     async fn refill(
         &mut self,
         reader: &LogReader,

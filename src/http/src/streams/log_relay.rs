@@ -1,5 +1,5 @@
-//! Asks agents for pages of their services' output, through the server that has their session, and
-//! admits only the pages that were asked for. Knows nothing of what readers do with them.
+//! Requests pages of service output from agents, through the server that has the agent's session.
+//! Only pages that were requested are accepted.
 
 use std::{
     collections::HashMap,
@@ -24,7 +24,8 @@ use swell_model::{
 use swell_peers::{Channel, Method};
 use swell_raft::Node;
 
-/// The most readers at once, and the most of one token. Each holds a page for each of its targets.
+/// Maximum number of concurrent readers. The next constant is the limit per token. Each reader
+/// holds one page for each of its targets.
 const READERS_MAX: usize = 64;
 const READERS_OF_ONE_MAX: usize = 8;
 
@@ -35,8 +36,8 @@ const PAGE: Method<PageQuery, Result<LogPage, NoPage>> =
     Method::new("logs/services", Channel::Bulk)
         .timeout(ANSWERED_WITHIN.saturating_add(Duration::from_secs(2)));
 
-/// Most pages that other servers are asked for at once: a quarter of the streams that they share
-/// with snapshots and content.
+/// Maximum number of concurrent page requests to other servers. This is a quarter of the streams
+/// that they share with snapshots and content.
 const REMOTE_PAGES_MAX: usize = 128;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -57,15 +58,15 @@ pub struct LogRelay {
     tickets: Mutex<HashMap<u128, oneshot::Sender<LogPage>>>,
 }
 
-/// Reason for which a target's page is missing.
+/// The reason why a target's page is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoPage {
     NotConnected,
-    /// Its agent sent nothing in time, or something that is no page.
+    /// The agent did not respond in time, or sent something other than a page.
     NoAnswer,
 }
 
-/// One reader of a pipeline's logs. Its place is free when it is dropped.
+/// One reader of a pipeline's logs. Dropping it frees its slot.
 pub struct LogReader {
     relay: Arc<LogRelay>,
     name: String,
@@ -73,11 +74,11 @@ pub struct LogReader {
     service: Option<ServiceName>,
 }
 
-/// Withdraws a ticket when nobody waits for its page any more.
+/// Guard that withdraws a ticket when nobody waits for its page anymore.
 struct Issued<'r>(&'r LogRelay, u128);
 
 impl LogRelay {
-    /// Makes a relay that also answers other servers, until it is dropped.
+    /// Creates a relay, which also serves other servers' requests until it is dropped.
     pub fn start(node: Node, sessions: Arc<dyn SessionSink>) -> Arc<Self> {
         let (readers, tickets) = Default::default();
         let relay = Arc::new(Self {
@@ -97,7 +98,7 @@ impl LogRelay {
         relay
     }
 
-    /// Admits a reader with the token `name`. None where there are too many.
+    /// Admits a reader whose token is named `name`. Returns `None` if there are too many readers.
     pub fn reader(
         self: &Arc<Self>,
         name: String,
@@ -114,13 +115,14 @@ impl LogRelay {
         Some(LogReader { relay: Arc::clone(self), name, pipeline, service })
     }
 
-    /// Uses a ticket up, and returns where its page goes. None where nobody waits for it.
+    /// Consumes a ticket, and returns the channel for its page. `None` if nobody waits for that
+    /// page.
     pub fn redeem(&self, ticket: u128) -> Option<oneshot::Sender<LogPage>> {
         lock(&self.tickets).remove(&ticket)
     }
 
-    /// Passes `exchange` to the agent of `target`. None where that does not answer, or does not run
-    /// the attempt.
+    /// Passes `exchange` to the agent of `target`. Returns `None` if the agent does not respond, or
+    /// does not run the attempt.
     pub async fn task(
         &self,
         target: u32,
@@ -167,7 +169,8 @@ impl LogRelay {
             .ok_or(NoPage::NoAnswer)
     }
 
-    /// Asks all servers at once that state names for the target: one of them may be dead.
+    /// Concurrently asks all servers that the target is connected to according to state, because
+    /// one of them may be dead.
     async fn page_elsewhere(&self, query: &PageQuery) -> Result<LogPage, NoPage> {
         let peers = self.node.peers().ok_or(NoPage::NotConnected)?;
         let mut servers = servers_of(&self.node.view(), query.target).map_err(|error| {

@@ -1,5 +1,4 @@
-//! The addresses of the cluster's servers, as sessions pass them on to machines. Knows nothing of
-//! sessions.
+//! The addresses of the cluster's servers, which sessions pass on to machines.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -11,7 +10,7 @@ use bytes::Bytes;
 use swell_model::server::Servers;
 use swell_raft::Node;
 
-/// Time for which one read of state serves all sessions.
+/// Time for which the list is cached, so that one read of state serves all sessions.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 /// The list as this server last read it.
@@ -26,7 +25,7 @@ impl ServerList {
         Self { node, last: Mutex::default() }
     }
 
-    /// Returns the addresses, a line for each, unless they are `sent` already; notes them there.
+    /// Returns the addresses, one per line, if they differ from `sent`, and stores them in `sent`.
     pub fn news(&self, sent: &mut Bytes) -> Option<Bytes> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let (read_at, list) = &mut *last;

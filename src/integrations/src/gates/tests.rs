@@ -1,4 +1,4 @@
-//! The clients of gates against real sockets on loopback.
+//! Tests of the gates' clients against real sockets on loopback.
 
 use std::io::Write as _;
 

@@ -1,12 +1,11 @@
-//! Reads the answer to an instant query as one number. Pure: knows nothing of requests or
-//! credentials.
+//! Parses the response to an instant query as one number. Pure.
 
 use serde_json::Value;
 
 use swell_model::interfaces::QueryError;
 
-/// The value of a scalar, or of a vector with one sample. Warnings change nothing. The text of a
-/// failure may quote Prometheus' own error message, so the caller must mask and bound it.
+/// Returns the value of a scalar, or of a vector with one sample. Warnings are ignored. A failure
+/// may quote Prometheus' own error message, so the caller must mask and truncate it.
 pub(super) fn read(status: u16, body: &[u8]) -> Result<f64, QueryError> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     if status != 200 || answer["status"] != "success" {
@@ -136,7 +135,7 @@ mod tests {
         let folder = folder.join("prometheus_answers");
         let Ok(entries) = fs::read_dir(&folder) else {
             eprintln!(
-                "SKIPPED: there is no {}; GROUNDSWELL_TESTDATA names the folder above it",
+                "SKIPPED: there is no {}; GROUNDSWELL_TESTDATA names the directory above it",
                 folder.display()
             );
             return;

@@ -38,9 +38,10 @@ use crate::{
 pub struct Applied {
     /// The answer to the proposer.
     pub outcome: Outcome,
-    /// The events that it appended, in order.
+    /// The events that the command appended, in order.
     pub events: Vec<Event>,
-    /// The records that it changed. Filled in by [`super::apply`], after [`Context::finish`].
+    /// The records that the command changed. Filled in by [`super::apply`], after
+    /// [`Context::finish`].
     pub changes: Vec<Change>,
 }
 
@@ -49,9 +50,9 @@ pub(crate) struct Context<'a, T> {
     pub tables: &'a mut T,
     pub cluster: Cluster,
     pub principal: Principal,
-    /// Origin of the principal, which only events keep.
+    /// Origin of the principal's request. Only events keep the origin; records do not.
     pub origin: Option<Origin>,
-    /// The adopted time.
+    /// The cluster's time for this command, as adopted from the leader's wall clock.
     pub at: Timestamp,
     /// The leader's wall clock.
     pub wall: Timestamp,
@@ -60,7 +61,7 @@ pub(crate) struct Context<'a, T> {
     pub if_revision: Option<u64>,
     /// Whether [`Context::check_revision`] was called.
     revision_checked: Cell<bool>,
-    /// Rollouts that were read and not written since, as state has them.
+    /// Copies of the rollouts that were read and not written since, as they are in state.
     loaded: RefCell<BTreeMap<RolloutId, Rollout>>,
     pub created: Vec<Subject>,
     next: EventSeq,
@@ -86,13 +87,13 @@ impl Draft {
         self
     }
 
-    /// Sets why it happened, for people.
+    /// Sets the human-readable reason for the event.
     pub fn why(&mut self, why: impl AsRef<str>) -> &mut Self {
         self.why = Some(cut(why.as_ref(), TEXT_BYTES_MAX));
         self
     }
 
-    /// Sets why a person asked for it. Without a reason, or with a blank one, the event has none.
+    /// Sets the reason that a person gave. A missing or blank reason leaves the event without one.
     pub fn why_given(&mut self, why: Option<&String>) -> &mut Self {
         match why.filter(|why| !why.trim().is_empty()) {
             Some(why) => self.why(why),
@@ -100,13 +101,13 @@ impl Draft {
         }
     }
 
-    /// Sets the reason for which the rules refused what the event is about.
+    /// Attaches the rejection, for an event that reports something that the rules refused.
     pub fn rejection(&mut self, rejection: Rejection) -> &mut Self {
         self.rejection = Some(Box::new(rejection));
         self
     }
 
-    /// Adds a value for programs.
+    /// Adds a machine-readable value.
     pub fn data(&mut self, key: DataKey, value: impl fmt::Display) -> &mut Self {
         self.data.insert(key, cut(&value.to_string(), TEXT_BYTES_MAX));
         self
@@ -157,7 +158,8 @@ impl<'a, T: Tables> Context<'a, T> {
         &mut self.drafts[last]
     }
 
-    /// Appends an event for each setting whose value differs, and returns whether one does.
+    /// Appends an event for each setting that differs between `before` and `after`. Returns whether
+    /// any setting differs.
     pub fn edited<const N: usize>(
         &mut self,
         subject: &Subject,
@@ -173,8 +175,8 @@ impl<'a, T: Tables> Context<'a, T> {
         before != after
     }
 
-    /// Writes the events and the cluster's record. Refuses a command with an expected revision that
-    /// no rule has checked.
+    /// Writes the events and the cluster's record. Rejects a command that expects a revision if no
+    /// rule has checked that revision.
     pub fn finish(mut self, subject: Subject) -> Result<Applied, RuleError> {
         if self.if_revision.is_some() && !self.revision_checked.get() {
             return Err(invalid("If-Match", "it is not for this: send the request without it"));
@@ -264,7 +266,8 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(self.keep_copy(Rollout::with_head(self.tables, self.rollout_head(id)?)?))
     }
 
-    /// The same with only the targets of `chunks`.
+    /// Reads a rollout with only the targets of `chunks`, and keeps a copy to compare with when the
+    /// rollout is stored.
     pub fn rollout_chunks(
         &self,
         head: RolloutHead,
@@ -309,7 +312,7 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(kept.unwrap_or_else(|| Deployment::new(environment.clone(), pipeline.clone())))
     }
 
-    /// Writes a deployment, with its index if it is new.
+    /// Writes a deployment. A new deployment also gets its index entry.
     pub fn put_deployment(&mut self, deployment: &mut Deployment) -> Result<(), RuleError> {
         if deployment.revision == 0 {
             let (pipeline, environment) =
@@ -322,7 +325,7 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(())
     }
 
-    /// Deletes a deployment and its index.
+    /// Deletes a deployment and its index entry.
     pub fn delete_deployment(&mut self, deployment: &Deployment) -> Result<(), RuleError> {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
         self.tables.delete::<DeploymentByPipeline>(
@@ -331,8 +334,8 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 
-    /// Writes a new deployment that has nothing but `quarantined`, unless that is empty: only a
-    /// person clears a quarantine.
+    /// Writes a new deployment that holds only `quarantined`, unless that list is empty.
+    /// Quarantines must outlive their deployment, because only a person may clear them.
     pub fn keep_quarantined(
         &mut self,
         environment: &EnvironmentName,
@@ -348,9 +351,12 @@ impl<'a, T: Tables> Context<'a, T> {
         })
     }
 
-    /// Drops the releases from the history that would become rollback candidates again although
-    /// their artifacts were deleted meanwhile: they were quarantined, or too old until a newer one
-    /// was. They would be the goal of a rollback, in the place of one that can run.
+    /// Removes releases with deleted artifacts from the history before they become rollback
+    /// candidates again.
+    ///
+    /// A release becomes a candidate again when its own quarantine is cleared, or when a newer
+    /// release is quarantined. Its artifact may have been deleted in the meantime. A rollback would
+    /// then choose that release instead of one that can run.
     fn forget_deleted_candidates(&self, deployment: &mut Deployment) -> Result<(), RuleError> {
         if deployment.former(deployment.stable.as_ref()).is_none() {
             return Ok(());

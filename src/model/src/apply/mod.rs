@@ -1,6 +1,8 @@
-//! Applies commands to state. Deterministic. The folder of each entity has the commands on it.
+//! Applies commands to state, deterministically. The rules for each entity's commands are in that
+//! entity's module.
 //!
-//! The caller sets a savepoint before, and rolls back to it after a rejection or an error.
+//! The caller sets a savepoint before each command, and rolls back to it after a rejection or an
+//! error.
 
 pub(crate) mod context;
 #[cfg(any(test, feature = "testing"))]
@@ -29,15 +31,15 @@ use crate::{
     tables::{ReadTables, Record, Scan, Tables, TablesError, key, overlay::Overlay},
 };
 
-/// The most expired answers that one command removes.
+/// Maximum number of expired answers that one command removes.
 const KEYS_FORGOTTEN_AT_ONCE: usize = 4;
 
-/// Carries out `command` as part of the log entry at `first.index`, with events numbered from
+/// Applies `command` as part of the log entry at `first.index`, and numbers its events from
 /// `first`.
 ///
 /// # Errors
 /// [`RuleError::Rejected`] with the reason, or [`RuleError::Tables`] when state cannot be read or
-/// written. In both cases the caller undoes what was written since it called.
+/// written. In both cases the caller must undo everything that this call wrote.
 pub fn apply<T: Tables>(
     tables: &mut T,
     first: EventSeq,
@@ -77,7 +79,7 @@ pub fn apply<T: Tables>(
 /// Applies `action` without keeping anything that it writes.
 ///
 /// # Errors
-/// Those that [`apply`] would return now.
+/// The errors that [`apply`] would return now.
 pub fn dry_run<T: ReadTables>(
     tables: &T,
     action: Action,
@@ -133,7 +135,8 @@ fn dispatch<T: Tables>(
     }
 }
 
-/// Stores the answer for retries, and removes some that are too old or too many.
+/// Stores the answer for retries, and removes a few stored answers that have expired or exceed the
+/// limit.
 fn remember<T: Tables>(
     tables: &mut T,
     idempotency_key: &str,

@@ -1,4 +1,4 @@
-//! A small cluster in memory, for the tests of the rules: apply commands, look at state.
+//! A small in-memory cluster on which tests of the rules apply commands and inspect state.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
@@ -86,13 +86,13 @@ impl World {
         world
     }
 
-    /// A pipeline `shop`, an environment `production`, a runner, and `count` targets in two zones
-    /// that are connected.
+    /// Creates a world with a pipeline `shop`, an environment `production`, a runner, and `count`
+    /// connected targets in two zones.
     pub fn with_fleet(count: u32, file: &str) -> (Self, PipelineFile) {
         Self::with_sparse_fleet(count, CHUNK_TARGETS, file)
     }
 
-    /// The same with only `chunk_targets` in each chunk.
+    /// Like `with_fleet`, but with only `chunk_targets` targets in each chunk.
     pub fn with_sparse_fleet(count: u32, chunk_targets: u32, file: &str) -> (Self, PipelineFile) {
         let mut world = Self::new();
         world.ok(PipelineAction::Create {
@@ -191,8 +191,8 @@ impl World {
         kept.release.unwrap()
     }
 
-    /// Starts a rollout as the API does, which refuses at once what cannot be planned, and lets the
-    /// leader begin it.
+    /// Creates a rollout and lets the leader begin it. Like the API, first rejects a rollout that
+    /// cannot be planned.
     pub fn start(&mut self, release: &ReleaseId, purpose: Purpose) -> Result<RolloutId, Rejection> {
         let (environment, release) = (name("production"), release.clone());
         match check_plannable(&self.tables, &environment, &release, purpose) {
@@ -213,13 +213,13 @@ impl World {
         Ok(id)
     }
 
-    /// What the leader proposes for a rollout that waits for its plan.
+    /// The action that the leader proposes for a rollout that waits for its plan.
     pub fn plan(&self, id: RolloutId) -> RolloutAction {
         start_or_reject(&self.tables, &self.rollout(id), Digest::of(&self.index.to_le_bytes()))
             .unwrap()
     }
 
-    /// Lets the leader plan and begin a rollout, where nothing else keeps it from that.
+    /// Lets the leader plan and begin a rollout, unless the rollout is blocked.
     pub fn begin(&mut self, id: RolloutId) {
         let rollout = self.rollout(id);
         let seen = Conditions::from_state(&self.tables, &rollout, rollout.elapsed).unwrap();
@@ -240,7 +240,7 @@ impl World {
         heads.into_iter().map(|head| Rollout::with_head(&self.tables, head).unwrap()).collect()
     }
 
-    /// Writes a rollout as it is, around the rules.
+    /// Writes a rollout directly, bypassing the rules.
     pub fn store(&mut self, rollout: Rollout) {
         let stored = Rollout::load(&self.tables, rollout.id).unwrap();
         rollout.store(&mut self.tables, stored.as_ref()).unwrap();
@@ -274,7 +274,8 @@ impl World {
         self.ok(action);
     }
 
-    /// Reports of the targets' only agents, newer than any before.
+    /// Builds the action that records `reports`. Each report comes from its target's one agent, and
+    /// is newer than all earlier reports.
     pub fn reports(&self, reports: Vec<(u32, Report)>) -> FleetAction {
         let of = |(number, (target, report)): (usize, (u32, Report))| {
             let sequence = (self.index << 20) + number as u64;
@@ -288,14 +289,15 @@ impl World {
         FleetAction::RecordReports { targets: reports.into_iter().enumerate().map(of).collect() }
     }
 
-    /// Writes `record` as a rule would: uses of releases are counted.
+    /// Writes `record` and updates the use counts of releases, as a rule would.
     pub fn put<R: Record>(&mut self, record: &R) {
         let mut recording = RecordingTables::new(&mut self.tables);
         recording.put(record).unwrap();
         settle(&mut recording, self.now).unwrap();
     }
 
-    /// The command that makes `connected` all whose agents `server` is connected to.
+    /// Builds the action which records that exactly the targets in `connected` are connected to
+    /// `server`.
     pub fn presence(&self, server: u64, connected: &RoaringBitmap) -> FleetAction {
         let mut recorded = RoaringBitmap::new();
         self.tables
@@ -312,14 +314,14 @@ impl World {
         }
     }
 
-    /// From now on `server` is connected to the agents of `connected` alone.
+    /// Records that exactly the targets in `connected` are connected to `server`.
     pub fn connect(&mut self, server: u64, connected: &RoaringBitmap) -> Applied {
         let action = self.presence(server, connected);
         self.ok(action)
     }
 
-    /// Lets the next target that joins be the first of a chunk, as if those between had come and
-    /// gone.
+    /// Makes the next target that joins the first of a new chunk, as if targets with the skipped
+    /// numbers had joined and been removed.
     pub(crate) fn skip_to_next_chunk(&mut self) {
         let cluster: Cluster = self.get(Key::all());
         self.put(&Cluster {
@@ -355,18 +357,18 @@ impl World {
         }
     }
 
-    /// The rejection's code.
+    /// Applies an action that must be rejected, and returns the rejection's code.
     pub fn refused(&mut self, action: impl Into<Action>) -> &'static str {
         self.try_apply(action).unwrap_err().code()
     }
 
-    /// The targets of the present wave.
+    /// The targets of the current wave.
     pub fn wave_targets(&self, id: RolloutId) -> RoaringBitmap {
         let rollout = self.rollout(id);
         rollout.wave_targets(&members(&self.tables, &rollout.environment).unwrap())
     }
 
-    /// Assigns every target of the present wave the release.
+    /// Assigns the release to every target of the current wave.
     pub fn change_wave(&mut self, id: RolloutId) {
         let targets = self.wave_targets(id) - self.rollout(id).sets.changed;
         self.ok(RolloutAction::AssignTargets {
@@ -376,7 +378,7 @@ impl World {
         });
     }
 
-    /// Records a verdict of the present step. For a pass, its checks pass first.
+    /// Records a verdict for the current step. Before a passing verdict, passes the step's checks.
     pub fn judge(&mut self, id: RolloutId, verdict: Verdict) -> Result<Applied, Rejection> {
         if verdict == Verdict::Pass {
             self.pass_checks(id)?;
@@ -385,7 +387,7 @@ impl World {
         self.try_apply(head.verdict_of(head.gate, verdict, evidence(verdict)))
     }
 
-    /// Passes the checks of the present step, so that only its own gate is left.
+    /// Passes the checks of the current step, so that only the step's own gate is left.
     pub fn pass_checks(&mut self, id: RolloutId) -> Result<(), Rejection> {
         let head = self.rollout(id).head;
         head.pending.iter().try_for_each(|check| {
@@ -491,7 +493,7 @@ impl ReadTables for CountedReads<'_> {
 
 type Undo = Box<dyn FnOnce(&mut MemoryTables)>;
 
-/// What storage does around a command: on a rejection, whatever was written is undone.
+/// Imitates the savepoint that storage sets around a command: a rejection undoes all writes.
 struct Savepoint<'t> {
     tables: &'t mut MemoryTables,
     undo: Vec<Undo>,

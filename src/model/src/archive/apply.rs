@@ -1,5 +1,6 @@
-//! Applies commands on the archive: removes records that a segment holds from state. A record stays
-//! while another one refers to it, or if it has changed since it was written to the segment.
+//! Applies commands on the archive, which remove records from state once a segment holds them. A
+//! record stays in state while another record refers to it, or if it has changed since it was
+//! written to the segment.
 
 use crate::{
     apply::context::Context,
@@ -58,7 +59,8 @@ fn remove<T: Tables>(
         };
         context.event(subject, kind).data(DataKey::Segment, segment.digest);
     }
-    // Without a removed record nothing refers to the segment, and the sweep deletes it.
+    // If no record was removed, the segment is not listed. Nothing then refers to it, and the sweep
+    // deletes it.
     if removed > 0 { add_segment(context, 0, segment) } else { Ok(()) }
 }
 
@@ -88,8 +90,8 @@ fn check_due<'e, T: Tables>(
     Ok(())
 }
 
-/// Decides on a due entry and carries that out. The record leaves state only if `sealed`, its
-/// revision in the segment, is the present one.
+/// Decides on a due entry and carries out the decision. `sealed` is the record's revision in the
+/// segment. The record leaves state only if that revision is still current.
 fn settle<T: Tables>(
     context: &mut Context<'_, T>,
     entry: &ArchiveEntry,
@@ -137,7 +139,7 @@ pub(crate) fn remove_release<T: Tables>(tables: &mut T, id: &ReleaseId) -> Resul
     release.artifacts().into_iter().try_for_each(|digest| uses::remove_release(tables, digest))
 }
 
-/// Adds `segment` to those that state lists.
+/// Adds `segment` to the list of segments in state.
 pub(crate) fn add_segment<T: Tables>(
     context: &mut Context<'_, T>,
     level: u32,
@@ -148,7 +150,7 @@ pub(crate) fn add_segment<T: Tables>(
     Ok(context.tables.put(&ArchiveSegment { level, number, summary: segment.clone() })?)
 }
 
-/// Replaces the oldest segments of a level by one of the next level.
+/// Replaces the oldest segments of a level with one segment of the next level.
 fn merge<T: Tables>(
     context: &mut Context<'_, T>,
     level: u32,
@@ -163,7 +165,7 @@ fn merge<T: Tables>(
         return Err(ArchiveRejection::NotOldest { kind: into.kind, level }.into());
     }
     let count: u64 = oldest.iter().map(|segment| segment.summary.count).sum();
-    // There may be fewer, since two segments can hold the same record.
+    // A rewritten segment may have fewer records, because two segments can hold the same record.
     if into.count > count || into.is_index && into.count != count {
         return Err(ArchiveRejection::Count { found: into.count, expected: count }.into());
     }

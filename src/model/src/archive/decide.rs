@@ -1,5 +1,5 @@
-//! Decides which records and events leave state for the archive, and which segments are merged. The
-//! leader's archiver carries it out.
+//! Decides which records and events move from state to the archive, and which segments are merged.
+//! The leader's archiver carries out these decisions.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +21,13 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Number of segments of one level that are merged. State lists fewer than this of each kind and
-/// level.
+/// Number of segments of one level that are merged at once. State lists fewer than this many
+/// segments per kind and level.
 pub const SEGMENTS_MERGED: usize = 32;
 
-/// The largest sum of segments, in bytes, whose records are written again as one. Larger ones are
-/// listed by an index instead, since rewriting takes ten times their size in memory.
+/// Maximum total size, in bytes, of segments whose records are rewritten into one segment. Larger
+/// sets are merged into an index that lists them, because rewriting takes ten times their size in
+/// memory.
 pub const REWRITTEN_BYTES_MAX: u64 = 8 << 20;
 
 /// Settings of the archiver.
@@ -34,10 +35,10 @@ pub const REWRITTEN_BYTES_MAX: u64 = 8 << 20;
 pub struct ArchiveSettings {
     /// Age up to which events stay in the servers' event logs. Default: a day.
     pub events_kept: Millis,
-    /// The most events of one segment.
+    /// Maximum number of events in one segment.
     pub events_at_once: u64,
-    /// Longest time for which due records wait until a segment is full. Default: a day, so that a
-    /// quiet cluster writes one segment of each kind a day.
+    /// Maximum time that due records wait for a segment to fill up. Default: a day, so that a quiet
+    /// cluster writes one segment of each kind per day.
     pub wait: Millis,
 }
 
@@ -47,7 +48,7 @@ impl Default for ArchiveSettings {
     }
 }
 
-/// Time after which a record that something refers to is due again.
+/// Delay before a record that is still referenced becomes due again.
 const POSTPONED_FOR: Millis = Millis(86_400_000);
 
 /// Decision on a due entry.
@@ -58,15 +59,15 @@ pub enum EntryDecision {
         /// Revision of the record; 0 for a release, which never changes.
         revision: u64,
     },
-    /// The record stays, since something refers to it or its pipeline's retention keeps it for
+    /// The record stays, because something refers to it or its pipeline's retention keeps it
     /// longer.
     Postpone { until: Timestamp },
-    /// The entry is removed: the record has left state before, or gets a new entry when it is no
-    /// longer used.
+    /// The entry is removed. Either the record has already left state, or it will get a new entry
+    /// once it is no longer used.
     Drop,
 }
 
-/// Decides on `entry` at `now`, provided that a segment holds its record.
+/// Decides on `entry` at `now`, assuming that a segment holds its record.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -118,15 +119,17 @@ pub fn decide_entry<T: ReadTables>(
             let Some(release) = tables.get::<Release>(&release_key(id))? else {
                 return Ok(EntryDecision::Drop);
             };
-            // The newest release stays, however old it is: it says what the pipeline deploys.
+            // The newest release stays regardless of its age, because it describes what the
+            // pipeline deploys.
             let newest: Vec<Release> =
                 tables.scan(&Scan::prefix(key(id.pipeline.as_str())).backwards(), 1)?;
             let is_newest = newest.first().is_some_and(|newest| newest.id == *id);
             if is_newest || is_latest(tables, &id.pipeline, &release.git_ref, &release.commit)? {
                 return Ok(EntryDecision::Postpone { until: later });
             }
-            // An artifact is deployed through its release. The release's own age counts: each build
-            // of the same bytes moves their expiry.
+            // Keep the release while its artifact is retained, because an artifact is deployed
+            // through its release. Use the release's own age, because every build of the same bytes
+            // extends the artifact's expiry.
             let until = release.created_at.plus(age_of(tables, &id.pipeline)?);
             let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
             let is_kept =
@@ -140,8 +143,8 @@ pub fn decide_entry<T: ReadTables>(
     }
 }
 
-/// Postpones a record whose retention is not over yet, which may have become longer since the entry
-/// was made.
+/// Postpones a record whose retention is not over yet, and otherwise archives it. The retention may
+/// have been extended since the entry was created.
 fn kept_or_archived<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -169,7 +172,7 @@ fn is_latest<T: ReadTables>(
     Ok(head.is_some_and(|head| head.commit == *commit))
 }
 
-/// The next step with due records.
+/// The archiver's next step for records that are due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecordStep {
     /// Postpones or drops entries whose records cannot leave state now.
@@ -178,8 +181,8 @@ pub enum RecordStep {
     Seal(ArchiveKind, Vec<ArchiveEntry>),
 }
 
-/// Decides on the records that are due at `now`. None while there are none, or while a segment
-/// still fills.
+/// Decides on the records that are due at `now`. None if no records are due, or while waiting for
+/// enough records to fill a segment.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -204,7 +207,7 @@ pub fn next_record_step<T: ReadTables>(
             EntryDecision::Postpone { .. } | EntryDecision::Drop => postponed.push(entry),
         }
     }
-    // These come first, since they hide the entries that are due after them.
+    // Handle these entries first, because they would keep later due entries out of the scan.
     if !postponed.is_empty() {
         return Ok(Some(RecordStep::Postpone(postponed)));
     }
@@ -219,14 +222,14 @@ pub struct EventsToSeal {
     pub after: EventSeq,
     /// The chain's hash at that event.
     pub previous: Digest,
-    /// Time before which the events happened.
+    /// Only events before this time are included.
     pub before: Timestamp,
     pub count_max: u64,
-    /// The least number of events for which a segment is written.
+    /// Minimum number of events for which a segment is written.
     pub count_min: u64,
 }
 
-/// Decides which events to archive at `now`, given the time of the oldest one in the event log.
+/// Decides which events to archive at `now`, given the time of the oldest event in the event log.
 /// None while there are too few.
 ///
 /// # Errors
@@ -254,8 +257,8 @@ pub fn events_to_seal<T: ReadTables>(
         previous: cluster.events_archived_head,
         before,
         count_max: settings.events_at_once,
-        // Archiving appends an event itself. An idle cluster must not write a segment for that one
-        // alone.
+        // Archiving appends an event of its own. An idle cluster must not write a segment for just
+        // that event.
         count_min: if is_overdue {
             2.min(settings.events_at_once)
         } else {
@@ -271,7 +274,8 @@ pub struct Merge {
     pub level: u32,
     /// The oldest segments of the level, oldest first.
     pub segments: Vec<ArchiveSegment>,
-    /// Whether the new segment is an index that lists them, instead of having their records.
+    /// Whether the new segment is an index that lists these segments, instead of containing their
+    /// records.
     pub is_index: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The archive: where builds, rollouts and releases go some time after their end, and events after
-//! a day. Knows nothing of the encoding of segments.
+//! The archive. Builds, rollouts and releases move there some time after they end, and events move
+//! there after a day. The encoding of segments is implemented elsewhere.
 
 pub(crate) mod apply;
 pub mod decide;
@@ -22,7 +22,7 @@ use crate::{
     units::Timestamp,
 };
 
-/// The most entries that one command archives, so that it costs little to apply.
+/// Maximum number of entries that one command archives, which keeps the command cheap to apply.
 pub const ARCHIVED_AT_ONCE_MAX: usize = 500;
 
 /// A record that can leave state for the archive.
@@ -74,7 +74,7 @@ pub struct SealedEntry {
     pub revision: u64,
 }
 
-/// Returns at most `limit` entries that are due at `now`, longest due first.
+/// Returns at most `limit` entries that are due at `now`, earliest due time first.
 ///
 /// # Errors
 /// When state cannot be read.

@@ -1,4 +1,4 @@
-//! Reasons for which a command on the archive is rejected. Knows nothing of the checks.
+//! Reasons why a command on the archive is rejected.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub enum ArchiveRejection {
     /// The segment has records of another kind, or is an index.
     #[error("the segment is one of {0}, not of these records")]
     SegmentKind(ArchiveKind),
-    /// The events do not lie in the event log.
+    /// The events are outside the range of the event log.
     #[error(
         "the events up to {up_to} do not lie between {first}, where the log begins, and {last}, where it ends"
     )]
@@ -25,10 +25,10 @@ pub enum ArchiveRejection {
     /// The record is not due yet.
     #[error("{0} is not due for the archive yet")]
     NotDue(Archivable),
-    /// Not the oldest segments of their level are merged.
+    /// The segments to merge are not the oldest of their level.
     #[error("these are not the oldest segments of {kind} at level {level}")]
     NotOldest { kind: ArchiveKind, level: u32 },
-    /// The merged segment has another number of records than those that it replaces.
+    /// The merged segment's record count does not match the segments that it replaces.
     #[error("the merged segment has {found} records, and those that it replaces have {expected}")]
     Count { found: u64, expected: u64 },
 }

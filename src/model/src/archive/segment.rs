@@ -1,5 +1,6 @@
-//! The segments that state lists: a few hundred bytes each, and some dozens of each kind. Older
-//! ones are listed by other segments, so that state does not grow with the age of the cluster.
+//! The archive segments that are listed in state. Each entry takes a few hundred bytes, and there
+//! are a few dozen per kind. Older segments are listed by index segments instead, so that state
+//! does not grow with the cluster's age.
 
 use std::fmt;
 
@@ -13,10 +14,10 @@ use crate::{
     units::Timestamp,
 };
 
-/// The most ranges in a segment's summary.
+/// Maximum number of ranges in a segment's summary.
 pub const NUMBER_RANGES_MAX: usize = 8;
 
-/// Content of a segment, which is of one kind.
+/// The kind of content in a segment. Each segment holds only one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ArchiveKind {
@@ -57,12 +58,12 @@ impl fmt::Display for ArchiveKind {
     }
 }
 
-/// A set of numbers, kept as at most [`NUMBER_RANGES_MAX`] ranges. It may contain numbers that were
-/// never added, like a Bloom filter.
+/// A set of numbers, kept as at most [`NUMBER_RANGES_MAX`] ranges. Like a Bloom filter, it may
+/// contain numbers that were never added.
 ///
-/// Records of pipelines that keep their history for different times are archived together: their
-/// numbers lie in a band for each time, and one range over all bands would make every segment a
-/// candidate for every number.
+/// Several ranges are needed because pipelines with different history periods are archived
+/// together. Their record numbers form one band per period. A single range over all bands would
+/// make every segment a candidate for every number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NumberRanges(Vec<(u64, u64)>);
@@ -108,19 +109,19 @@ impl NumberRanges {
         self.0.iter().any(|(first, last)| (*first..=*last).contains(&number))
     }
 
-    /// The least number; `None` where there is none.
+    /// The smallest number, or `None` if the set is empty.
     pub fn min(&self) -> Option<u64> {
         self.0.first().map(|range| range.0)
     }
 
-    /// The greatest number; `None` where there is none.
+    /// The largest number, or `None` if the set is empty.
     pub fn max(&self) -> Option<u64> {
         self.0.last().map(|range| range.1)
     }
 }
 
-/// The builds and rollouts that events of a segment are about. Like a Bloom filter, it may contain
-/// others.
+/// The builds and rollouts that a segment's events are about. Like a Bloom filter, the set may give
+/// false positives.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectRanges {
     pub builds: NumberRanges,
@@ -146,8 +147,8 @@ impl SubjectRanges {
         self.rollouts.add_all(&other.rollouts);
     }
 
-    /// Whether an event may be about `subject`; always, where that is neither a build nor a
-    /// rollout.
+    /// Whether an event may be about `subject`. Always true for a subject that is neither a build
+    /// nor a rollout.
     pub fn may_contain(&self, subject: &Subject) -> bool {
         match subject {
             Subject::Build(id) => self.builds.may_contain(id.0),
@@ -161,7 +162,8 @@ impl SubjectRanges {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentSummary {
     pub kind: ArchiveKind,
-    /// Whether it lists other segments of its kind. The other fields are then sums over these.
+    /// Whether the segment is an index that lists other segments of its kind. The other fields then
+    /// aggregate the listed segments.
     pub is_index: bool,
     pub digest: Digest,
     /// Size in the content store.
@@ -180,26 +182,26 @@ pub struct SegmentSummary {
 }
 
 impl SegmentSummary {
-    /// Whether it may have a record or event of the time between `from` and `to`.
+    /// Whether the segment may contain a record or event from between `from` and `to`.
     pub fn may_overlap(&self, from: Timestamp, to: Timestamp) -> bool {
         self.first_at <= to && from <= self.last_at
     }
 
-    /// Whether an event in it may be about `subject`.
+    /// Whether an event in the segment may be about `subject`.
     pub fn may_be_about(&self, subject: &Subject) -> bool {
         self.subjects.as_ref().is_none_or(|subjects| subjects.may_contain(subject))
     }
 }
 
-/// A segment that state lists.
+/// A segment that is listed in state.
 ///
-/// If two segments hold the same record, the newer version is in the one of the lower level, or of
-/// the same level with the higher number.
+/// If two segments hold the same record, the segment of the lower level has the newer version.
+/// Within one level, the segment with the higher number has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSegment {
-    /// Number of merges that its content went through.
+    /// Number of merges that the segment's content has gone through.
     pub level: u32,
-    /// Number of the segment, unique in the cluster and growing.
+    /// The segment's number, which is unique in the cluster and increases with each new segment.
     pub number: u64,
     pub summary: SegmentSummary,
 }
@@ -212,7 +214,7 @@ impl Record for ArchiveSegment {
     }
 }
 
-/// The start of the keys of all segments of `kind`: by level, then number.
+/// The key prefix of all segments of `kind`. Their keys are ordered by level, then by number.
 pub fn segment_prefix(kind: ArchiveKind) -> Key {
     key(kind.name())
 }

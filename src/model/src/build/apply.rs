@@ -28,13 +28,15 @@ use crate::{
     units::ByteSize,
 };
 
-/// The most open builds of a pipeline. A push beyond that is considered again once some have ended.
+/// Maximum number of open builds per pipeline. A push beyond this limit is considered again after
+/// some builds have ended.
 pub(crate) const OPEN_BUILDS_MAX: u32 = 1000;
 
-/// Further open builds that only the default branch may have.
+/// Additional open builds that are allowed for the default branch only.
 const DEFAULT_BRANCH_RESERVE: u32 = 100;
 
-/// The longest output of a failed phase that state keeps. The log has all of it.
+/// Maximum size of a failed phase's output that is kept in state. The build log has the full
+/// output.
 pub const OUTPUT_BYTES_MAX: usize = 4096;
 
 pub(crate) fn apply<T: Tables>(
@@ -85,8 +87,8 @@ pub(crate) fn apply<T: Tables>(
         BuildAction::Succeed { build, attempt, artifact, file, log } => {
             let mut build = live(context, *build, *attempt)?;
             if build.cancel_requested {
-                // The build finished before the runner knew of the cancellation. There is no
-                // release all the same.
+                // The build finished before the runner learned of the cancellation. It still counts
+                // as canceled and creates no release.
                 return end_attempt(context, build, AttemptEnd::Canceled, *log);
             }
             if build.state != BuildState::Uploading {
@@ -168,7 +170,7 @@ fn request_build<T: Tables>(
     ))?;
     if let Some(newest) = newest.filter(|_| !has_moved && !request.again) {
         let existing = context.build(newest.build)?;
-        // An older build belongs to a removed pipeline of the same name.
+        // A build that is older than the pipeline belongs to a removed pipeline of the same name.
         if existing.state != BuildState::Superseded && existing.created_at >= pipeline.created_at {
             return Ok(Subject::Build(existing.id));
         }
@@ -323,7 +325,7 @@ fn end_attempt<T: Tables>(
             if let BuildState::BuildFailed | BuildState::TestFailed = next {
                 pass_states(context, &mut build, next)?;
                 if !build.state.may_become(next) {
-                    // A phase before the present one failed: the build fails all the same.
+                    // The failed phase is earlier than the current one. The build must still fail.
                     next = BuildState::BuildFailed;
                 }
             }
@@ -336,7 +338,7 @@ fn end_attempt<T: Tables>(
     save(context, build)
 }
 
-/// Writes the reason why an attempt ended without an artifact into an event.
+/// Adds to `event` the reason why an attempt ended without an artifact.
 fn describe(end: &AttemptEnd, event: &mut Draft) {
     match end {
         AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => event.why(&failure.reason),
@@ -346,7 +348,7 @@ fn describe(end: &AttemptEnd, event: &mut Draft) {
     };
 }
 
-/// Cuts `output` to its end, which usually has the reason.
+/// Truncates `output` from the front, because the cause of a failure is usually at the end.
 fn cut_front(output: &str) -> String {
     match output.len().saturating_sub(OUTPUT_BYTES_MAX) {
         0 => output.to_owned(),

@@ -1,5 +1,5 @@
-//! Assigns queued builds to runners within the pipelines' concurrency. A build never gets a second
-//! live attempt.
+//! Assigns queued builds to runners, within each pipeline's concurrency limit. A build never has
+//! two live attempts at once.
 
 use crate::{
     apply::context::Context,

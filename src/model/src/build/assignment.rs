@@ -1,5 +1,5 @@
-//! The attempts that state assigns to a runner: its desired state, and all that it may read or
-//! speak of. Knows nothing of sessions.
+//! The attempts that are assigned to a runner. They are the runner's desired state, and they limit
+//! what it may read and report on.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::{
 /// Identifies an attempt: a build, and the attempt's number from 1.
 pub type AttemptKey = (BuildId, u32);
 
-/// A live attempt, with all that its runner needs to run it.
+/// A live attempt, with everything that its runner needs to run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     pub build: Build,
@@ -26,13 +26,13 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// The key of its attempt.
+    /// The key of the assigned attempt.
     pub fn key(&self) -> AttemptKey {
         (self.build.id, self.attempt)
     }
 }
 
-/// Reads the assignments of `runner`, by build.
+/// Reads the assignments of `runner`, ordered by build.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -72,8 +72,8 @@ pub fn assigned_build<T: ReadTables>(
     }))
 }
 
-/// Whether `runner` may fetch a hosted repository: only while it has an attempt that builds from
-/// it, or may have it as a submodule.
+/// Whether `runner` may fetch a hosted repository. The runner needs a live attempt that builds from
+/// the repository or is allowed to use it as a submodule.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -90,8 +90,8 @@ pub fn may_fetch<T: ReadTables>(
     Ok(assignments(tables, runner)?.iter().any(reads))
 }
 
-/// The runners that may have to start or stop something now that `build` has changed. The progress
-/// of an attempt affects none.
+/// The runners that may have to start or stop an attempt now that `build` has changed. Mere
+/// progress of an attempt affects no runner.
 pub fn affected_runners(build: &Build) -> impl Iterator<Item = &RunnerName> {
     let is_progress =
         !build.cancel_requested && build.live_attempt().is_some_and(|live| live.acknowledged);

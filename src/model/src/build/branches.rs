@@ -12,9 +12,10 @@ use crate::{
 
 /// The position of a build's ref when the build ends.
 pub(crate) enum RefState {
-    /// The release is deployed for the ref, even if newer pushes are being built.
+    /// The build's release is deployed for the ref, even if newer pushes are being built.
     Current,
-    /// The ref is at this commit, and the release must not replace that commit's release.
+    /// The ref points to this other commit. The build's release must not replace that commit's
+    /// release.
     Elsewhere(CommitId),
     /// The ref was deleted, or the pipeline's source changed.
     Deleted,
@@ -27,7 +28,7 @@ impl RefState {
             (Some(head), Cause::Push) if build.id < head.deploys_from => {
                 Self::Elsewhere(head.commit)
             }
-            // A person may name any commit together with any ref.
+            // A manual build may combine any commit with any ref.
             (Some(head), Cause::Manual) if !head.is_at(&build.commit) => {
                 Self::Elsewhere(head.commit)
             }
@@ -36,7 +37,8 @@ impl RefState {
     }
 }
 
-/// Whether the servers themselves see the ref of `build` at the build's commit.
+/// Whether the ref of `build` points to the build's commit, according to the servers' own record of
+/// the ref.
 pub(crate) fn is_ref_at_commit(
     tables: &impl ReadTables,
     build: &Build,

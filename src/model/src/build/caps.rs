@@ -1,5 +1,5 @@
-//! The most that a runner's operator lets one build have, and what a build gets for what it asks.
-//! Must not know how limits are enforced.
+//! The caps that a runner's operator sets on builds, and the limits that a build is granted under
+//! them. This module must not depend on how limits are enforced.
 
 use super::state::Resources;
 use crate::{
@@ -7,16 +7,16 @@ use crate::{
     units::{ByteSize, Millis},
 };
 
-/// Limits from a runner's own configuration. No pipeline file and no server raises them.
+/// Limits from a runner's own configuration. Neither a pipeline file nor a server can raise them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BuildCaps {
     /// CPU and memory of all builds together.
     pub total: Resources,
-    /// The most that one build gets.
+    /// Maximum limits of a single build.
     pub each: BuildLimits,
-    /// Files, folders and links of one build.
+    /// Maximum number of files, directories and links per build.
     pub inodes: u64,
-    /// Processes and threads of one build.
+    /// Maximum number of processes and threads per build.
     pub pids: u64,
     /// Disk space of the unpacked images of all builds.
     pub image_disk: ByteSize,
@@ -24,13 +24,13 @@ pub struct BuildCaps {
     pub caches: ByteSize,
 }
 
-/// The limits of a build that its pipeline file has a say in.
+/// The limits of a build that its pipeline file can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BuildLimits {
     pub resources: Resources,
-    /// Size of the file system with its checkout and `$OUT`.
+    /// Size of the file system that holds the checkout and `$OUT`.
     pub disk: ByteSize,
-    /// Time for all of its phases.
+    /// Time limit for all phases together.
     pub timeout: Millis,
 }
 
@@ -46,7 +46,8 @@ impl BuildLimits {
 }
 
 impl BuildCaps {
-    /// The limits that a build of `file` runs with: what it asks, or the cap where that is less.
+    /// The limits that a build of `file` runs with. Each is the requested value or the cap,
+    /// whichever is lower.
     pub fn grant(&self, file: &PipelineFile) -> BuildLimits {
         let (asked, most) = (BuildLimits::asked_by(file), self.each);
         let resources = Resources {
@@ -64,13 +65,13 @@ impl BuildCaps {
         }
     }
 
-    /// The disk of a build whose file asks for no size.
+    /// The disk size of a build whose pipeline file does not set one.
     pub fn default_disk(&self) -> ByteSize {
         Build::default().disk.min(self.each.disk)
     }
 
-    /// Processes and threads of all builds together: those of one build for each CPU, and for two
-    /// at least.
+    /// Maximum number of processes and threads of all builds together. Allows one build's limit per
+    /// CPU, but at least twice that limit.
     pub fn total_pids(&self) -> u64 {
         let builds = self.total.cpu_millis.div_ceil(1000).max(2);
         self.pids.saturating_mul(builds.into()).min(KERNEL_PIDS_MAX)

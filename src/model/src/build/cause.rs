@@ -18,15 +18,16 @@ pub enum Cause {
     Manual,
     /// An artifact that was built elsewhere was imported.
     Import,
-    /// This time of the pipeline's cron expression has come; none for a retry. The build makes a
-    /// release and deploys it nowhere.
+    /// The pipeline's cron expression was due at this time. A retry has no time. The build creates
+    /// a release but does not deploy it.
     Schedule(Option<Timestamp>),
     /// A person wants to know whether an artifact can be reproduced. The build makes no release.
     Verify(Box<Verification>),
 }
 
 impl Cause {
-    /// The cause of a retry, which deploys no more than the build that failed would have.
+    /// The cause to give a retry, chosen so that the retry deploys no more than the failed build
+    /// would have.
     pub(crate) fn of_retry(&self) -> Self {
         match self {
             Self::Schedule(_) => Self::Schedule(None),
@@ -35,18 +36,18 @@ impl Cause {
         }
     }
 
-    /// Whether the build only repeats a commit: it stands in for the build of no push, and no push
-    /// supersedes it.
+    /// Whether the build only rebuilds a commit. Such a build never replaces the build of a push,
+    /// and no push supersedes it.
     pub fn is_repetition(&self) -> bool {
         matches!(self, Self::Schedule(_) | Self::Verify(_))
     }
 }
 
-/// The result of an earlier build, which a second one is to reproduce.
+/// The result of an earlier build that a verification build must reproduce.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verification {
     pub build: BuildId,
     pub artifact: Digest,
-    /// The runner that made the artifact. None for one that was imported.
+    /// The runner that built the artifact. None if the artifact was imported.
     pub runner: Option<RunnerName>,
 }

@@ -13,12 +13,12 @@ pub enum LastHeartbeat {
     WithAttempt,
     /// The heartbeat did not list the attempt.
     WithoutAttempt,
-    /// The heartbeat is overdue, for this time since the last one.
+    /// The heartbeat is overdue. The value is the time since the last one.
     Missing(Millis),
 }
 
-/// Decides whether `attempt` is lost. `watched` is the time for which the present leader has
-/// watched it, so that a new leader gives every runner the whole grace.
+/// Decides whether `attempt` is lost. `watched` is how long the current leader has observed the
+/// attempt. It ensures that a new leader gives every runner the full grace period.
 pub fn lost(attempt: &Attempt, heartbeat: LastHeartbeat, watched: Millis) -> Option<LossReason> {
     match heartbeat {
         LastHeartbeat::WithAttempt => None,

@@ -1,31 +1,33 @@
-//! The egress ledger: the hosts that a build reached or was refused, how often, and with how many
-//! bytes. Knows nothing of sockets.
+//! The egress ledger: the hosts that a build reached or failed to reach, how often, and with how
+//! many bytes.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::pipeline_file::{DESTINATIONS_MAX, HOST_BYTES_MAX};
 
-/// The most entries of connections that were not made. They are bounded apart, so that a build
-/// cannot crowd out what it reached.
+/// Maximum number of entries for failed or refused connections. They have a separate limit, so that
+/// a build cannot hide the hosts that it reached behind a flood of refusals.
 const REFUSALS_MAX: usize = 16;
 
-/// The end of a build's try to reach a host.
+/// The outcome of a build's attempt to connect to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum EgressOutcome {
     Reached,
-    /// The build looked up a name that its list does not have.
+    /// The build looked up a name that is not in its list of allowed hosts.
     NotListed,
-    /// TLS or HTTP named another host than the one connected to, or hid the name.
+    /// The TLS handshake or HTTP request named a different host than the one connected to, or hid
+    /// the name.
     OtherHost,
-    /// The host has only private addresses, and the runner's operator does not name it.
+    /// The host has only private addresses, and the runner's operator has not allowed it
+    /// explicitly.
     PrivateAddress,
     /// The host is the runner's machine, a server or a metadata service.
     ProtectedAddress,
     /// The host has no address or did not answer.
     Unreachable,
-    /// The site's proxy did not answer, or refused.
+    /// The site's proxy did not answer, or refused the connection.
     ProxyFailed,
 }
 
@@ -44,14 +46,14 @@ impl EgressOutcome {
     }
 }
 
-/// All tries to reach one host and port that ended alike.
+/// All connection attempts to one host and port that had the same outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressEntry {
     pub host: String,
-    /// None for the look-up of a name.
+    /// The destination port. None for a name lookup.
     pub port: Option<u16>,
     pub outcome: EgressOutcome,
-    /// Number of connections or look-ups.
+    /// Number of connections or lookups.
     pub count: u64,
     /// Bytes from the build to the host.
     pub sent_bytes: u64,
@@ -59,7 +61,7 @@ pub struct EgressEntry {
 }
 
 impl EgressEntry {
-    /// One try that moved no bytes.
+    /// An entry for a single connection attempt that transferred no bytes.
     pub fn once(host: &str, port: Option<u16>, outcome: EgressOutcome) -> Self {
         Self { host: host.to_owned(), port, outcome, count: 1, sent_bytes: 0, received_bytes: 0 }
     }
@@ -74,15 +76,15 @@ impl EgressEntry {
 pub struct EgressLedger {
     /// Sorted by outcome, host and port.
     pub entries: Vec<EgressEntry>,
-    /// Tries beyond the bounds of `entries`.
+    /// Number of connection attempts that are not listed because `entries` was full.
     pub omitted: u64,
-    /// Whether the traffic of a phase is unknown, since its relay was killed or it was not
-    /// isolated.
+    /// Whether the traffic of some phase is unknown, because its relay was killed or the phase ran
+    /// without isolation.
     pub is_incomplete: bool,
 }
 
 impl EgressLedger {
-    /// Counts `entry`. Its host may be any text, and is made safe to print.
+    /// Adds `entry` to the ledger. The host may be arbitrary text, so it is sanitized for printing.
     pub fn add(&mut self, mut entry: EgressEntry) {
         let printable =
             |c: char| if c.is_ascii_alphanumeric() || "-_.*".contains(c) { c } else { '?' };
@@ -104,7 +106,7 @@ impl EgressLedger {
         }
     }
 
-    /// Counts all of `other` too.
+    /// Adds everything in `other` to this ledger.
     pub fn merge(&mut self, other: Self) {
         self.omitted = self.omitted.saturating_add(other.omitted);
         self.is_incomplete |= other.is_incomplete;

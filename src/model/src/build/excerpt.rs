@@ -1,5 +1,5 @@
-//! Picks the lines of a log that match, with their neighbors: a search, or the log folded around
-//! its errors. Takes the same memory whatever the log. Knows nothing of where logs are kept.
+//! Selects the matching lines of a log together with their context. This serves both searching and
+//! folding a log around its errors. Memory use does not grow with the size of the log.
 
 use std::{collections::VecDeque, sync::LazyLock};
 
@@ -10,27 +10,28 @@ use crate::{build::messages::LogChunk, scrub::without_colors, units::Timestamp};
 /// The longest text to search for, in characters.
 pub const SEARCH_CHARS_MAX: usize = 200;
 
-/// The most lines before and after each match.
+/// Maximum number of context lines before and after each match.
 pub const CONTEXT_LINES_MAX: u32 = 50;
 
-/// Matches after so many lines are only counted.
+/// Once the excerpt has this many lines, further matches are only counted.
 const LINES_MAX: usize = 1000;
 
-/// The most that is kept of a line: its match with the surroundings, or its end.
+/// Maximum size kept of one line. A longer line is cut to the text around its match, or to its end.
 const LINE_BYTES_MAX: usize = 2 << 10;
 
-/// The last lines, which a folded log always has: not every failure says that it is one.
+/// Number of final lines that a folded log always includes, because some failures print no
+/// recognizable error.
 const END_LINES: usize = 10;
 
-/// Words of compilers, test runners, package managers and shells. Neither `-Werror`, `error.c` nor
-/// `0 failed` is among them.
+/// Pattern for the error messages of compilers, test runners, package managers and shells. It does
+/// not match `-Werror`, `error.c` or `0 failed`.
 const ERRORS: &str = concat!(
     r"(?-u)\b(?i:error|fatal|panic)(?:\[\w+\]| [A-Z]+\d+)?:(?: |$)|\w(?:Error|Exception)(?:: |$)|\b(?:ERROR|FATAL|FAIL|FAILED|FAILURE)\b",
     r"|npm (?:ERR!|error)|panicked at|^Traceback |^not ok |: \*\*\* |undefined reference|Segmentation fault|: (?:command )?not found",
     r"|Permission denied|No such file or directory|No space left on device",
 );
 
-/// The place of the first line of `text` that looks like an error, counted from 0.
+/// The zero-based index of the first line of `text` that looks like an error.
 pub fn first_error(text: &str) -> Option<u64> {
     static PATTERN: LazyLock<Option<Regex>> =
         LazyLock::new(|| Regex::new(&format!("(?mR){ERRORS}")).ok());
@@ -42,15 +43,15 @@ pub fn first_error(text: &str) -> Option<u64> {
 /// One line of an excerpt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExcerptLine {
-    /// Number in the whole log, from 1.
+    /// Line number in the whole log, starting at 1.
     pub number: u64,
     pub at: Timestamp,
-    /// Without colors and line break. `…` stands for what was cut off a long line.
+    /// The text, without color codes and line break. `…` marks where a long line was cut.
     pub text: String,
     pub is_match: bool,
 }
 
-/// The lines that were picked, and figures of all that were read.
+/// The selected lines, and counts over all lines that were read.
 #[derive(Debug, Default)]
 pub struct Excerpt {
     pub lines: Vec<ExcerptLine>,
@@ -58,24 +59,25 @@ pub struct Excerpt {
     pub match_count: u64,
 }
 
-/// Makes an [`Excerpt`] of the chunks that it is given in order.
+/// Builds an [`Excerpt`] from log chunks, which must be pushed in order.
 pub struct LineFilter {
     pattern: Regex,
     context: usize,
     end_lines: usize,
     excerpt: Excerpt,
-    /// The line whose end has not come, and the stream and phase of the last chunk.
+    /// The current line, whose end has not been read yet. `origin` holds the stream and phase of
+    /// the last chunk.
     open: Option<ExcerptLine>,
     origin: (bool, String),
-    /// The last lines since one was picked.
+    /// The most recent lines that were skipped since the last selected line.
     passed: VecDeque<ExcerptLine>,
-    /// Lines that are still to be picked after the last match.
+    /// Number of context lines still to select after the last match.
     following: usize,
 }
 
 impl LineFilter {
-    /// A filter for lines that contain `search` in any case, or without it for errors. None if an
-    /// argument is beyond its bound.
+    /// Creates a filter for lines that contain `search`, ignoring case. Without `search`, the
+    /// filter matches errors. None if an argument exceeds its limit.
     pub fn new(search: Option<&str>, context: u32) -> Option<Self> {
         if context > CONTEXT_LINES_MAX
             || search.is_some_and(|text| text.chars().count() > SEARCH_CHARS_MAX)
@@ -121,7 +123,7 @@ impl LineFilter {
         }
     }
 
-    /// Ends the log and returns what was picked.
+    /// Ends the log and returns the excerpt.
     pub fn finish(mut self) -> Excerpt {
         self.end_line();
         self.pick_passed(self.end_lines);
@@ -153,7 +155,8 @@ impl LineFilter {
     }
 }
 
-/// Cuts a long line to the part around a match, or to its end, where one may have begun.
+/// Cuts a long line to the part around its match. Without a match, keeps the end, where a match may
+/// begin that the next chunk completes.
 fn shorten(text: &mut String, found: Option<usize>) {
     let Some(last @ 1..) = text.len().checked_sub(LINE_BYTES_MAX) else { return };
     let start = text.floor_char_boundary(

@@ -1,5 +1,5 @@
-//! All that an attempt learns beside its outcome, on its way from the runner to the build's record
-//! and its provenance. Knows nothing of how any of it is found out.
+//! The findings of an attempt other than its outcome. The runner reports them, and they go into the
+//! build's record and its provenance.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,24 +7,25 @@ use super::cache::CacheOutcome;
 use super::{egress::EgressLedger, test_results::TestSummary};
 use crate::digest::Digest;
 
-/// Findings of one attempt, as its runner reports them. They stay small: large things are content.
+/// Findings of one attempt, as its runner reports them. They are kept small; large data goes into
+/// the content store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AttemptFacts {
-    /// None unless `[test]` ran and names reports.
+    /// Summary of the test results. None unless `[test]` ran and lists report files.
     pub tests: Option<TestSummary>,
-    /// Connections of all its phases to the outside.
+    /// Outbound connections of all phases.
     pub egress: EgressLedger,
-    /// The image that its phases ran in. None for the runner's own system.
+    /// The image that the phases ran in. None if they used the runner's own system.
     pub image: Option<Digest>,
-    /// Digest of the bill of materials in its artifact.
+    /// Digest of the artifact's software bill of materials.
     pub sbom: Option<Digest>,
-    /// One for each `[[cache]]`, in the order of the file.
+    /// One entry for each `[[cache]]`, in the order of the pipeline file.
     pub caches: Vec<CacheOutcome>,
 }
 
 impl AttemptFacts {
-    /// Cuts each part to its bound, since a runner may report anything.
+    /// Truncates each part to its limit, because a runner's report is untrusted.
     pub fn bound(&mut self) {
         self.egress.bound();
         self.caches.truncate(crate::pipeline_file::CACHES_MAX);

@@ -1,5 +1,5 @@
-//! Indexes of builds: the open and the queued ones, and the load of pipelines and runners. Updated
-//! wherever a build is written, so that no rule has to scan all open builds.
+//! Indexes of open and queued builds, and of the load on pipelines and runners. They are updated
+//! whenever a build is written, so that no rule has to scan all open builds.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,25 +31,26 @@ pub struct QueuedBuild {
     pub build: BuildId,
     pub pipeline: PipelineName,
     pub git_ref: String,
-    /// Resources that a runner must have free for it.
+    /// Free resources that a runner needs to take the build.
     pub resources: Resources,
-    /// Time at which it last entered the queue.
+    /// Time at which the build last entered the queue.
     pub queued_at: Timestamp,
     pub is_of_default_branch: bool,
-    /// The runner that gets it only if no other could: the one whose artifact it verifies, or else
-    /// the one that lost it last.
+    /// The runner that gets the build only as a last resort. For a verification build, this is the
+    /// runner that built the original artifact. Otherwise it is the runner that lost the last
+    /// attempt.
     pub avoided: Option<RunnerName>,
-    /// The runner of each lost attempt, oldest first. One that only found its place too small does
-    /// not count.
+    /// The runner of each lost attempt, oldest first. An attempt that ended only because it needed
+    /// more resources does not count.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_by: Vec<RunnerName>,
-    /// Whether it is in no hurry: it is never a hotfix, and waits for a busy runner rather than
-    /// take the avoided one.
+    /// Whether the build is a scheduled or verification build, and so not urgent. Such a build is
+    /// never a hotfix, and waits for a busy runner rather than using the avoided one.
     pub is_repetition: bool,
 }
 
 impl QueuedBuild {
-    /// The entry of `build`. None unless it waits for a runner.
+    /// The queue entry of `build`. None unless the build is waiting for a runner.
     pub fn of(build: &Build) -> Option<Self> {
         if build.state != BuildState::Queued || build.live_attempt().is_some() {
             return None;
@@ -134,7 +135,7 @@ impl Record for BuildByPipeline {
     }
 }
 
-/// Number of builds in one of the states that are no end. There is no record for zero.
+/// Number of builds in one non-terminal state. There is no record when the count is zero.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildCount {
     pub state: BuildState,
@@ -149,7 +150,7 @@ impl Record for BuildCount {
     }
 }
 
-/// Number of open builds of a pipeline. There is no record for zero.
+/// Number of open builds of a pipeline. There is no record when the count is zero.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PipelineLoad {
     pub pipeline: PipelineName,
@@ -174,7 +175,7 @@ pub struct LiveAttempt {
     pub build: BuildId,
     /// The attempt's number, from 1.
     pub attempt: u32,
-    /// Resources that it takes from the runner.
+    /// Resources that the attempt reserves on the runner.
     pub resources: Resources,
 }
 
@@ -198,7 +199,8 @@ impl Record for LiveAttempt {
     }
 }
 
-/// Resources that the live attempts of a runner take. There is no record for a runner without any.
+/// Resources reserved by the live attempts of a runner. There is no record for a runner without
+/// live attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunnerLoad {
     pub runner: RunnerName,
@@ -216,8 +218,8 @@ impl Record for RunnerLoad {
     }
 }
 
-/// Updates the indexes for a build that changed from `before` to `after`. None stands for a build
-/// that is not in state.
+/// Updates the indexes for a build that changed from `before` to `after`. None means that the build
+/// is not in state.
 pub(crate) fn update<T: Tables>(
     tables: &mut T,
     before: Option<&Build>,

@@ -1,5 +1,6 @@
-//! Messages of the session between a runner and a server: assignments down, heartbeats up, and the
-//! logs that somebody follows. Reports and uploads are requests of their own.
+//! Messages of the session between a runner and a server. The server sends assignments. The runner
+//! sends heartbeats, and the logs that users are following. Reports and uploads use separate
+//! requests.
 
 use std::collections::BTreeSet;
 
@@ -16,13 +17,15 @@ use crate::{
 /// Interval between heartbeats of a runner whose attempts do not change.
 pub const RUNNER_HEARTBEAT_EVERY: Millis = Millis::from_secs(5);
 
-/// The most readers of live logs that one session serves at once.
+/// Maximum number of live-log readers that one session serves at once.
 pub const LOG_READERS_MAX: usize = 256;
 
-/// A batch of log lines ends with the chunk with which it reaches this many [`LogChunk::bytes`].
+/// Target size of a batch of log lines. The batch ends with the first chunk that brings its total
+/// [`LogChunk::bytes`] to this size.
 pub const LOG_BATCH_BYTES: usize = 128 << 10;
 
-/// Messages of a runner. None has its name, which follows from its token.
+/// Messages from a runner to a server. They do not carry the runner's name, because the server
+/// derives it from the runner's token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunnerToServer {
     /// The first frame of a session.
@@ -34,8 +37,8 @@ pub enum RunnerToServer {
     /// Sent once the runner has acted on the session's first assignments, then on each change and
     /// every [`RUNNER_HEARTBEAT_EVERY`].
     Heartbeat(RunnerStatus),
-    /// The one answer to a [`ServerToRunner::ReadLog`], as soon as there is a line. Without lines,
-    /// the log has ended.
+    /// The single response to a [`ServerToRunner::ReadLog`], sent as soon as a line is available. A
+    /// response without lines means that the log has ended.
     Log { reader: u64, chunks: Vec<LogChunk> },
 }
 
@@ -44,16 +47,16 @@ pub enum RunnerToServer {
 pub struct RunnerInfo {
     /// Capacity offered to the scheduler; a build that asks for more is never assigned there.
     pub resources: Resources,
-    /// Architecture of its processors, such as `x86_64`.
+    /// The runner's CPU architecture, such as `x86_64`.
     pub arch: String,
-    /// Whether it has a scale hook.
+    /// Whether the runner has a scale hook.
     pub is_pooled: bool,
-    /// Whether it takes no builds. Its resources are then those of each machine that its scale hook
-    /// starts.
+    /// Whether the runner only launches machines and takes no builds itself. `resources` then
+    /// describes each machine that its scale hook starts.
     pub is_launcher: bool,
 }
 
-/// A simulated runner, which has nothing but resources.
+/// Describes a simulated runner, for which only the resources matter.
 impl From<Resources> for RunnerInfo {
     fn from(resources: Resources) -> Self {
         Self { resources, arch: "none".to_owned(), is_pooled: false, is_launcher: false }
@@ -65,9 +68,10 @@ impl From<Resources> for RunnerInfo {
 pub enum PoolAdvice {
     #[default]
     Stay,
-    /// The pool needs this many runners in all, more than it has. A launcher does not count itself.
+    /// The pool needs to grow to this total number of runners. A launcher is not included in the
+    /// number.
     Grow(u32),
-    /// No build waits for the pool, and another runner stays.
+    /// This runner may leave, because no build is waiting for the pool and another runner stays.
     MayLeave,
 }
 
@@ -75,42 +79,42 @@ pub enum PoolAdvice {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RunnerStatus {
     pub attempts: BTreeSet<AttemptKey>,
-    /// False while it deletes attempts that were given up in its absence, and while it leaves its
-    /// pool.
+    /// False while the runner deletes attempts that were abandoned while it was disconnected, and
+    /// while it leaves its pool.
     pub accepts_work: bool,
 }
 
-/// Messages of a server to a runner.
+/// Messages from a server to a runner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerToRunner {
-    /// All that should run there. The first frame of a session, and sent again when an attempt is
-    /// added, canceled or over.
+    /// All attempts that the runner should be running. This is the first frame of a session, and is
+    /// sent again whenever an attempt is added, is canceled or ends.
     Assignments(Vec<Assignment>),
     /// The answer to each heartbeat.
     Heartbeat,
-    /// The answer to each heartbeat of a runner that belongs to a pool, in the place of
-    /// `Heartbeat`.
+    /// Replaces `Heartbeat` as the answer to each heartbeat if the runner belongs to a pool.
     Pool(PoolAdvice),
-    /// Asks for the next batch of a log. A slow reader asks later, so nothing is queued for it.
+    /// Asks for the next batch of a log. A slow reader simply asks later, so no data is queued for
+    /// it.
     ReadLog {
         /// Number of the reader within the session.
         reader: u64,
         attempt: AttemptKey,
-        /// Byte of the raw log at which the reader's first batch begins.
+        /// Byte offset in the raw log at which the reader's first batch begins.
         start: u64,
     },
-    /// The reader has left.
+    /// The reader has stopped following the log.
     CloseLog { reader: u64 },
-    /// The last frame of a session that the server does not serve.
+    /// The server refuses the session. No further frame follows.
     Refused(RunnerRefusal),
 }
 
 /// Reason for which a server refuses a runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunnerRefusal {
-    /// A runner of this name has a session.
+    /// Another runner with this name already has a session.
     NameInUse,
-    /// The server speaks another version of these messages.
+    /// The server uses a different protocol version.
     Version { server: u16 },
 }
 
@@ -121,9 +125,9 @@ pub struct LogChunk {
     pub start: u64,
     /// Byte offset of the next chunk.
     pub end: u64,
-    /// Time at which the phase wrote it.
+    /// Time at which the phase wrote the chunk.
     pub at: Timestamp,
-    /// Whether it was written to standard error.
+    /// Whether the chunk was written to standard error.
     pub stderr: bool,
     pub phase: String,
     /// The lines, with replacement characters for bytes that are not UTF-8.
@@ -131,7 +135,7 @@ pub struct LogChunk {
 }
 
 impl LogChunk {
-    /// The memory that it takes, in bytes.
+    /// The chunk's size in memory, in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.phase.len() + self.text.len()
     }

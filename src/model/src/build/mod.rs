@@ -1,4 +1,4 @@
-//! Builds: one commit being built, in attempts.
+//! Builds and their scheduling. A build processes one commit, in one or more attempts.
 
 pub(crate) mod apply;
 mod assign;

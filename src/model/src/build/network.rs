@@ -1,5 +1,5 @@
-//! The table `[network]` of a runner: the most that builds may reach, and the site's CA and proxy.
-//! Must not know how it is enforced.
+//! A runner's `[network]` table: which hosts builds may reach at most, and the site's CA and proxy.
+//! This module must not depend on how the settings are enforced.
 
 use std::{
     collections::BTreeMap,
@@ -13,16 +13,19 @@ use serde::{Deserialize, Serialize};
 use super::egress::EgressOutcome;
 use crate::pipeline_file::{Destination, is_host_name};
 
-/// Settings from a runner's own configuration. No pipeline file and no server changes them.
+/// Settings from a runner's own configuration. Neither a pipeline file nor a server can change
+/// them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkSettings {
-    /// Hosts that pipeline files may list. None means `*`; but nothing for a fork, and behind a
-    /// proxy, which hides the addresses of names.
+    /// Hosts that pipeline files may list. None normally means `*`. However, None allows nothing
+    /// for a fork's build, and nothing behind a proxy, because a proxy hides the addresses that
+    /// names resolve to.
     pub allow: Option<Vec<HostPattern>>,
-    /// Addresses of names, in place of those that the machine resolves.
+    /// Fixed addresses for host names. They override the machine's name resolution.
     pub hosts: BTreeMap<String, IpAddr>,
-    /// PEM file of the site's own authorities, trusted beside those of the system.
+    /// PEM file with the site's own certificate authorities, which are trusted in addition to the
+    /// system's.
     pub ca_file: Option<PathBuf>,
     pub proxy: Option<Proxy>,
     /// Hosts that are reached without the proxy.
@@ -37,7 +40,8 @@ impl NetworkSettings {
             .filter(|_| !self.no_proxy.iter().any(|pattern| pattern.matches(host, port)))
     }
 
-    /// Whether a pipeline file may list `destination`. Its addresses are judged at each connection.
+    /// Whether a pipeline file may list `destination`. The destination's addresses are checked
+    /// separately, at each connection.
     pub fn allows(&self, destination: &Destination, is_of_fork: bool) -> bool {
         match &self.allow {
             Some(patterns) => {
@@ -47,12 +51,12 @@ impl NetworkSettings {
         }
     }
 
-    /// Judges `address` as that of `destination`. `is_ours` says that it belongs to the runner's
-    /// machine or to a server.
+    /// Checks whether a build may connect to `address`, to which `destination` resolved. `is_ours`
+    /// means that the address belongs to the runner's machine or to a server.
     ///
     /// # Errors
-    /// For a private address unless a pattern other than `*` matches, and for a protected one
-    /// unless it is listed with this port.
+    /// When the address is private and no pattern other than `*` matches, or when it is protected
+    /// and not listed with this exact port.
     pub fn judge(
         &self,
         destination: &Destination,
@@ -74,8 +78,8 @@ impl NetworkSettings {
     }
 }
 
-/// The IPv4 address that an IPv6 one leads to, as a mapped one or through NAT64 or 6to4. Any other
-/// stays as it is.
+/// Returns the IPv4 address that an IPv4-mapped, NAT64 or 6to4 address leads to. Any other address
+/// is returned unchanged.
 pub fn final_address(address: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = address else { return address };
     match v6.segments() {
@@ -88,8 +92,8 @@ pub fn final_address(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Loopback, link-local, multicast, and the metadata services that Alibaba, Azure, Oracle, AWS and
-/// Google have outside of those.
+/// Whether the address is loopback, link-local or multicast, or belongs to a metadata service that
+/// Alibaba, Azure, Oracle, AWS or Google runs outside those ranges.
 fn is_protected(address: IpAddr) -> bool {
     match final_address(address) {
         IpAddr::V4(v4) => {
@@ -118,7 +122,8 @@ fn is_public(address: IpAddr) -> bool {
     }
 }
 
-/// A name, an address, `*.DOMAIN` or `*`, with a port or for all ports.
+/// A host name, an address, `*.DOMAIN` or `*`, with an optional port. Without a port, the pattern
+/// matches all ports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostPattern {
@@ -178,7 +183,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// The proxy as it was written, with its password.
+    /// The proxy's URL as configured, including the password.
     pub fn url(&self) -> String {
         format!(
             "http://{}{}",

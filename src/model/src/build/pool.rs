@@ -1,8 +1,7 @@
-//! Fits pools of runners to the queue. A pool is the runners that have a scale hook and the same
-//! labels. Knows nothing of machines.
+//! Sizes runner pools to fit the queue. A pool is the set of runners that have a scale hook and the
+//! same labels.
 //!
-//! Launchers form pools of their own, together with the runners of their labels that take only one
-//! build.
+//! Launchers form separate pools, together with the single-use runners that have the same labels.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +11,16 @@ use crate::{
     units::Millis,
 };
 
-/// Absence after which a runner of a pool is forgotten. Pools leave a name behind whenever they
-/// shrink.
+/// How long a pooled runner may be absent before its record is removed. A pool leaves such records
+/// behind whenever it shrinks.
 pub const POOLED_RUNNER_KEPT: Millis = Millis::from_secs(86_400);
 
-/// The parts into which a runner is divided when builds are counted against it.
+/// Number of shares into which a runner is divided, so that a build can count as a fraction of a
+/// runner.
 const SHARES: u64 = 1 << 20;
 
-/// Advises each runner of a pool. The oldest asks for more runners of its own size, and never
-/// leaves: nobody else would ask.
+/// Computes the advice for each pooled runner. The oldest runner of a pool requests more runners of
+/// its own size. It never leaves, so that the pool always has a runner that can grow it.
 pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> {
     let mut pools: BTreeMap<_, Vec<&Runner>> = BTreeMap::new();
     for runner in input.runners.iter().map(|capacity| &*capacity.runner) {
@@ -43,7 +43,8 @@ pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> 
         };
         let served = demand.iter().filter(|(name, _)| is_served(name));
         if is_launched {
-            // Each waiting build needs a whole machine, besides the machines that have their build.
+            // Each waiting build needs a whole machine, in addition to the machines that already
+            // have a build.
             let waiting = served.filter(|(_, asked)| oldest.resources.holds(*asked)).count();
             let machines = pool.iter().filter(|runner| runner.once.is_some()).count();
             let wanted = u32::try_from(machines + waiting).unwrap_or(u32::MAX);
@@ -66,8 +67,8 @@ pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> 
     advice
 }
 
-/// The shares of a runner that a build takes: all if a second one like it would not fit, and none
-/// if it does not fit itself.
+/// The number of a runner's shares that a build takes. The build takes all shares if a second build
+/// of its size would not fit, and none if the build itself does not fit.
 fn share(asked: Resources, total: Resources) -> u64 {
     let at_once = u64::from(total.cpu_millis / asked.cpu_millis.max(1))
         .min(total.memory.0 / asked.memory.0.max(1));

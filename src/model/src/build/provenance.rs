@@ -1,5 +1,5 @@
-//! The provenance of an artifact: a statement of in-toto with a predicate of SLSA v1, and its
-//! check. Knows nothing of signatures.
+//! Creates and checks the provenance of an artifact, which is an in-toto statement with an SLSA v1
+//! predicate. Signatures are handled elsewhere.
 
 use serde_json::{Value, json};
 
@@ -11,10 +11,11 @@ use crate::{
 
 const STATEMENT_TYPE: &str = "https://in-toto.io/Statement/v1";
 const PREDICATE_TYPE: &str = "https://slsa.dev/provenance/v1";
-/// Names the meaning of the parameters, which docs/guides/build-images.md describes.
+/// The SLSA build type, which defines the meaning of the parameters. They are described in
+/// docs/guides/build-images.md.
 const BUILD_TYPE: &str = "urn:groundswell:build:v1";
 
-/// All that a server knows of an attempt that succeeded.
+/// Everything that a server knows about a successful attempt.
 pub struct Provenance<'a> {
     pub artifact: Digest,
     pub pipeline: &'a Pipeline,
@@ -22,16 +23,17 @@ pub struct Provenance<'a> {
     pub attempt: &'a Attempt,
     /// Digest of the pipeline file's text.
     pub file: Digest,
-    /// Fingerprint of the runner's system, where the build ran in that.
+    /// Fingerprint of the runner's own system, if the build ran there instead of in an image.
     pub host: Option<&'a str>,
     /// Id of the cluster's signing key.
     pub cluster: Digest,
-    /// Beginning and end of the attempt, by RFC 3339.
+    /// Start and end time of the attempt, in RFC 3339 format.
     pub times: [String; 2],
 }
 
 impl Provenance<'_> {
-    /// The statement. Its first subject is the artifact, and the second its bill of materials.
+    /// Returns the in-toto statement. Its first subject is the artifact, and its second is the
+    /// artifact's bill of materials.
     pub fn statement(&self) -> Value {
         let Self { pipeline, build, attempt, .. } = self;
         let named = |name: &str, digest: Digest| json!({ "name": name, "digest": { "sha256": digest.hex() } });
@@ -46,7 +48,7 @@ impl Provenance<'_> {
         ];
         dependencies.push(named(&pipeline.file, self.file));
         dependencies.extend(attempt.facts.image.map(|digest| named("image", digest)));
-        // SLSA asks for another builder wherever the guarantees differ.
+        // SLSA requires a distinct builder id for each set of guarantees.
         let mode = if attempt.unisolated.is_some() { "unisolated" } else { "isolated" };
         let definition = json!({
             "buildType": BUILD_TYPE,
@@ -70,7 +72,7 @@ impl Provenance<'_> {
     }
 }
 
-/// The claims that a statement must make. None stands for any.
+/// The claims that a statement must make. None accepts any value.
 #[derive(Debug, Default)]
 pub struct Expected {
     pub artifact: Digest,
@@ -89,7 +91,7 @@ pub struct WrongClaim {
 }
 
 impl Expected {
-    /// Checks a statement whose signature is good.
+    /// Checks the claims of a statement whose signature has already been verified.
     ///
     /// # Errors
     /// The first claim that differs.

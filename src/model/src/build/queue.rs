@@ -20,7 +20,8 @@ use crate::{
     tables::{ReadTables, Scan, TablesError, key},
 };
 
-/// Reads the scheduler's input from state, which does not know the `connected` runners.
+/// Reads the scheduler's input from state. The caller supplies the `connected` runners, because
+/// state does not record connections.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -48,8 +49,8 @@ pub fn scheduler_input<T: ReadTables>(
     Ok(SchedulerInput { queue, usage, runners, at: Cluster::load(tables)?.clock.now })
 }
 
-/// The resources that a pipeline's newest release asked for. They stand in for those of a build
-/// whose file nobody has read yet.
+/// The resources that the pipeline's newest release requested. They serve as the estimate for a
+/// build whose pipeline file has not been read yet.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -63,7 +64,7 @@ pub fn expected_resources<T: ReadTables>(
     ))
 }
 
-/// Whether all builds wait, since there is no room for their artifacts.
+/// Whether all builds must wait because the content store has no room for their artifacts.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -114,8 +115,8 @@ pub fn queue_status<T: ReadTables>(
     })
 }
 
-/// Returns what `build` waits for. None while it runs and after its end. `queued` is its entry in
-/// [`QueueStatus::waits`].
+/// Returns what `build` is waiting for. None while the build runs and after it has ended. `queued`
+/// is the build's entry in [`QueueStatus::waits`].
 pub fn wait_of(build: &Build, queued: Option<BuildWait>) -> Option<BuildWait> {
     if build.state == BuildState::Exhausted {
         return Some(BuildWait::Person);

@@ -1,4 +1,4 @@
-//! Makes the release of a build that has its artifact, and deploys it where that is automatic.
+//! Creates the release for a build's artifact, and starts the automatic deploys of that release.
 
 use super::{
     branches::RefState,
@@ -78,7 +78,7 @@ pub(super) fn create_release<T: Tables>(
         .data(DataKey::Commit, &build.commit);
     context.created.push(Subject::Release(id));
     if build.cause.is_repetition() {
-        // A commit that somebody rolled back must not return by itself in the night.
+        // A scheduled build must not silently redeploy a commit that somebody rolled back.
         return save(context, build.clone());
     }
     let is_current = match RefState::of(context.tables, build)? {

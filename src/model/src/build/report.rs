@@ -1,5 +1,5 @@
-//! All that a runner can say of an attempt, and the command that follows from it. A runner executes
-//! what anybody pushes, so none of it is taken on trust. Knows nothing of how reports travel.
+//! The reports that a runner sends about an attempt, and the command that each report becomes. A
+//! runner executes code that anybody can push, so its reports are untrusted.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,11 @@ use crate::{
     rejection::Rejection,
 };
 
-/// The largest encoded report, in bytes: a pipeline file, and what stands around it.
+/// Maximum size of an encoded report, in bytes. It allows for a pipeline file plus the report's
+/// other fields.
 pub const REPORT_BYTES_MAX: usize = FILE_BYTES_MAX + (64 << 10);
 
-/// The most bytes of each text of a report that reach the log of commands.
+/// Maximum size, in bytes, of each text field of a report that is written to the Raft log.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// A runner's report on one attempt.
@@ -22,18 +23,18 @@ const TEXT_BYTES_MAX: usize = 8 << 10;
 pub enum AttemptReport {
     /// The runner has accepted the attempt.
     Acknowledged {
-        /// Reason why its phases run without isolation. None if they are isolated.
+        /// Reason why the attempt's phases run without isolation. None if they are isolated.
         unisolated: Option<String>,
     },
     /// A phase began or ended.
     Phase(PhaseRecord),
-    /// All that the attempt has learned.
+    /// The attempt's findings, such as test results and outbound connections.
     Facts(Box<AttemptFacts>),
     /// The artifact and its manifest are uploaded.
     Succeeded {
         artifact: StoredArtifact,
-        /// Text of the pipeline file. The server parses it, since the rules rely on what parsing
-        /// checks.
+        /// Text of the pipeline file. The server parses the text itself, because the rules rely on
+        /// the checks that parsing makes.
         file: String,
         log: Option<Digest>,
     },
@@ -42,7 +43,7 @@ pub enum AttemptReport {
 }
 
 impl AttemptReport {
-    /// Makes the action that records this report, with texts cut to their bound.
+    /// Converts this report into the action that records it, truncating texts to their limit.
     ///
     /// # Errors
     /// When the pipeline file is invalid.
@@ -85,13 +86,13 @@ fn cut(text: &mut String) {
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
 }
 
-/// Kind of an object that a runner uploads for an attempt. Each kind has its own bound.
+/// Kind of object that a runner uploads for an attempt. Each kind has its own size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UploadKind {
     Artifact,
     Manifest,
-    /// The failed cases of its tests.
+    /// The attempt's failed test cases.
     Tests,
     Log,
 }

@@ -1,5 +1,5 @@
-//! Applies commands on runners. Labels decide whose code and secrets a runner gets, so an admin
-//! gives them: a runner claims none.
+//! Applies commands on runners. Labels decide which code and secrets a runner receives, so only an
+//! admin assigns them. A runner cannot claim a label itself.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,10 @@ use crate::{
     units::Timestamp,
 };
 
-/// The most pipelines in [`Runner::recent`].
+/// Maximum number of pipelines in [`Runner::recent`].
 const RECENT_MAX: usize = 32;
 
-/// The labels that follow from a runner's machine.
+/// The labels that are derived from a runner's machine.
 const OS: &str = "os";
 const ARCH: &str = "arch";
 
@@ -54,7 +54,7 @@ fn check_given(labels: &BTreeMap<String, String>) -> Result<(), RuleError> {
     check_labels(labels)
 }
 
-/// The labels of the runners that join on these terms.
+/// The labels that a runner gets when it joins with these terms.
 pub(crate) fn granted_labels(terms: &JoinTerms) -> Result<BTreeMap<String, String>, RuleError> {
     let mut labels = BTreeMap::new();
     for (name, values) in &terms.labels {
@@ -70,8 +70,8 @@ pub(crate) fn granted_labels(terms: &JoinTerms) -> Result<BTreeMap<String, Strin
     Ok(labels)
 }
 
-/// Gives a runner that joins the labels of its join token, and nothing of a former runner of its
-/// name. `once` is the key of a runner that gets only one attempt.
+/// Gives a joining runner the labels of its join token. The runner inherits nothing from a former
+/// runner of the same name. `once` is the runner's key if it is a single-use runner.
 pub(crate) fn join<T: Tables>(
     context: &mut Context<'_, T>,
     name: RunnerName,
@@ -79,7 +79,8 @@ pub(crate) fn join<T: Tables>(
     once: Option<TokenId>,
 ) -> Result<(), RuleError> {
     let labels = granted_labels(terms)?;
-    // Attempts are assigned to names, so it would get those of the former runner besides its own.
+    // Attempts are assigned by runner name, so the single-use runner would get the former runner's
+    // attempts in addition to its own.
     if once.is_some() && context.tables.get::<RunnerLoad>(&key(name.as_str()))?.is_some() {
         return Err(Rejection::RunnerInUse(Subject::Runner(name)).into());
     }
@@ -100,15 +101,16 @@ pub(crate) fn register<T: Tables>(
 ) -> Result<Subject, RuleError> {
     check_property(ARCH, &info.arch)?;
     let kept: Option<Runner> = context.tables.get(&key(name.as_str()))?;
-    // A session that was opened just before the revocation must not bring a removed runner back as
-    // an ordinary one.
+    // A session that was opened just before the revocation must not bring a removed single-use
+    // runner back as an ordinary runner.
     if kept.is_none()
         && let Some(token) = revoked_holder(&*context.tables, Role::Runner, name.as_str())?
     {
         return Err(Rejection::TokenRevoked(Subject::Token(token)).into());
     }
     let known = kept.clone().unwrap_or_else(|| new_runner(name.clone(), context.at));
-    // A machine that has run a build must not take the place of its launcher.
+    // A single-use runner executes untrusted code, so it must not be able to take over the role of
+    // its launcher.
     let may_scale = known.once.is_none();
     let (is_pooled, is_launcher) = (info.is_pooled && may_scale, info.is_launcher && may_scale);
     let mut runner = Runner { resources: info.resources, is_pooled, is_launcher, ..known };
@@ -166,8 +168,8 @@ pub(crate) fn remove<T: Tables>(
     Ok(subject)
 }
 
-/// Removes and revokes a runner whose attempt has ended, if that was its only one. The command that
-/// ends an attempt names its log and its artifact, so both are stored by now.
+/// Removes and revokes a single-use runner whose attempt has ended. The command that ends an
+/// attempt refers to the log and the artifact, so both are already stored.
 pub(super) fn retire_if_used<T: Tables>(
     context: &mut Context<'_, T>,
     name: &RunnerName,
@@ -179,7 +181,7 @@ pub(super) fn retire_if_used<T: Tables>(
     Ok(())
 }
 
-/// Checks that a runner may take a build of `pipeline`, and records that it did.
+/// Checks that a runner may take a build of `pipeline`, and records the assignment.
 pub(super) fn record_assignment<T: Tables>(
     context: &mut Context<'_, T>,
     name: &RunnerName,

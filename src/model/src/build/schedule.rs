@@ -1,5 +1,5 @@
-//! Assigns queued builds to runners: by class, then fairly between pipelines, then by age. Says why
-//! the others wait.
+//! Assigns queued builds to runners: by priority class, then fairly between pipelines, then by age.
+//! Also gives the reason why each remaining build waits.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,13 +14,13 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Time in the queue after which a build is overdue: it leaves the background, goes before the
-/// default branch of its pipeline, and has resources kept free for it. It never goes before a
-/// hotfix.
+/// Time in the queue after which a build is overdue. An overdue build is raised from background to
+/// normal priority, goes before builds of its pipeline's default branch, and has resources reserved
+/// for it. It never goes before a hotfix.
 const OVERDUE_AFTER: Millis = Millis::from_secs(600);
 
-/// Lost attempts after which a build waits for a runner that has not lost it. A broken runner is
-/// always free, and would get them all.
+/// Number of lost attempts after which a build waits for a runner that has not lost it yet. A
+/// broken runner is always free, so it would otherwise get all of the build's attempts.
 const LOSSES_BEFORE_WAITING: usize = 2;
 
 /// Input of the scheduler.
@@ -32,7 +32,7 @@ pub struct SchedulerInput {
     pub usage: BTreeMap<PipelineName, PipelineUsage>,
     /// Connected runners that are not drained.
     pub runners: Vec<RunnerCapacity>,
-    /// The time of state.
+    /// The current time, according to the state's clock.
     pub at: Timestamp,
 }
 
@@ -40,13 +40,13 @@ pub struct SchedulerInput {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunnerCapacity {
     pub runner: Arc<Runner>,
-    /// Resources that no build takes.
+    /// Resources that no build is using.
     pub left: Resources,
 }
 
 impl RunnerCapacity {
-    /// The capacity of a runner whose builds leave `left`. One that takes no further builds has
-    /// nothing left, and so counts as busy.
+    /// The capacity of a runner that has `left` resources unused. A runner that takes no further
+    /// builds is given no free resources, so it counts as busy.
     pub fn new(runner: Arc<Runner>, left: Resources) -> Self {
         Self { left: if runner.takes_builds() { left } else { Resources::NONE }, runner }
     }
@@ -62,36 +62,38 @@ pub struct PipelineUsage {
 /// Reason why a build waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BuildWait {
-    /// No runner is connected that is not drained.
+    /// No runner is connected, or all connected runners are drained.
     NoRunner,
-    /// No such runner has the labels that the pipeline asks for.
+    /// No connected, undrained runner has the labels that the pipeline asks for.
     Labels { asked: BTreeMap<String, String> },
     /// Only the runner that the build avoids is free.
     OtherRunner { avoided: RunnerName },
-    /// Only runners that have lost attempts of the build are free, and one that has not is busy.
+    /// Every free runner has already lost an attempt of this build. The build waits for a busy
+    /// runner that has not.
     UntriedRunner { lost_by: BTreeSet<RunnerName> },
     /// The content store is at its high water mark.
     ContentFull,
-    /// No runner is large enough, however long it waits.
+    /// No runner is large enough for the build, even when idle.
     TooLarge {
         asked: Resources,
-        /// The most CPU and the most memory of any runner, which may be two different ones.
+        /// The highest CPU and the highest memory among the runners. The two values may come from
+        /// different runners.
         largest: Resources,
     },
     /// Every runner that is large enough is busy.
     Busy {
-        /// Number of builds that wait for a free runner and come before it.
+        /// Number of builds ahead of this one that are also waiting for a free runner.
         ahead: usize,
     },
     /// The pipeline runs as many builds as its concurrency allows.
     Concurrency { running: u32 },
-    /// The scheduler is about to assign it to this runner.
+    /// The scheduler is about to assign the build to this runner.
     Assignment { runner: RunnerName },
     /// The runner has not acknowledged the attempt yet.
     Acknowledgement { runner: RunnerName },
     /// The runner is stopping the canceled attempt.
     Stopping { runner: RunnerName },
-    /// The infrastructure failed every attempt: a person retries it.
+    /// Every attempt was lost to an infrastructure failure. A person must retry the build.
     Person,
     /// The actor of the build, or the scheduler, keeps failing.
     ActorFailing { failure: ActorFailure },
@@ -130,9 +132,11 @@ pub struct Schedule {
 }
 
 impl SchedulerInput {
-    /// Decides which builds are assigned now, and what the others wait for. Takes O(n log n + r m)
-    /// time for r runners and n queued builds, of which m are assigned, reserve, avoid a runner,
-    /// suit none, or are the first to wait with their labels and size.
+    /// Decides which builds are assigned now, and what the others wait for.
+    ///
+    /// Takes O(n log n + r m) time for r runners and n queued builds. Here m counts the builds that
+    /// need a search of the runners: those that are assigned, reserve resources, avoid a runner,
+    /// suit no runner, or are the first to wait with their labels and size.
     pub fn schedule(&self) -> Schedule {
         let (mut free, mut schedule, mut ahead) = (self.runners.clone(), Schedule::default(), 0);
         let mut queues: BTreeMap<Turn, PipelineQueue<'_>> = self
@@ -140,13 +144,14 @@ impl SchedulerInput {
             .into_values()
             .filter_map(|waiting| Some((waiting.turn()?, waiting)))
             .collect();
-        // Labels and sizes for which no runner has capacity. Resources only get fewer, so none will
-        // have for a later build.
+        // Combinations of labels and size for which no runner has capacity. Free resources only
+        // shrink during this loop, so the same holds for later builds.
         let mut without_capacity = BTreeSet::new();
         while let Some((_, mut waiting)) = queues.pop_first() {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
             let (pipeline, running) = (waiting.pipeline, waiting.running);
-            // Else smaller builds would take whatever becomes free, forever.
+            // Without a reservation, smaller builds could take all freed resources and starve this
+            // one.
             let reserves =
                 !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
             let asked = (
@@ -155,8 +160,8 @@ impl SchedulerInput {
                 queued.resources.memory,
             );
             let is_plain = !reserves && queued.avoided.is_none();
-            // Most of a long queue waits for its pipeline or for capacity: no runner is looked for
-            // then.
+            // Most builds in a long queue wait for their pipeline's concurrency or for capacity.
+            // Skip the search for a runner in those cases.
             let placed = if running >= pipeline.concurrency {
                 Err(BuildWait::Concurrency { running })
             } else if is_plain && without_capacity.contains(&asked) {
@@ -237,22 +242,23 @@ impl SchedulerInput {
     }
 }
 
-/// How well a runner suits a build, highest first. Fields are compared in their order.
+/// How well a runner suits a build. Higher is better, and fields are compared in declaration order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// The build fits now, and is none that would rather wait for a better runner.
+    /// The build fits now, and is not a scheduled or verification build, which would rather wait
+    /// for a better runner.
     fits_in_a_hurry: bool,
     is_not_avoided: bool,
     has_not_lost_it: bool,
     fits: bool,
-    /// When it last built the pipeline, whose mirror and caches it then has. None also unless the
-    /// build fits.
+    /// When the runner last built this pipeline. A recent build means that it has the pipeline's
+    /// mirror and caches. Also None if the build does not fit.
     last_built: Option<Timestamp>,
     free_cpu_millis: u32,
 }
 
-/// Takes the resources of a build from the runner of the highest [`Rank`]. A build that `reserves`
-/// takes what there is even while that is too little.
+/// Subtracts a build's resources from the runner with the highest [`Rank`]. If `reserves` is set,
+/// the build claims that runner's free resources even when they are not enough yet.
 fn place(
     free: &mut [RunnerCapacity],
     pipeline: &Pipeline,
@@ -317,19 +323,22 @@ fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resour
     }
 }
 
-/// The place of a pipeline among the others, lowest first: class of its first build, its running
-/// builds, the time since which it has waited without being served, and the build's number.
+/// The sort key that orders pipelines, lowest first. It consists of the priority class of the
+/// pipeline's first build, the number of its running builds, the time since which it has waited
+/// without an assignment, and the first build's id.
 type Turn = (Priority, u32, Timestamp, BuildId);
 
 /// The queued builds of one pipeline, in the order in which they are served.
 struct PipelineQueue<'a> {
     pipeline: &'a Pipeline,
     running: u32,
-    /// Time of its last assignment, as far as the records of runners have it.
+    /// Time of the pipeline's last assignment, according to the runners' records.
     served_at: Timestamp,
-    /// Its part of [`Schedule::demand`], unless later builds use up its concurrency.
+    /// The pipeline's part of [`Schedule::demand`]. It is truncated if later assignments use up the
+    /// pipeline's concurrency.
     demand: Vec<(PipelineName, Resources)>,
-    /// Whether resources are kept free for one of its builds. Only one may hold others up so.
+    /// Whether resources are reserved for one of the pipeline's builds. Only one build per pipeline
+    /// may delay other builds in this way.
     has_reserved: bool,
     builds: VecDeque<(Priority, &'a QueuedBuild)>,
 }

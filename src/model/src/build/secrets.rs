@@ -1,5 +1,5 @@
-//! The secrets that a build asks for: those of its phases, and the logins of its checkout. Knows
-//! nothing of their scopes or values.
+//! Lists the secrets that a build asks for: the secrets of its phases, and the logins for its
+//! checkout. This module does not deal with their scopes or values.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ pub fn secrets_of_phase(file: &PipelineFile, phase: Phase) -> &[String] {
     names.map(Vec::as_slice).unwrap_or_default()
 }
 
-/// The names of the secrets of all phases. Their values are inputs of which no digest is kept.
+/// The names of the secrets of all phases. Their values are build inputs, but no digest of the
+/// values is stored.
 pub fn secrets_of(file: &PipelineFile) -> BTreeSet<&str> {
     Phase::ALL
         .into_iter()
@@ -29,7 +30,7 @@ pub fn secrets_of(file: &PipelineFile) -> BTreeSet<&str> {
         .collect()
 }
 
-/// The logins with which `build` is checked out. A fork's pull request has only that of the
+/// The logins used to check out `build`. A fork's pull request gets only the login for the
 /// pipeline's own source.
 pub fn logins_of(build: &Build, pipeline: &Pipeline) -> Vec<GitLogin> {
     if build.is_of_fork() {

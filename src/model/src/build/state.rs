@@ -1,4 +1,4 @@
-//! Records of builds: states, attempts, phases and runners. Knows nothing of who runs them.
+//! Records of builds: states, attempts, phases and runners.
 
 use std::sync::Arc;
 use std::{collections::BTreeMap, fmt};
@@ -19,7 +19,7 @@ use crate::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// The most attempts of a build. Only failures of the infrastructure lead to another one.
+/// Maximum number of attempts per build. Only infrastructure failures lead to another attempt.
 pub const ATTEMPTS_MAX: usize = 4;
 
 /// Time within which a runner must acknowledge an assignment.
@@ -28,7 +28,7 @@ pub const ACKNOWLEDGE_WITHIN: Millis = Millis::from_secs(5);
 /// Time without a heartbeat after which the attempts of a runner are lost.
 pub const RUNNER_GRACE: Millis = Millis::from_secs(30);
 
-/// State of a build. [`BuildState::may_become`] has the transitions.
+/// State of a build. [`BuildState::may_become`] defines the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum BuildState {
@@ -44,21 +44,20 @@ pub enum BuildState {
     Uploading,
     /// Ended: the artifact is stored and the release exists.
     ReadyToDeploy,
-    /// Ended: every phase succeeded, in a build that makes no release, such as that of a fork's
-    /// pull request.
+    /// Ended: every phase succeeded, but the build creates no release. An example is the build of a
+    /// fork's pull request.
     Passed,
-    /// Ended: the checkout, `[build]` or `[package]` failed, or left nothing that can be an
-    /// artifact.
+    /// Ended: the checkout, `[build]` or `[package]` failed, or produced no valid artifact.
     BuildFailed,
     /// Ended: the script of `[test]` failed.
     TestFailed,
-    /// Ended: a person canceled it.
+    /// Ended: a person canceled the build.
     Canceled,
-    /// Ended: a newer push to the same ref took its place in the queue.
+    /// Ended: the build of a newer push to the same ref replaced this one in the queue.
     Superseded,
     /// Ended: an attempt exceeded `build.timeout`.
     TimedOut,
-    /// Ended: the infrastructure failed every attempt. A person retries it.
+    /// Ended: every attempt was lost to an infrastructure failure. A person must retry the build.
     Exhausted,
 }
 
@@ -96,7 +95,7 @@ impl BuildState {
         !self.is_running() && self != BuildState::Queued
     }
 
-    /// Whether the failure of its last attempt ended the build.
+    /// Whether the build ended because its last attempt failed.
     pub fn is_failure(self) -> bool {
         matches!(
             self,
@@ -147,14 +146,14 @@ impl fmt::Display for BuildState {
     }
 }
 
-/// A phase of an attempt, in the order in which they run. One that the pipeline file does not have
-/// is recorded as skipped.
+/// The phases of an attempt, in the order in which they run. A phase that the pipeline file does
+/// not define is recorded as skipped.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// A clean checkout of exactly the commit, and reading the pipeline file.
+    /// Making a clean checkout of the exact commit, and reading the pipeline file.
     Checkout,
     /// Running the script of `[build]`.
     Build,
@@ -214,13 +213,14 @@ pub struct PhaseRecord {
     pub phase: Phase,
     pub started_at: Timestamp,
     pub ended_at: Option<Timestamp>,
-    /// Whether the phase was skipped, since the pipeline file does not have it.
+    /// Whether the phase was skipped because the pipeline file does not define it.
     pub skipped: bool,
-    /// Exit code of the container's main process: 128 plus the number of the signal that killed it.
+    /// Exit code of the container's main process. If a signal killed the process, the code is 128
+    /// plus the signal's number.
     pub exit_code: Option<i32>,
-    /// Peak memory of its container.
+    /// Peak memory use of the phase's container.
     pub memory_peak: Option<ByteSize>,
-    /// CPU time of its container.
+    /// CPU time used by the phase's container.
     pub cpu_time: Option<Millis>,
 }
 
@@ -228,15 +228,15 @@ pub struct PhaseRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildFailure {
     pub phase: Phase,
-    /// The failure in a sentence, written by the runner.
+    /// A one-sentence description of the failure, written by the runner.
     pub reason: String,
-    /// The way out of it, written by the runner.
+    /// A hint on how to fix the failure, written by the runner.
     pub hint: String,
     /// The last output of the phase, at most 4 KiB.
     pub output: String,
 }
 
-/// Why the infrastructure failed an attempt.
+/// The infrastructure failure to which an attempt was lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LossReason {
@@ -246,8 +246,8 @@ pub enum LossReason {
     NotOnRunner,
     /// The runner sent no heartbeat for [`RUNNER_GRACE`].
     RunnerSilent,
-    /// The pipeline file asks for these resources, more than the build was scheduled for. It is
-    /// queued again with them.
+    /// The pipeline file asks for these resources, which is more than the build was scheduled with.
+    /// The build is queued again with these resources.
     NeedsMore(Resources),
     /// The runner reported a failure of its own, with this text.
     Reported(String),
@@ -265,9 +265,9 @@ impl LossReason {
         }
     }
 
-    /// The reason with this stable name. None for that of [`LossReason::Reported`], which does not
-    /// have the text. That of [`LossReason::NeedsMore`] does not have the resources, and gets the
-    /// default ones.
+    /// Returns the reason with this stable name. The name of [`LossReason::Reported`] gives None,
+    /// because a name does not carry the text. The name of [`LossReason::NeedsMore`] gives that
+    /// reason with the default resources.
     pub fn named(name: &str) -> Option<Self> {
         [
             LossReason::NotAcknowledged,
@@ -292,14 +292,14 @@ pub enum AttemptEnd {
     TimedOut(BuildFailure),
     /// The infrastructure failed. Another attempt follows, up to [`ATTEMPTS_MAX`].
     Lost(LossReason),
-    /// The runner stopped it after a person canceled the build.
+    /// The runner stopped the attempt after a person canceled the build.
     Canceled,
 }
 
 /// An attempt to run a build on one runner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Number within the build, from 1.
+    /// Number of the attempt within the build, starting at 1.
     pub number: u32,
     pub runner: RunnerName,
     pub assigned_at: Timestamp,
@@ -307,19 +307,19 @@ pub struct Attempt {
     pub acknowledged: bool,
     /// Phases that have begun, in order.
     pub phases: Vec<PhaseRecord>,
-    /// Reason why its phases run without isolation. None if they are isolated.
+    /// Reason why the attempt's phases run without isolation. None if they are isolated.
     pub unisolated: Option<String>,
-    /// Its findings, reported just before its end.
+    /// The attempt's findings, which the runner reports just before the attempt ends.
     pub facts: AttemptFacts,
-    /// Digest of its log in the content store. None before its end.
+    /// Digest of the attempt's log in the content store. None until the attempt ends.
     pub log: Option<Digest>,
-    /// None while it is live.
+    /// How the attempt ended. None while it is live.
     pub end: Option<AttemptEnd>,
     pub ended_at: Option<Timestamp>,
 }
 
 impl Attempt {
-    /// Its objects in the content store, which are kept while its build is in state.
+    /// The attempt's objects in the content store. They are kept as long as the build is in state.
     pub(crate) fn content(&self) -> impl Iterator<Item = Digest> {
         self.log.into_iter().chain(self.facts.tests.and_then(|tests| tests.failures))
     }
@@ -349,13 +349,13 @@ impl Resources {
         Self { cpu_millis: build.cpu.0.try_into().unwrap_or(u32::MAX), memory: build.memory }
     }
 
-    /// The resources left without `taken`, at least zero.
+    /// Subtracts `taken`, saturating at zero.
     pub fn less(self, taken: Self) -> Self {
         let memory = ByteSize(self.memory.0.saturating_sub(taken.memory.0));
         Self { cpu_millis: self.cpu_millis.saturating_sub(taken.cpu_millis), memory }
     }
 
-    /// The sum of both.
+    /// Adds `more` to these resources.
     pub fn plus(self, more: Self) -> Self {
         let memory = ByteSize(self.memory.0.saturating_add(more.memory.0));
         Self { cpu_millis: self.cpu_millis.saturating_add(more.cpu_millis), memory }
@@ -367,8 +367,8 @@ impl Resources {
     }
 }
 
-/// Whether a ref is neither branch nor tag, such as `refs/pull/7/head`. At a forge, people who may
-/// not push can write such refs.
+/// Whether a ref is neither a branch nor a tag, such as `refs/pull/7/head`. On a forge, people
+/// without push access can write such refs.
 pub fn is_fork_ref(git_ref: &str) -> bool {
     git_ref
         .strip_prefix("refs/")
@@ -381,31 +381,31 @@ pub struct Build {
     pub id: BuildId,
     pub pipeline: PipelineName,
     pub commit: CommitId,
-    /// The ref that led to it, such as `refs/heads/main`.
+    /// The ref for which the commit is built, such as `refs/heads/main`.
     pub git_ref: String,
-    /// Whether the default branch waits for it, so that it goes before the other builds of its
-    /// pipeline.
+    /// Whether the build is for the default branch. Such a build goes before the other builds of
+    /// its pipeline.
     pub is_of_default_branch: bool,
     pub cause: Cause,
     pub state: BuildState,
-    /// Resources that a runner must have free for it.
+    /// Free resources that a runner needs to take the build.
     pub resources: Resources,
     /// Attempts, oldest first.
     pub attempts: Vec<Attempt>,
-    /// Whether a person canceled it while an attempt was live. The attempt ends once the runner has
-    /// stopped it.
+    /// Whether a person canceled the build while an attempt was live. The attempt ends once the
+    /// runner has stopped it.
     pub cancel_requested: bool,
     pub reuse: Reuse,
-    /// None before it has succeeded.
+    /// Digest of the artifact. None until the build succeeds.
     pub artifact: Option<Digest>,
-    /// The release of its artifact. None before it has succeeded.
+    /// The release created from the artifact. None until the build succeeds.
     pub release: Option<ReleaseId>,
     pub by: Principal,
     pub created_at: Timestamp,
-    /// Time at which it last entered the queue.
+    /// Time at which the build last entered the queue.
     pub queued_at: Timestamp,
     pub ended_at: Option<Timestamp>,
-    /// The log index of its last change: its ETag.
+    /// The Raft log index of the build's last change, which serves as its ETag.
     pub revision: u64,
 }
 
@@ -415,19 +415,19 @@ impl Build {
         self.attempts.last().filter(|attempt| attempt.end.is_none())
     }
 
-    /// Whether it builds a stranger's commit: it gets no secrets, writes no cache, makes no release
-    /// and stands in for no other build.
+    /// Whether the commit comes from a fork and is therefore untrusted. Such a build gets no
+    /// secrets, writes no cache, creates no release, and is never reused by another build.
     pub fn is_of_fork(&self) -> bool {
         is_fork_ref(&self.git_ref)
     }
 
-    /// The build whose artifact this one is to reproduce. It then uses no cache and no earlier
-    /// artifact.
+    /// The earlier build whose artifact this build must reproduce, if any. A verification build
+    /// uses no cache and no earlier artifact.
     pub fn verification(&self) -> Option<&Verification> {
         if let Cause::Verify(verification) = &self.cause { Some(verification) } else { None }
     }
 
-    /// Short name of the branch. None if the ref is no branch.
+    /// Short name of the branch. None if the ref is not a branch.
     pub fn branch(&self) -> Option<&str> {
         self.git_ref.strip_prefix("refs/heads/")
     }
@@ -491,53 +491,56 @@ impl Record for BuildByCommit {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Runner {
     pub name: RunnerName,
-    /// Resources that it offers to builds.
+    /// Resources that the runner offers to builds.
     pub resources: Resources,
-    /// The labels that an admin gave it, with `os` and `arch`.
+    /// The labels that an admin gave the runner, plus `os` and `arch`.
     pub labels: BTreeMap<String, String>,
-    /// Whether it has a scale hook. Such runners with the same labels are a pool.
+    /// Whether the runner has a scale hook. Such runners form a pool if they have the same labels.
     pub is_pooled: bool,
-    /// Whether it takes no builds, and only has its scale hook start a machine for each.
+    /// Whether the runner is a launcher. A launcher takes no builds itself; its scale hook starts a
+    /// machine for each build.
     pub is_launcher: bool,
-    /// Set by its join if it gets only one attempt. Nothing that the runner says later changes
-    /// this.
+    /// Set at join time for a single-use runner, which gets only one attempt. No later message from
+    /// the runner can change this.
     pub once: Option<SingleUse>,
-    /// Whether it is assigned no further builds.
+    /// Whether the runner is drained, so that it gets no further builds.
     pub is_drained: bool,
-    /// The pipelines that it built lately, whose mirrors and caches it has, with the time of the
-    /// last assignment.
+    /// The pipelines that the runner built recently, each with the time of its last assignment. The
+    /// runner has their mirrors and caches.
     pub recent: BTreeMap<PipelineName, Timestamp>,
     pub registered_at: Timestamp,
 }
 
-/// The state of a runner that gets only one attempt, and is removed when that ends.
+/// The state of a single-use runner, which gets only one attempt and is removed when that attempt
+/// ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SingleUse {
-    /// The key with which it joined, which is revoked when it is removed.
+    /// The key with which the runner joined. The key is revoked when the runner is removed.
     pub key: TokenId,
-    /// Whether it has been assigned its attempt.
+    /// Whether the runner has been assigned its one attempt.
     pub is_used: bool,
 }
 
-/// Whether a runner is assigned builds.
+/// A runner's availability for new builds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunnerState {
     Ready,
-    /// It is not connected, or accepts no work.
+    /// The runner is not connected, or does not accept work.
     Unavailable,
-    /// It finishes its builds and gets no further ones.
+    /// The runner is finishing its builds and gets no new ones.
     Draining,
     Drained,
 }
 
 impl Runner {
-    /// Whether it may ever be assigned another attempt.
+    /// Whether the runner can ever be assigned another attempt.
     pub fn takes_builds(&self) -> bool {
         !self.is_launcher && self.once.is_none_or(|once| !once.is_used)
     }
 
-    /// Its state while it runs so many `builds`. `is_available`: it is connected and accepts work.
+    /// The runner's state, given the number of `builds` that it is running. `is_available` means
+    /// that it is connected and accepts work.
     pub fn state(&self, builds: usize, is_available: bool) -> RunnerState {
         match (self.is_drained, builds, is_available) {
             (true, 0, _) => RunnerState::Drained,

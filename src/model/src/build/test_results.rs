@@ -1,35 +1,38 @@
-//! The results of a build's tests: counts for its record, and the failed cases as content. They
-//! inform; the script's exit code decides. Knows nothing of the formats of reports.
+//! The results of a build's tests. The counts go into the build's record, and the failed cases go
+//! into the content store. The results are informational: only the script's exit code decides
+//! whether the tests passed.
 
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 
-/// The most failed cases that are kept of an attempt.
+/// Maximum number of failed test cases that are kept per attempt.
 pub const FAILED_TESTS_MAX: usize = 100;
 
-/// The largest stored list of [`FailedTest`], in bytes of MessagePack.
+/// Maximum size of a stored list of [`FailedTest`], in bytes of MessagePack.
 pub const FAILED_TESTS_BYTES_MAX: u64 = 1 << 20;
 
-/// Counts of the cases in all reports of an attempt.
+/// Counts of the test cases in all reports of an attempt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestSummary {
     pub passed: u32,
     /// Cases with a failure or an error.
     pub failed: u32,
     pub skipped: u32,
-    /// Reports that were not read to their end, so that cases may be missing. The log says why.
+    /// Number of reports that could not be read completely, so that cases may be missing from the
+    /// counts. The build log gives the reason.
     pub unread_reports: u32,
-    /// The first failed cases in the content store, if there are any.
+    /// Digest of the list of the first failed cases in the content store. None if no case failed.
     pub failures: Option<Digest>,
 }
 
-/// A case that failed. Its texts are masked, and cut to fit [`FAILED_TESTS_BYTES_MAX`].
+/// A failed test case. Secrets in its texts are masked, and the texts are truncated to fit
+/// [`FAILED_TESTS_BYTES_MAX`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedTest {
     pub class: String,
     pub name: String,
     pub message: String,
-    /// Most often a stack trace.
+    /// Details of the failure, usually a stack trace.
     pub details: String,
 }

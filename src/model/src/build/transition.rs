@@ -13,7 +13,8 @@ use crate::{
     tables::{Tables, key},
 };
 
-/// Reads a build whose live attempt is `attempt`. To a runner, no attempt is live but its own.
+/// Reads a build whose live attempt is `attempt`. If a runner sent the command, the attempt must
+/// also be assigned to that runner.
 pub(super) fn live<T: Tables>(
     context: &Context<'_, T>,
     id: BuildId,
@@ -55,8 +56,8 @@ pub(super) fn illegal(build: &Build, step: RefusedStep) -> RuleError {
         .into()
 }
 
-/// Changes the state of a build, and returns the event of its new state. No other function changes
-/// it.
+/// Changes the state of a build, and returns the event for the new state. No other function changes
+/// a build's state.
 pub(super) fn move_to<'c, T: Tables>(
     context: &'c mut Context<'_, T>,
     build: &mut Build,

@@ -11,7 +11,7 @@ use crate::{
     tables::{Record, Scan, Tables, key},
 };
 
-/// The most bytes of the texts in one certificate's settings, and of the reason of a failure.
+/// Maximum size in bytes of one certificate's settings, and of the reason for a failure.
 const SETTINGS_BYTES_MAX: usize = 16 << 10;
 const WHY_BYTES_MAX: usize = 1000;
 
@@ -95,7 +95,8 @@ fn request<T: Tables>(
     context.tables.put(&HostCertificate {
         host: host.clone(),
         settings: settings.clone(),
-        // The gateways may be other ones now, which have not been told of it.
+        // Restart the wait before an order. The new settings may select other gateways, which do
+        // not know the account yet.
         account: account.map(|(account, _)| (account, context.at)),
         issued: kept.and_then(|kept| kept.issued),
         is_requested: true,

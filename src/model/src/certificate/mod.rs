@@ -1,5 +1,5 @@
-//! Certificates for the host names that gateways serve, from ACME authorities (RFC 8555). Those of
-//! machines are in `identity`.
+//! Certificates from ACME authorities (RFC 8555) for the host names that gateways serve. The
+//! certificates of machines are in `identity`.
 //!
 //! - `state`: records and actions, when an order is due, and who gets a key
 //! - `apply`: adding, removing, and the results of orders

@@ -1,4 +1,4 @@
-//! The record of one host's certificate. Knows nothing of ACME's requests, nor of X.509.
+//! The record of one host's certificate. ACME requests and X.509 are handled elsewhere.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -13,18 +13,19 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The most certificates of a cluster. Each gateway is told of all those of its environments.
+/// Maximum number of certificates in a cluster. Each gateway is sent the list of all certificates
+/// for its environments.
 pub const CERTIFICATES_MAX: usize = 1000;
 
-/// Time between two requests of a gateway for its certificates.
+/// The interval at which a gateway polls for its certificates.
 pub const GATEWAYS_ASK_EVERY: Millis = Millis::from_secs(3);
 
-/// The pause after a failed order doubles from the first to the longest. Let's Encrypt allows five
-/// failed validations an hour.
+/// First and maximum delay before a failed order is retried. The delay doubles after each failure.
+/// Let's Encrypt allows five failed validations an hour.
 const RETRY_FIRST: Millis = Millis::from_secs(150);
 const RETRY_MAX: Millis = Millis::from_secs(4 * 3600);
 
-/// A name of DNS in lower case, without a wildcard.
+/// A lowercase DNS name without a wildcard.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct HostName(String);
@@ -68,25 +69,27 @@ impl fmt::Display for HostName {
     }
 }
 
-/// An ACME authority, and how the cluster introduces itself there. Certificates with the same one
-/// share an account.
+/// An ACME authority, and the details with which the cluster registers there. Certificates with the
+/// same authority share an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// The https URL of its directory.
+    /// The HTTPS URL of the authority's ACME directory.
     pub directory: String,
-    /// PEM of the certificates that its https is verified by. None for the system's.
+    /// CA certificates, as PEM, for verifying the authority's HTTPS server. None uses the system's
+    /// certificates.
     pub ca: Option<String>,
     pub email: Option<String>,
-    /// The key id of an external account binding, and the secret with its key in base64url.
+    /// The key id of an external account binding, and the secret that holds its key in base64url.
     pub binding: Option<(String, SecretName)>,
 }
 
-/// The choices of an administrator for one certificate.
+/// The settings that an administrator chose for one certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateSettings {
-    /// Only gateways whose tokens have this environment get the key.
+    /// Only gateways whose tokens grant this environment get the private key.
     pub environment: EnvironmentName,
-    /// Of those, only the ones with these names. Empty for all that serve the host.
+    /// Further restricts the key to the gateways with these names. An empty set allows all gateways
+    /// that serve the host.
     pub gateways: BTreeSet<String>,
     pub authority: Authority,
 }
@@ -94,10 +97,10 @@ pub struct CertificateSettings {
 /// The cluster's account at an authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// The thumbprint of its public key (RFC 7638), with which gateways answer challenges. It is no
-    /// secret.
+    /// The thumbprint of the account's public key (RFC 7638), with which gateways answer
+    /// challenges. It is not secret.
     pub thumbprint: String,
-    /// Its URL and private key, sealed.
+    /// The account's URL and private key, sealed.
     pub sealed: Vec<u8>,
 }
 
@@ -123,7 +126,7 @@ pub struct OrderError {
 /// The orders that have failed since the last certificate was issued.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderFailure {
-    /// The reason of the last one.
+    /// The reason for the last failure.
     pub why: String,
     pub count: u32,
     pub at: Timestamp,
@@ -134,14 +137,15 @@ pub struct OrderFailure {
 pub struct HostCertificate {
     pub host: HostName,
     pub settings: CertificateSettings,
-    /// With the time at which this record got it.
+    /// The ACME account, with the time at which it was set on this record.
     pub account: Option<(Account, Timestamp)>,
-    /// It stays in use until another is issued, whatever fails meanwhile.
+    /// The current certificate. It stays in use until a new one is issued, even if orders fail in
+    /// the meantime.
     pub issued: Option<Issued>,
-    /// Whether an administrator has asked for another certificate than `issued`.
+    /// Whether an administrator has requested a certificate that has not been issued yet.
     pub is_requested: bool,
     pub failure: Option<OrderFailure>,
-    /// The log index at which `settings` were set.
+    /// The Raft log index at which `settings` were set.
     pub revision: u64,
 }
 
@@ -156,14 +160,15 @@ impl Record for HostCertificate {
 /// The next request to an authority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OrderStep<'c> {
-    /// Makes an account, unless another certificate has one to share.
+    /// Creates an account, unless another certificate has one to share.
     Register,
     Order(&'c Account),
 }
 
 impl HostCertificate {
-    /// The time of the next order: at once after a request, else after two thirds of the lifetime,
-    /// and never soon after a failure.
+    /// The time of the next order. An order is due immediately after a request, and otherwise after
+    /// two thirds of the certificate's lifetime. After a failure, it also waits for the retry
+    /// delay.
     pub fn due_at(&self) -> Timestamp {
         let renewal = self.issued.as_ref().filter(|_| !self.is_requested);
         let renewal = renewal.map(|issued| {
@@ -172,7 +177,8 @@ impl HostCertificate {
         let pause =
             |count: u32| RETRY_MAX.min(Millis(RETRY_FIRST.0 << count.saturating_sub(1).min(16)));
         let retry = self.failure.as_ref().map(|failure| failure.at.plus(pause(failure.count)));
-        // Every gateway must know the account before the authority asks one of them.
+        // Every gateway must know the account before the authority sends a challenge to one of
+        // them.
         let known = self
             .account
             .as_ref()
@@ -189,7 +195,8 @@ impl HostCertificate {
         })
     }
 
-    /// The account that one of `all` has at the same authority, and that works.
+    /// An account that this certificate can share. It comes from a certificate in `all` that has
+    /// the same authority and no failed order.
     pub fn shared_account<'c>(&self, all: &'c [Self]) -> Option<&'c Account> {
         let fitting = all.iter().filter(|other| {
             other.settings.authority == self.settings.authority && other.failure.is_none()
@@ -205,20 +212,21 @@ impl HostCertificate {
             && (gateways.is_empty() || gateways.contains(&grant.name))
     }
 
-    /// The purpose for which the private key of `host` is sealed, so that it opens as nothing else.
+    /// The purpose to which the sealed private key of `host` is bound, so that the key cannot be
+    /// unsealed as anything else.
     pub fn sealed_for(host: &HostName) -> String {
         format!("certificate {host}")
     }
 }
 
-/// A server's answer to a gateway about one certificate. The gateway's request is the set of hosts
-/// whose keys it wants.
+/// A server's response to a gateway about one certificate. The gateway's request is the set of
+/// hosts whose keys it wants.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct CertificateOffer {
     pub host: HostName,
-    /// [`Account::thumbprint`]. None before there is an account.
+    /// The [`Account::thumbprint`]. None until there is an account.
     pub thumbprint: Option<String>,
-    /// Digest of the chain. None before one is issued.
+    /// Digest of the certificate chain. None until a certificate is issued.
     pub version: Option<Digest>,
     /// PEM of the chain and of the private key, if the gateway asked for them.
     pub pem: Option<(String, String)>,
@@ -227,17 +235,17 @@ pub struct CertificateOffer {
 /// Actions on the certificates of hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CertificateAction {
-    /// Asks for a certificate, or for a new one at once: `certificate.requested`. Proposed by an
-    /// administrator.
+    /// Requests a certificate, or the immediate replacement of an existing one. Emits
+    /// `certificate.requested`. Proposed by an administrator.
     Request { host: HostName, settings: Box<CertificateSettings> },
-    /// Forgets a certificate, which gateways then drop: `certificate.removed`. Proposed by an
+    /// Removes a certificate, which gateways then drop. Emits `certificate.removed`. Proposed by an
     /// administrator.
     Remove { host: HostName },
-    /// Records the account. Proposed by the leader. This and the next two change nothing if the
-    /// settings are no longer those of `revision`.
+    /// Records the account. Proposed by the leader. This action, `Issue` and `Fail` do nothing if
+    /// the settings have changed since `revision`.
     SetAccount { host: HostName, revision: u64, account: Account },
-    /// Records a new certificate: `certificate.issued`.
+    /// Records a new certificate, and emits `certificate.issued`.
     Issue { host: HostName, revision: u64, issued: Issued },
-    /// Records that a request to the authority failed: `certificate.order-failed`.
+    /// Records that a request to the authority failed, and emits `certificate.order-failed`.
     Fail { host: HostName, revision: u64, error: OrderError },
 }

@@ -13,7 +13,7 @@ use crate::{
     tables::Tables,
 };
 
-/// The longest error of an actor that state keeps.
+/// Maximum length of an actor's error in state, in bytes.
 const ACTOR_FAILURE_BYTES_MAX: usize = 500;
 
 pub(crate) fn apply<T: Tables>(
@@ -109,8 +109,9 @@ pub(crate) fn apply<T: Tables>(
     }
 }
 
-/// Records that the events of `segment` may leave the servers' event logs. Events are not in state,
-/// so the proposer compares `chain_head` with its own event log. The chain continues from there.
+/// Records that the events of `segment` may be removed from the servers' event logs. The chain then
+/// continues from `chain_head`. Events are not in state, so this rule cannot verify `chain_head`;
+/// the proposer compares it with its own event log.
 fn archive_events<T: Tables>(
     context: &mut Context<'_, T>,
     up_to: EventSeq,

@@ -1,6 +1,6 @@
-//! How far artifacts have spread, and where their bytes came from. Each server adds up the reports
-//! of its own agents in memory, and readers merge the figures of all servers. No rollout depends on
-//! them.
+//! Tracks how far artifacts have spread, and where their bytes came from. Each server adds up the
+//! reports of its own agents in memory, and readers merge the figures of all servers. No rollout
+//! depends on these figures.
 
 use std::{collections::BTreeMap, ops::AddAssign};
 
@@ -12,7 +12,7 @@ use crate::ids::RolloutId;
 /// Number of the newest rollouts whose figures a server keeps.
 const ROLLOUTS_MAX: usize = 4096;
 
-/// Number of the newest rollouts by which peer ports are judged.
+/// Number of recent rollouts whose figures decide whether a peer port counts as reachable.
 const RECENT_ROLLOUTS: usize = 32;
 
 /// The most dropped peers that are named for one rollout.
@@ -34,8 +34,8 @@ impl AddAssign for FetchedBytes {
     }
 }
 
-/// An agent's news about one artifact since its last report. Other machines are named by their
-/// target numbers.
+/// An agent's progress on one artifact since its last report. Other machines are identified by
+/// their target numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FetchReport {
     /// None for a fetch outside any plan, such as that of a target that joined later.
@@ -57,11 +57,11 @@ pub struct Spread {
     /// Targets that have the whole artifact.
     pub complete: RoaringBitmap,
     pub bytes: FetchedBytes,
-    /// Targets whose peer ports answered somebody.
+    /// Targets whose peer port at least one other target reached.
     pub reached: RoaringBitmap,
-    /// Targets to which somebody could not connect.
+    /// Targets to which at least one other target could not connect.
     pub unreachable: RoaringBitmap,
-    /// Targets that sent wrong bytes, each with the first target that says so.
+    /// Targets that sent wrong bytes, each with the first target that reported it.
     pub dropped: BTreeMap<u32, u32>,
 }
 
@@ -75,13 +75,13 @@ impl Spread {
         self.add_dropped(other.dropped);
     }
 
-    /// The connected targets whose peer ports others tried, and nobody reached.
+    /// The connected targets whose peer port other targets tried but never reached.
     pub fn blocked(&self, connected: &RoaringBitmap) -> RoaringBitmap {
         (&self.unreachable - &self.reached) & connected
     }
 
-    /// The state of peer ports by several rollouts, given oldest first. For each target, the newest
-    /// rollout that tried its port counts.
+    /// Combines the reachability of peer ports over several rollouts, which must be given oldest
+    /// first. For each target, the newest rollout that tried its port decides.
     pub fn of_ports(rollouts: impl IntoIterator<Item = Self>) -> Self {
         let mut all = Self::default();
         for spread in rollouts {
@@ -93,7 +93,7 @@ impl Spread {
 
     fn add_dropped(&mut self, dropped: impl IntoIterator<Item = (u32, u32)>) {
         for (peer, by) in dropped {
-            // One accusation for each target, so that a liar cannot use up the list.
+            // Each target may accuse only one peer, so that a lying target cannot fill the list.
             if self.dropped.len() < DROPPED_MAX
                 && !self.dropped.values().any(|earlier| *earlier == by)
             {
@@ -110,7 +110,7 @@ pub struct FetchTotals {
     pub bytes: FetchedBytes,
     /// Times that an agent dropped a peer since the server started.
     pub dropped: u64,
-    /// Pairs of a target and a running rollout whose artifact it still lacks.
+    /// The number of pairs of a target and a running rollout whose artifact the target still lacks.
     pub pending: u64,
 }
 
@@ -138,7 +138,7 @@ impl Ledger {
         }
     }
 
-    /// The figures of `rollout`, or without one those of the newest rollouts.
+    /// The figures of `rollout`, or those of the newest rollouts if `rollout` is None.
     pub fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
         let chosen =
             rollout.map_or_else(|| self.rollouts.range(..), |id| self.rollouts.range(id..=id));

@@ -1,12 +1,12 @@
-//! How an artifact reaches thousands of targets: who fetches it when, from whom, and piece by piece
-//! in which order. Knows nothing of connections or disks. docs/concepts/distribution.md tells the
-//! story.
+//! Decides how an artifact reaches thousands of targets: when each target fetches it, from which
+//! source, and in which order of pieces. This module does no network or disk I/O.
+//! docs/concepts/distribution.md explains the design.
 //!
-//! - `plan`: what a server tells an agent, and the rule for a target's role
+//! - `plan`: the plan that a server sends to an agent, and the rule for a target's role
 //! - `neighbors`: the targets of a zone that exchange pieces
-//! - `selector`, `piece_set`: the next piece to ask for
-//! - `priority`: which fetch gives way to which
-//! - `ledger`: how far artifacts have spread, by the agents' reports
+//! - `selector`, `piece_set`: the next piece to request
+//! - `priority`: the priorities of competing fetches
+//! - `ledger`: how far artifacts have spread, according to the agents' reports
 
 mod ledger;
 mod neighbors;

@@ -1,24 +1,26 @@
-//! Decides which targets of a zone exchange pieces with each other. Knows targets only by their
-//! numbers.
+//! Decides which targets of a zone exchange pieces with each other. Targets are identified only by
+//! their numbers.
 //!
-//! The members stand in several rings, each in another pseudo-random order, and a member's
-//! neighbors are those beside it in any ring. Such a union of random cycles is always connected,
-//! and almost surely an expander (Law and Siu, "Distributed construction of random expander
-//! networks", INFOCOM 2003). A member that comes or goes changes only the lists of its own
-//! neighbors.
+//! The members are arranged in several rings, each in a different pseudo-random order. A member's
+//! neighbors are the members next to it in any ring. Such a union of random cycles is always
+//! connected, and almost surely an expander (Law and Siu, "Distributed construction of random
+//! expander networks", INFOCOM 2003). A member that joins or leaves changes only the lists of its
+//! own neighbors.
 
 use std::collections::BTreeSet;
 
 /// Number of rings. A member has up to twice as many neighbors.
 const RINGS: usize = 10;
 
-/// Number of members of a zone that fetch from the cache or the servers for all others.
+/// Number of members of a zone that fetch from the cache or the servers on behalf of all others.
 const SEEDS: usize = 2;
 
-/// The members of one zone. The same members give the same neighbors, in whatever order they came.
+/// The members of one zone. The neighbors depend only on the set of members, not on the order in
+/// which they were added.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Neighborhood {
-    /// Places in each ring: a hash in the high half, and the target's number in the low half.
+    /// The positions in each ring. A position has a hash in its high half and the target's number
+    /// in its low half.
     rings: [BTreeSet<u64>; RINGS],
 }
 
@@ -42,8 +44,8 @@ impl Neighborhood {
         self.rings[0].len()
     }
 
-    /// The neighbors of `target`, in order. For a target that is not a member, those that it would
-    /// have.
+    /// The neighbors of `target`, sorted. For a target that is not a member, returns the neighbors
+    /// that it would have.
     pub fn neighbors(&self, target: u32) -> Vec<u32> {
         let beside = self.rings.iter().enumerate().flat_map(|(ring, places)| {
             let own = place(ring, target);
@@ -59,8 +61,8 @@ impl Neighborhood {
         neighbors
     }
 
-    /// The members that bring an artifact into the zone. They are neighbors, so that they divide
-    /// that work.
+    /// The members that bring an artifact into the zone. They are neighbors of each other, so they
+    /// can divide that work.
     pub fn seeds(&self) -> impl Iterator<Item = u32> {
         self.rings[0].iter().take(SEEDS).map(|place| *place as u32)
     }

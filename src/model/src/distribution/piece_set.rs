@@ -1,4 +1,4 @@
-//! Sets of pieces, as bitmaps. Knows nothing of what a piece contains.
+//! Sets of an artifact's pieces, stored as bitmaps.
 
 const WORD_BITS: u32 = u64::BITS;
 

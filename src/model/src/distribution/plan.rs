@@ -1,6 +1,6 @@
-//! The artifacts that a target fetches for running rollouts, and the machines that it gets them
-//! from. Every server derives the same plan from replicated state. Knows nothing of what a target
-//! already has.
+//! The plan that tells a target which artifacts to fetch for running rollouts, and from which
+//! machines. Every server derives the same plan from replicated state. The plan does not depend on
+//! what the target already has.
 
 use std::net::SocketAddr;
 
@@ -17,31 +17,34 @@ use crate::{
     units::{ByteSize, Millis},
 };
 
-/// Bytes a second that a target sends to its neighbors, unless its settings say otherwise. That is
-/// less than half of 1 Gbit/s.
+/// The default rate, in bytes per second, at which a target uploads to its neighbors. It is less
+/// than half of 1 Gbit/s.
 pub const UPLOAD_RATE: ByteSize = ByteSize(50 << 20);
 
-/// The same for a cache.
+/// The default upload rate of a cache, in bytes per second.
 pub const CACHE_UPLOAD_RATE: ByteSize = ByteSize(1 << 30);
 
-/// So few targets gain nothing by waiting for each other.
+/// Up to this many targets fetch directly, because they would gain nothing by waiting for each
+/// other.
 const FEW_TARGETS: u64 = 3;
 
-/// All that a server tells one agent about distribution. Each plan replaces the one before.
+/// Everything that a server tells one agent about distribution. Each plan replaces the previous
+/// one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct DistributionPlan {
     /// The connected caches of the target's region.
     pub caches: Vec<Peer>,
-    /// One for each environment of the target in which it has something to fetch.
+    /// One swarm for each environment in which the target has something to fetch.
     pub swarms: Vec<Swarm>,
 }
 
-/// A target's neighbors in one environment, and the artifacts that they exchange. This list is also
-/// their permission.
+/// A target's neighbors in one environment, and the artifacts that they exchange. Being listed here
+/// also authorizes a neighbor to fetch these artifacts from the target.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Swarm {
     pub neighbors: Vec<Peer>,
-    /// The period over which the targets of the zone give up on a source: see [`stall_spread_ms`].
+    /// The period over which the zone's targets stagger their timeouts for a source. See
+    /// [`stall_spread_ms`].
     pub stall_spread_ms: u64,
     pub artifacts: Vec<PlannedArtifact>,
 }
@@ -55,7 +58,7 @@ pub struct PlannedArtifact {
     pub role: FetchRole,
 }
 
-/// All that is needed to fetch an artifact from machines that are not trusted.
+/// Everything that is needed to fetch an artifact safely from untrusted machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ArtifactRef {
     /// SHA-256 of the compressed archive.
@@ -73,24 +76,24 @@ pub struct Peer {
     pub target: u32,
     pub name: TargetName,
     pub address: SocketAddr,
-    /// SHA-256 of the public key that it must prove in the TLS handshake.
+    /// SHA-256 of the public key with which the peer must authenticate in the TLS handshake.
     pub key: Digest,
 }
 
-/// When a target asks upstream, which is the cache of its region or else the servers. Every role
-/// takes pieces from neighbors too.
+/// Decides when a target requests pieces from upstream, which is its region's cache or else the
+/// servers. In every role, the target also takes pieces from its neighbors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FetchRole {
-    /// At once, for any piece. It never waits for a neighbor.
+    /// Asks upstream at once for any piece, and never waits for a neighbor.
     Direct,
-    /// For the pieces that no neighbor has. Two targets of each zone have this role.
+    /// Asks upstream for the pieces that no neighbor has. Two targets of each zone have this role.
     Seed,
-    /// Only after a while in which no neighbor has delivered a piece.
+    /// Asks upstream only when no neighbor has delivered a piece for a while.
     Member,
 }
 
 impl FetchRole {
-    /// The role of a target that must not wait if `is_urgent`.
+    /// Chooses a target's role. `is_urgent` means that the target must not wait for its neighbors.
     pub fn new(is_urgent: bool, is_seed: bool) -> Self {
         match (is_urgent, is_seed) {
             (true, _) => Self::Direct,
@@ -99,8 +102,9 @@ impl FetchRole {
         }
     }
 
-    /// The role of a target that `is_cut_off` from all of its neighbors. If a wave waits for it, it
-    /// asks upstream at once. An early fetch has time to turn upstream in its turn.
+    /// Adjusts the role of a target that `is_cut_off` from all of its neighbors. If a wave waits
+    /// for the target, it asks upstream at once. An early fetch keeps its role, because it can wait
+    /// for its normal timeout.
     pub fn unless_cut_off(self, is_cut_off: bool, is_early: bool) -> Self {
         if is_cut_off && !is_early { Self::Direct } else { self }
     }
@@ -117,9 +121,9 @@ pub struct Participant {
     pub environment_size: u64,
 }
 
-/// Whether all targets of the environment fetch the rollout's artifact now. They begin when the
-/// canary has started, so that it has the network to itself, and so that a release that does not
-/// start is never spread.
+/// Whether all targets of the environment fetch the rollout's artifact now. They begin only after
+/// the canary has started. That leaves the network to the canary, and a release that fails to start
+/// is never distributed.
 pub fn is_fetched_by_all(rollout: &RolloutHead) -> bool {
     rollout.state.is_forward()
         && !(rollout.settings.canary
@@ -129,7 +133,8 @@ pub fn is_fetched_by_all(rollout: &RolloutHead) -> bool {
 
 /// The role in which `target` fetches the artifact of `rollout`. None if it does not fetch it now.
 pub fn fetch_role(rollout: &RolloutHead, target: Participant) -> Option<FetchRole> {
-    // A wave with most of the environment needs its peers, and is done sooner with them.
+    // A first wave that covers most of the environment does not fetch directly, because it finishes
+    // sooner with the help of peers.
     let goes_ahead = rollout.settings.canary
         || rollout.counts.changed <= FEW_TARGETS.max(target.environment_size / 2);
     let is_first_wave = rollout.wave == 0 && goes_ahead;
@@ -141,9 +146,10 @@ pub fn fetch_role(rollout: &RolloutHead, target: Participant) -> Option<FetchRol
     fetches.then(|| FetchRole::new(is_urgent, target.is_seed))
 }
 
-/// The period over which the targets of a zone give up on their neighbors or caches, when nothing
-/// arrives. The first few bring pieces in, and then the others need not. It changes only when the
-/// zone doubles, so that plans stay the same while targets come and go.
+/// The period over which the targets of a zone stagger their timeouts when neighbors or caches
+/// deliver nothing. The first few targets that time out bring pieces in, so the others need not.
+/// The period changes only when the zone's size doubles, so that plans stay the same while targets
+/// join and leave.
 pub fn stall_spread_ms(zone_size: usize) -> u64 {
     (2000 + 20 * zone_size.next_power_of_two() as u64).min(20_000)
 }
@@ -151,8 +157,8 @@ pub fn stall_spread_ms(zone_size: usize) -> u64 {
 /// Estimates the time until all of `targets` have an artifact of `size`, with open peer ports and
 /// the default [`UPLOAD_RATE`].
 ///
-/// Each target uploads about one copy, which takes one and a half times its bound in the simulator.
-/// Each doubling of the targets adds a hop of about 100 ms.
+/// Each target uploads about one copy. In the simulator, that takes one and a half times the
+/// minimum that the upload rate allows. Each doubling of the targets adds a hop of about 100 ms.
 pub fn spread_time(size: ByteSize, targets: u32) -> Millis {
     Millis(
         size.0.saturating_mul(1500) / UPLOAD_RATE.0 + 100 * u64::from(targets.max(1).ilog2() + 1),
@@ -179,9 +185,9 @@ impl DistributionPlan {
             .any(|(swarm, _)| swarm.neighbors.iter().any(|neighbor| neighbor.key == key))
     }
 
-    /// The caches in the order in which they are asked for `digest`. It is the same for the whole
-    /// region, so that one cache pulls each artifact, and different artifacts go to different
-    /// caches (rendezvous hashing).
+    /// The caches in the order in which they are asked for `digest`. The whole region uses the same
+    /// order, so only one cache pulls each artifact, and different artifacts go to different caches
+    /// (rendezvous hashing).
     pub fn caches_for(&self, digest: Digest) -> Vec<Peer> {
         let salt = digest.0.iter().take(8).fold(0, |salt, byte| salt << 8 | u64::from(*byte));
         let mut caches = self.caches.clone();
@@ -191,7 +197,7 @@ impl DistributionPlan {
 }
 
 impl Peer {
-    /// None for a target whose peer port is turned off.
+    /// The peer of a target. None if the target's peer port is turned off.
     pub fn of(Target { index, info, .. }: &Target) -> Option<Self> {
         let peer = info.peer?;
         Some(Self {

@@ -1,25 +1,24 @@
-//! Which fetch gives way to which, and which artifact a full cache gives up. Knows nothing of
-//! clocks, connections or disks.
+//! Decides the priorities of competing fetches, and which artifact a full cache evicts.
 
 use std::time::Duration;
 
-/// Early requests that are served at once while nothing else is.
+/// The maximum number of early requests that are served at once while there are no urgent ones.
 const EARLY_MAX: usize = 32;
 
-/// Early requests that are served at once beside urgent ones. It is not zero, so that a busy
-/// cluster still fetches early.
+/// The maximum number of early requests that are served at once beside urgent ones. It is not zero,
+/// so that a busy cluster still fetches early.
 const EARLY_BESIDE_URGENT_MAX: usize = 2;
 
-/// An artifact that was used this recently is not removed for another, so that two rollouts do not
-/// pull the same bytes in turns.
+/// An artifact that was used within this time is not evicted, so that two rollouts do not keep
+/// evicting and refetching each other's artifacts.
 const IN_USE_FOR: Duration = Duration::from_secs(30);
 
 /// How much a target needs one of the artifacts that it fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// A pipeline waits for it.
+    /// A pipeline is waiting for this artifact.
     Needed,
-    /// A later wave will need it.
+    /// A later wave will need this artifact.
     Early,
     /// A pipeline waits for another artifact, which gets the whole link.
     Yielding,
@@ -36,8 +35,8 @@ impl Urgency {
     }
 }
 
-/// The most early requests that a server or a cache serves at once, while it serves so many urgent
-/// ones.
+/// The maximum number of early requests that a server or a cache serves at once while it serves
+/// `urgent` urgent requests.
 pub fn early_requests_max(urgent: usize) -> usize {
     if urgent > 0 { EARLY_BESIDE_URGENT_MAX } else { EARLY_MAX }
 }

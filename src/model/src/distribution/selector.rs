@@ -1,59 +1,61 @@
-//! Decides which piece a target asks for next, and from whom. The agent and the simulator both
-//! drive it. Knows nothing of connections.
+//! Decides which piece a target requests next, and from which source. This module does no I/O, so
+//! both the agent and the simulator can drive it.
 //!
-//! Pieces are taken rarest first, by what the target's own neighbors have (Cohen, "Incentives build
-//! robustness in BitTorrent", 2003). Times are milliseconds of a monotonic clock.
+//! Pieces are requested rarest first, judged by what the target's own neighbors have (Cohen,
+//! "Incentives build robustness in BitTorrent", 2003). Times are milliseconds of a monotonic clock.
 
 use super::{neighbors::scramble, piece_set::PieceSet, plan::FetchRole};
 
-/// Pieces that a target sends to its neighbors at once.
+/// The maximum number of pieces that a target uploads to its neighbors at once.
 pub const UPLOADS_MAX: usize = 3;
 
-/// Pieces that a cache sends at once.
+/// The maximum number of pieces that a cache uploads at once.
 pub const CACHE_UPLOADS_MAX: usize = 64;
 
-/// The least time between two announcements of a target's pieces to one neighbor.
+/// The minimum time between two announcements of a target's pieces to one neighbor.
 pub const ANNOUNCE_EVERY_MS: u64 = 20;
 
-/// Time for which a request waits for one of those uploads to end, before it is answered as busy.
+/// How long a request waits for a free upload slot before it is answered as busy.
 pub const UPLOAD_WAIT_MS: u64 = 1000;
 
-/// Requests to neighbors that are open at once, without those that are overdue. Each neighbor gets
-/// at most one.
+/// The maximum number of open requests to neighbors, not counting overdue ones. Each neighbor gets
+/// at most one request.
 const NEIGHBOR_REQUESTS_MAX: usize = 12;
 
-/// Requests to the cache or the servers that are open at once.
+/// The maximum number of open requests to the cache or the servers.
 const UPSTREAM_REQUESTS_MAX: usize = 2;
 
 /// A request is overdue when it has taken this many times as long as is typical.
 const OVERDUE_FACTOR: u64 = 2;
 
-/// The typical time for a piece, until one has arrived.
+/// The assumed typical time to fetch a piece, until the first piece has arrived.
 const FIRST_TYPICAL_MS: u64 = 1000;
 
-/// Time that a seed gives its neighbors to announce their pieces, before it takes any for missing.
+/// How long a seed waits for its neighbors to announce their pieces, before it treats any piece as
+/// missing from the zone.
 const FIRST_ANNOUNCEMENTS_MS: u64 = 100;
 
-/// The least time without a piece after which a target stops relying on its neighbors. It relies on
-/// its caches for twice as long.
+/// The minimum time without a piece after which a target stops relying on its neighbors. The
+/// timeout for its caches is twice as long.
 const STALL_MS: u64 = 5000;
 
-/// Each piece puts those moments off by at most this much, so that a source cannot keep a target
-/// waiting with a trickle.
+/// Each received piece postpones the timeouts for neighbors and caches by at most this much, so
+/// that a source cannot keep a target waiting with a trickle.
 const CREDIT_MS: u64 = 2000;
 
-/// The least time for which a target stays with its caches after they have failed.
+/// The minimum time for which a target keeps retrying its caches after they have failed.
 const CACHE_RETRY_MS: u64 = 1000;
 
-/// The first pause after a source has failed, and after it was busy. Pauses double while upstream
-/// delivers nothing.
+/// The first backoff after a source has failed. `BUSY_PAUSE_MS` is the first backoff after a source
+/// was busy. The backoff doubles while upstream delivers nothing.
 const FAILED_PAUSE_MS: u64 = 200;
 const BUSY_PAUSE_MS: u64 = 1000;
 
-/// The longest pause if a wave waits for the artifact, and if it is fetched early.
+/// The maximum backoff. The first value applies if a wave waits for the artifact, and the second to
+/// an early fetch.
 const PAUSE_MAX_MS: (u64, u64) = (8000, 60_000);
 
-/// Somebody who can be asked for a piece.
+/// A source from which a piece can be requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// A cache of the region, or else the servers. It has every piece.
@@ -69,12 +71,12 @@ pub struct Request {
     pub source: Source,
 }
 
-/// The end of a request.
+/// The result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The piece arrived, matched its hash and is stored.
     Received,
-    /// The source serves as many as it can.
+    /// The source is already serving as many requests as it can.
     Busy,
     Failed,
 }
@@ -93,7 +95,7 @@ struct Neighbor {
     backoff: Backoff,
 }
 
-/// The choices of one target for one artifact.
+/// Chooses the requests with which one target fetches one artifact.
 #[derive(Debug, Clone)]
 pub struct Selector {
     has: PieceSet,
@@ -105,19 +107,20 @@ pub struct Selector {
     upstream: Backoff,
     typical_ms: u64,
     is_early: bool,
-    /// This target's own part of the period over which the targets of its zone give up on a source.
+    /// This target's random offset within the period over which the zone's targets stagger their
+    /// timeouts.
     stagger_ms: u64,
-    /// From this time on it asks upstream, whatever its role.
+    /// From this time on, the target asks upstream regardless of its role.
     stalls_at: u64,
-    /// From this time on it asks the servers before its caches.
+    /// From this time on, the target asks the servers before its caches.
     leaves_caches_at: u64,
     random: u64,
 }
 
 impl Selector {
-    /// Begins at the time 0 with the pieces that the target `has`. `is_early` says that no wave
-    /// waits for the artifact yet. `stall_spread_ms` comes from [`Swarm`](super::Swarm), and `seed`
-    /// should differ between targets.
+    /// Starts at time 0 with the pieces that the target already `has`. `is_early` means that no
+    /// wave waits for the artifact yet. `stall_spread_ms` comes from [`Swarm`](super::Swarm), and
+    /// `seed` should differ between targets.
     pub fn new(has: PieceSet, is_early: bool, stall_spread_ms: u64, seed: u64) -> Self {
         let stagger_ms = scramble(!seed) % (stall_spread_ms + 1);
         Self {
@@ -130,15 +133,16 @@ impl Selector {
             is_early,
             stagger_ms,
             stalls_at: STALL_MS + stagger_ms,
-            // A cache makes early fetches wait on purpose.
+            // An early fetch has no timeout for caches, because a cache delays early fetches on
+            // purpose.
             leaves_caches_at: if is_early { u64::MAX } else { 2 * STALL_MS + stagger_ms },
             random: scramble(seed),
         }
     }
 
-    /// Whether requests upstream go to the servers, although the region has a cache. That is so
-    /// once the caches have failed, or have been too slow for a wave that waits, and no neighbor
-    /// has made up for it. The targets of a zone get there one after the other.
+    /// Whether upstream requests go to the servers although the region has a cache. That happens
+    /// when the caches have failed or were too slow for a waiting wave, and no neighbor has made up
+    /// for them. The targets of a zone switch one after the other.
     pub fn has_left_caches(&self, now: u64) -> bool {
         now >= self.leaves_caches_at
     }
@@ -172,8 +176,8 @@ impl Selector {
         known.clone_from(has);
     }
 
-    /// The next request to make, which counts as open from now on. Call it until it returns `None`,
-    /// after every event and about ten times a second.
+    /// Returns the next request to make, and records it as open. After every event, and about ten
+    /// times a second, call this function until it returns `None`.
     pub fn next(&mut self, role: FetchRole, now: u64) -> Option<Request> {
         self.random = scramble(self.random);
         let request = match if now >= self.stalls_at { FetchRole::Direct } else { role } {
@@ -182,8 +186,8 @@ impl Selector {
                 .or_else(|| self.ask_neighbor(NEIGHBOR_REQUESTS_MAX, now)),
             FetchRole::Seed if now >= FIRST_ANNOUNCEMENTS_MS => {
                 self.ask_upstream(false, now).or_else(|| {
-                    // The whole zone waits for what the seed fetches from upstream, so that gets
-                    // most of its link.
+                    // The whole zone waits for the pieces that the seed fetches from upstream, so
+                    // those requests get most of the seed's bandwidth.
                     let is_importing =
                         self.open.iter().any(|(request, _)| request.source == Source::Upstream);
                     self.ask_neighbor(if is_importing { 1 } else { NEIGHBOR_REQUESTS_MAX }, now)
@@ -236,7 +240,7 @@ impl Selector {
             if self.is_early { PAUSE_MAX_MS.1 } else { PAUSE_MAX_MS.0 },
         );
         let Some(backoff) = self.backoff(source) else { return };
-        // A neighbor is busy only for moments.
+        // The backoff for a busy neighbor does not double, because a neighbor is busy only briefly.
         let (first, doubles) = match outcome {
             Outcome::Received => (0, false),
             Outcome::Busy => (BUSY_PAUSE_MS, source == Source::Upstream),
@@ -275,8 +279,9 @@ impl Selector {
         Some(Request { piece, source: Source::Neighbor(neighbor.target) })
     }
 
-    /// With `is_direct` any piece may be asked for. Otherwise only one that no neighbor has, or
-    /// that a neighbor is slow to send.
+    /// Chooses a piece to request from upstream. With `is_direct`, any piece may be chosen.
+    /// Otherwise the piece must be one that no neighbor has, or one that a neighbor is slow to
+    /// send.
     fn ask_upstream(&self, is_direct: bool, now: u64) -> Option<Request> {
         let open =
             self.open.iter().filter(|(request, _)| request.source == Source::Upstream).count();
@@ -297,8 +302,8 @@ impl Selector {
         Some(Request { piece, source: Source::Upstream })
     }
 
-    /// The pieces that have arrived, and those of the open requests that `counts` by their source
-    /// and time.
+    /// The pieces that have arrived, plus the pieces of those open requests that `counts` accepts,
+    /// given their source and start time.
     fn stored_or_asked(&self, counts: impl Fn(Source, u64) -> bool) -> PieceSet {
         let mut pieces = self.has.clone();
         let open = self.open.iter().filter(|(request, since)| counts(request.source, *since));

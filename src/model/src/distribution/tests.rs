@@ -1,4 +1,4 @@
-//! The rules of distribution, one by one. The benchmarks' simulator tries them together.
+//! Tests each rule of distribution on its own. The benchmarks' simulator tests the rules together.
 
 use std::collections::BTreeSet;
 
@@ -184,7 +184,8 @@ fn members_turn_upstream_one_after_the_other_and_return_to_their_neighbors() {
     );
 }
 
-/// The time at which `has_given_up` holds, if each request ends as `outcome` after `takes_ms`.
+/// The first time at which `has_given_up` holds, if each request ends with `outcome` after
+/// `takes_ms`.
 fn gives_up_at(
     selector: &mut Selector,
     role: FetchRole,

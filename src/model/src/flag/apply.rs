@@ -16,8 +16,8 @@ use crate::{
 const VARIANTS_MAX: usize = 20;
 /// The longest name of a variant or a user, in bytes.
 const TEXT_BYTES_MAX: usize = 200;
-/// The most bytes of all flags of a deployment, which every change sends to each of its targets.
-/// Their past has the same bound.
+/// The maximum size in bytes of all flags of a deployment, because every change sends them all to
+/// each target. The undo history has the same limit.
 const SET_BYTES_MAX: usize = 64 << 10;
 const UNDO_MAX: usize = 50;
 
@@ -124,7 +124,7 @@ fn edited(
 }
 
 /// Moves the flags of a renamed pipeline or environment, or empties those of a removed one.
-/// `new_place` returns None for other deployments, and an inner None for one that is removed.
+/// `new_place` returns `None` for an unaffected deployment, and `Some(None)` for a removed one.
 pub(crate) fn relocate<T: Tables>(
     context: &mut Context<'_, T>,
     new_place: impl Fn(&FlagValues) -> Option<Option<(EnvironmentName, PipelineName)>>,

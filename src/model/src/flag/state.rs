@@ -1,4 +1,4 @@
-//! Flags, and the variant that each user gets. Knows nothing of how flags reach agents.
+//! Feature flags, and the choice of the variant that each user gets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use crate::{
 
 /// The variant of a boolean flag that services read as true.
 pub const ON: &str = "on";
-/// The variant that they read as false.
+/// The variant of a boolean flag that services read as false.
 pub const OFF: &str = "off";
 /// Users are hashed into one bucket for each basis point.
 const BUCKETS: u32 = BasisPoints::ALL.0;
@@ -26,10 +26,10 @@ const BUCKETS: u32 = BasisPoints::ALL.0;
 pub struct Flag {
     /// The variants, each with its share of the users. The shares add up to 100%.
     pub shares: BTreeMap<String, BasisPoints>,
-    /// The owners of the buckets, in order: each a variant with a number of buckets. A change moves
-    /// as few buckets as it can.
+    /// The assignment of buckets to variants, as consecutive runs: each entry has a variant and its
+    /// number of buckets. A change reassigns as few buckets as possible.
     pub buckets: Vec<(String, u32)>,
-    /// Users who get a variant whatever their bucket.
+    /// Users who get a fixed variant, regardless of their bucket.
     pub users: BTreeMap<String, String>,
 }
 
@@ -70,8 +70,8 @@ impl Flag {
         Some(Evaluation { variant, reason: "SPLIT" })
     }
 
-    /// Gives the variants new shares, which add up to 100%. Only users of a variant that shrinks
-    /// move, and only to one that grows.
+    /// Gives the variants new shares, which must add up to 100%. Users move only from a variant
+    /// that shrinks to a variant that grows.
     pub(super) fn set_shares(&mut self, shares: &BTreeMap<String, BasisPoints>) {
         let mut owners: Vec<Option<&String>> = self
             .buckets
@@ -81,8 +81,8 @@ impl Flag {
         owners.resize(BUCKETS as usize, None);
         let mut missing: BTreeMap<&String, u32> =
             shares.iter().map(|(variant, share)| (variant, share.0)).collect();
-        // `off` keeps its last buckets and the others their first, so that `on` always has the same
-        // users at the same share.
+        // `off` keeps its last buckets and the other variants keep their first, so that a given
+        // share of `on` always has the same users.
         let (off, others): (Vec<usize>, Vec<usize>) =
             (0..owners.len()).partition(|bucket| owners[*bucket].is_some_and(|owner| owner == OFF));
         for bucket in off.into_iter().rev().chain(others) {
@@ -142,14 +142,15 @@ pub struct FlagValues {
     pub revision: u64,
 }
 
-/// The flags of one deployment with their past. It is emptied and never deleted, so that an agent
-/// that was away learns of every removal.
+/// The flags of one deployment with their history. The record is emptied but never deleted, so that
+/// an agent that was disconnected learns of every removal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlagSet {
     pub values: FlagValues,
     /// Who changed each flag last, and when.
     pub changed: BTreeMap<FlagName, (Principal, Timestamp)>,
-    /// The flags before their last changes, oldest first. None where a change created the flag.
+    /// The previous value of the flag for each recent change, oldest first. None if the change
+    /// created the flag.
     pub undo: Vec<(FlagName, Option<Flag>)>,
 }
 
@@ -166,8 +167,8 @@ impl FlagSet {
     }
 }
 
-/// A change of one flag: `flag.changed`. Proposed by people. In a protected environment only
-/// operators may.
+/// A change of one flag: `flag.changed`. Proposed by people. In a protected environment, only
+/// operators may change flags.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FlagAction {
     pub environment: EnvironmentName,
@@ -182,7 +183,7 @@ pub struct FlagAction {
 pub enum FlagEdit {
     /// Creates the flag or changes it. A new flag without `shares` is off.
     Set {
-        /// Empty: the shares stay.
+        /// The new shares of the variants. An empty map keeps the current shares.
         shares: BTreeMap<String, BasisPoints>,
         /// Users to list, each with a variant.
         users: BTreeMap<String, String>,
@@ -190,6 +191,6 @@ pub enum FlagEdit {
         unlisted: BTreeSet<String>,
     },
     Remove,
-    /// Takes back the last change that was not taken back.
+    /// Undoes the flag's last change that has not been undone yet.
     Undo,
 }

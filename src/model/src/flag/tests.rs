@@ -1,4 +1,4 @@
-//! Who gets which variant, and how flags change.
+//! Tests which users get which variant, and how flags change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

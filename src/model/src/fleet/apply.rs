@@ -35,7 +35,7 @@ use crate::{
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// The most reports of one command.
+/// The maximum number of reports in one command.
 const REPORTS_MAX: usize = 10_000;
 
 pub(crate) fn apply<T: Tables>(
@@ -73,8 +73,8 @@ pub(crate) fn apply<T: Tables>(
     }
 }
 
-/// Records the agents that connected to a server and disconnected from it. Targets that connected
-/// are no longer lost. Displaced targets are left out until they have joined again.
+/// Records the agents that connected to a server or disconnected from it. Targets that connected
+/// are no longer lost. Displaced targets are ignored until they have joined again.
 fn presence<T: Tables>(
     context: &mut Context<'_, T>,
     server: u64,
@@ -92,7 +92,8 @@ fn presence<T: Tables>(
     Ok(Subject::Cluster)
 }
 
-/// Those of `targets` that are displaced. They are lost, too, so that few records are read.
+/// The displaced targets among `targets`. A displaced target is always lost, so only the records of
+/// lost targets are read.
 fn displaced_of<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,
@@ -119,8 +120,9 @@ fn declare_lost<T: Tables>(
     Ok(Subject::Cluster)
 }
 
-/// Removes a target with its ports, its reports and its membership. Its number is never used again.
-/// Rejected while its agent is connected, since that would join again at once as a new target.
+/// Removes a target with its port leases, reports and memberships. Its number is never reused.
+/// Rejected while the target's agent is connected, because the agent would immediately join again
+/// as a new target.
 fn remove<T: Tables>(
     context: &mut Context<'_, T>,
     name: &TargetName,
@@ -154,8 +156,8 @@ fn remove<T: Tables>(
     Ok(subject)
 }
 
-/// Rejected while the agent is connected, since it has the old name in its configuration and its
-/// token.
+/// Renames a target. Rejected while its agent is connected, because the agent has the old name in
+/// its configuration and its token.
 fn rename<T: Tables>(
     context: &mut Context<'_, T>,
     name: &TargetName,
@@ -248,8 +250,9 @@ fn cordon<T: Tables>(
     Ok(subject)
 }
 
-/// Lets a target that was uncordoned follow the stable releases again, with their ports. Where that
-/// stops what it serves, it waits for its turn.
+/// Lets an uncordoned target follow the stable releases again, and leases their ports. If the
+/// change would stop a release that the target serves, the target waits for its turn as a
+/// straggler.
 fn follow_again<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &Environment,
@@ -266,8 +269,8 @@ fn follow_again<T: Tables>(
     lease_ports(context, std::slice::from_ref(&environment.name), target)
 }
 
-/// The removed or renamed pipelines that `targets` still report on. Nothing would delete those
-/// reports.
+/// The removed or renamed pipelines that `targets` still report on. Such reports are not stored,
+/// because nothing would ever delete them.
 fn removed_pipelines<T: ReadTables>(
     tables: &T,
     targets: &[TargetReports],
@@ -283,8 +286,8 @@ fn removed_pipelines<T: ReadTables>(
     Ok(removed)
 }
 
-/// Stores the reports that are newer than the known ones, and counts them in the rollouts at work.
-/// Skips targets that were removed or displaced meanwhile.
+/// Stores the reports that are newer than the known ones, and counts them in the running rollouts.
+/// Skips targets that have been removed or displaced in the meantime.
 fn report<T: Tables>(
     context: &mut Context<'_, T>,
     targets: &[TargetReports],

@@ -1,5 +1,5 @@
-//! Attributes of targets that rollouts depend on, in chunks: a step of a rollout reads one record
-//! for each 1,024 targets instead of the targets' own records. Knows nothing of rollouts.
+//! Stores in chunks the attributes of targets that rollouts depend on. A step of a rollout then
+//! reads one record for each 1,024 targets, instead of every target's own record.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ fn change_attributes<T: Tables>(
     }
 }
 
-/// The cordoned ones of `targets`.
+/// The cordoned targets among `targets`.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -107,7 +107,7 @@ pub fn cordoned_of<T: ReadTables>(
     select(tables, targets, |attributes| attributes.cordoned)
 }
 
-/// Those of `targets` that exist: the others were removed, or never joined.
+/// The existing targets among `targets`. The others were removed or never joined.
 ///
 /// # Errors
 /// When state cannot be read.

@@ -1,5 +1,5 @@
-//! Sets of targets in chunks of a fixed size, so that a change writes only the chunks that it
-//! touches, however large the fleet is. Knows nothing of what the sets mean.
+//! Stores sets of targets in chunks of a fixed size, so that a change writes only the chunks that
+//! it touches, however large the fleet is.
 
 use std::{
     collections::BTreeMap,
@@ -69,7 +69,7 @@ impl TargetChunk {
         self.0[byte] & bit != 0
     }
 
-    /// Adds `target`, which this chunk covers. Returns whether it was no member before.
+    /// Adds `target`, which this chunk covers. Returns whether it was newly added.
     pub fn insert(&mut self, target: u32) -> bool {
         let (byte, bit) = place(target);
         let is_new = self.0[byte] & bit == 0;
@@ -85,8 +85,7 @@ impl TargetChunk {
         was_member
     }
 
-    /// Makes `target`, which this chunk covers, a member or not. Returns whether that changed
-    /// anything.
+    /// Adds or removes `target`, which this chunk covers. Returns whether the chunk changed.
     pub fn set(&mut self, target: u32, is_member: bool) -> bool {
         if is_member { self.insert(target) } else { self.remove(target) }
     }
@@ -101,7 +100,7 @@ impl TargetChunk {
         self.0.iter().map(|byte| byte.count_ones()).sum()
     }
 
-    /// The members, given that this is the chunk `number`.
+    /// The members as target numbers, given that this chunk has the number `number`.
     pub fn bitmap(&self, number: u32) -> RoaringBitmap {
         if self.is_empty() {
             return RoaringBitmap::new();
@@ -109,8 +108,8 @@ impl TargetChunk {
         RoaringBitmap::from_lsb0_bytes(*range(number).start(), &self.0)
     }
 
-    /// Replaces the members of `targets` that the chunk `number` covers, and returns those that
-    /// came or went.
+    /// Replaces the part of `targets` that the chunk `number` covers with this chunk's members.
+    /// Returns the targets that were added or removed.
     pub fn replace_in(&self, number: u32, targets: &mut RoaringBitmap) -> RoaringBitmap {
         let before = Self::of(targets, number);
         if before == *self {
@@ -194,8 +193,8 @@ impl<'de> Deserialize<'de> for TargetChunk {
     }
 }
 
-/// The numbers of the chunks that have a member of `targets`, in order. Looks at one member of
-/// each.
+/// The numbers of the chunks that contain a member of `targets`, in order. Visits only one member
+/// in each chunk.
 pub fn chunk_numbers(targets: &RoaringBitmap) -> impl Iterator<Item = u32> {
     let after =
         |number: &u32| targets.range(range(*number).end().checked_add(1)?..).next().map(chunk_of);
@@ -209,8 +208,8 @@ pub fn chunks_of(targets: &RoaringBitmap) -> BTreeMap<u32, TargetChunk> {
 
 /// A record that holds one chunk of a set. A chunk without members has no record.
 pub trait ChunkRecord: Record {
-    /// Identifies the set among those of the same kind, such as an environment's members by its
-    /// name.
+    /// Identifies the set among sets of the same kind. For example, an environment's name
+    /// identifies the set of its members.
     type Owner;
 
     fn new(owner: &Self::Owner, chunk: u32, targets: TargetChunk) -> Self;
@@ -218,11 +217,11 @@ pub trait ChunkRecord: Record {
     /// The number of the chunk, and its members.
     fn chunk(&self) -> (u32, &TargetChunk);
 
-    /// The key of the record of one chunk, whether there is one or not.
+    /// The key of one chunk's record, whether or not the record exists.
     fn chunk_key(owner: &Self::Owner, chunk: u32) -> Key;
 }
 
-/// The members of the set whose records begin with `prefix`.
+/// The members of the set whose records have keys that begin with `prefix`.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -251,15 +250,15 @@ pub fn set_contains<R: ChunkRecord, T: ReadTables>(
     Ok(record.is_some_and(|record| record.chunk().1.contains(target)))
 }
 
-/// How many targets came to a set and went from it.
+/// How many targets were added to a set and removed from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SetChange {
     pub added: u64,
     pub removed: u64,
 }
 
-/// Adds `added` to the set of `owner` and takes `removed` from it. Reads and writes only the chunks
-/// that have one of them.
+/// Adds `added` to the set of `owner` and removes `removed` from it. Reads and writes only the
+/// chunks that cover these targets.
 ///
 /// # Errors
 /// When state cannot be read or written.
@@ -284,7 +283,7 @@ pub fn change_set<R: ChunkRecord, T: Tables>(
     Ok(change)
 }
 
-/// Writes the chunk `number` of the set of `owner`, where it differs from `before`.
+/// Writes the chunk `number` of the set of `owner`, if `after` differs from `before`.
 fn put_chunk<R: ChunkRecord, T: Tables>(
     tables: &mut T,
     owner: &R::Owner,
@@ -315,7 +314,8 @@ mod tests {
         assert!(error.starts_with("invalid length 2, expected 128 bytes"), "{error}");
     }
 
-    /// Numbers around the bounds of chunks and containers, and anywhere.
+    /// Generates target numbers near the boundaries of chunks and of bitmap containers, and some
+    /// arbitrary ones.
     fn targets() -> impl Strategy<Value = RoaringBitmap> {
         let near = (0..70_u32, 0..4_u32)
             .prop_map(|(chunk, place)| chunk * CHUNK_TARGETS + [0, 1, 700, 1023][place as usize]);

@@ -1,11 +1,12 @@
-//! Values of the targets of a chunk, stored as one set of targets for each value: most neighbors
-//! have the same. Knows nothing of what the values mean.
+//! Maps the targets of a chunk to values. The map stores one set of targets for each value, because
+//! most targets of a chunk have the same value.
 
 use serde::{Deserialize, Serialize};
 
 use super::chunk::TargetChunk;
 
-/// At most one value for each target. Sorted by value; no set is empty.
+/// A map with at most one value for each target. Entries are sorted by value, and no entry has an
+/// empty set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ChunkValues<V>(Vec<(V, TargetChunk)>);
@@ -39,7 +40,7 @@ impl<V: Ord> ChunkValues<V> {
         self.0.iter().fold(TargetChunk::default(), |all, (_, targets)| all | *targets)
     }
 
-    /// Sets the value of `targets`, or removes it where it is `None`.
+    /// Sets the value of `targets`, or removes their value if `value` is `None`.
     pub fn set(&mut self, targets: TargetChunk, value: Option<V>) {
         for (_, others) in &mut self.0 {
             *others = *others - targets;

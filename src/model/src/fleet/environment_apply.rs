@@ -72,7 +72,8 @@ pub(crate) fn apply<T: Tables>(
             if deployment.quarantined.len() == before {
                 return Err(Rejection::NotFound(Subject::Release(release.clone())).into());
             }
-            // An undeploy left it only for its quarantines.
+            // After an undeploy, the deployment's record was kept only for its quarantines. Delete
+            // it with the last one.
             if deployment.quarantined.is_empty()
                 && deployment.history.is_empty()
                 && deployment.hold.is_none()
@@ -129,7 +130,7 @@ fn check(environment: &Environment) -> Result<(), RuleError> {
     check_labels(&environment.selector)
 }
 
-/// A new policy holds for the rollouts that begin from now on.
+/// Edits an environment. A new policy applies only to rollouts that start afterward.
 fn edit<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -196,7 +197,8 @@ fn set_frozen<T: Tables>(
     Ok(subject)
 }
 
-/// Refuses labels or a selector beyond [`LABELS_MAX`] entries or 100 bytes in a name or value.
+/// Rejects labels or a selector with more than [`LABELS_MAX`] entries, or with a name or value
+/// longer than 100 bytes.
 pub(crate) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), RuleError> {
     let short = |text: &String| text.len() <= 100 && !text.chars().any(char::is_control);
     if labels.len() > LABELS_MAX

@@ -1,5 +1,5 @@
-//! Applies the commands that change what an environment is or runs: other members, undeploy, rename
-//! and removal. Their dependents were checked before.
+//! Applies the commands that change an environment's members, undeploy a pipeline, or rename or
+//! remove an environment. The records that depend on the environment have already been checked.
 
 use roaring::RoaringBitmap;
 
@@ -21,8 +21,8 @@ use crate::{
     units::Timestamp,
 };
 
-/// Makes `after` the members of an environment in which no rollout is at work. Those that come
-/// follow the stable releases, as after a join.
+/// Makes `after` the members of an environment that has no running rollout. New members follow the
+/// stable releases, as they do after a join.
 pub(super) fn set_members<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &mut Environment,
@@ -45,7 +45,8 @@ pub(super) fn set_members<T: Tables>(
             retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
             context.put_deployment(&mut deployment)?;
         }
-        // Otherwise they may have the pipeline from another environment.
+        // If the deployment is not in use, the leaving targets may hold the pipeline's ports for
+        // another environment.
         if deployment.is_in_use() {
             port_leases::free_all(context.tables, &leaving, &deployment.pipeline)?;
         }
@@ -61,8 +62,8 @@ fn check_not_frozen(environment: &Environment, now: Timestamp) -> Result<(), Rej
     }
 }
 
-/// Takes the pipeline out of the routes and of the desired states. Its ports are free at once: an
-/// agent gives no instance a port that another one still has.
+/// Removes the pipeline from the routes and the desired states. Its ports are freed at once. That
+/// is safe because an agent never gives an instance a port that another instance still uses.
 pub(super) fn undeploy<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,

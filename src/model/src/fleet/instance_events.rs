@@ -1,5 +1,4 @@
-//! The news in a batch of reports, as events: instances that failed, were restarted or recovered.
-//! Knows nothing of rollouts.
+//! Turns a batch of reports into events about instances that failed, were restarted or recovered.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +12,21 @@ use crate::{
     tables::{Tables, TablesError, key},
 };
 
-/// The most events of one command that name a target. The rest is counted in one more, since a
-/// whole fleet may crash at once.
+/// The maximum number of events about individual targets in one command. One further event counts
+/// the rest, because a whole fleet may crash at once.
 const NAMED_MAX: usize = 20;
 
 /// The events of one batch of reports.
 #[derive(Default)]
 pub(super) struct InstanceEvents {
     named: usize,
-    /// Numbers of the events beyond [`NAMED_MAX`].
+    /// The number of events of each kind beyond [`NAMED_MAX`].
     counted: BTreeMap<EventKind, u64>,
 }
 
 impl InstanceEvents {
-    /// Appends an event for each piece of news in a report that replaces `before`.
+    /// Appends an event for each failure, restart or recovery that the report shows in comparison
+    /// with the previous report, `before`.
     pub fn observe<T: Tables>(
         &mut self,
         context: &mut Context<'_, T>,
@@ -99,7 +99,7 @@ impl InstanceEvents {
         Ok(())
     }
 
-    /// Appends the event that counts the rest, if there is any.
+    /// Appends the event that counts the omitted events, if there are any.
     pub fn finish<T: Tables>(self, context: &mut Context<'_, T>) {
         if self.counted.is_empty() {
             return;

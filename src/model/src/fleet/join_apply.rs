@@ -1,5 +1,5 @@
-//! Lets targets join: gives them a number, an address, ports, and their place in the environments
-//! that select them.
+//! Applies the join of a target. The target gets a number, an address, port leases, and membership
+//! in the environments that select it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,8 +73,8 @@ pub(crate) fn check_property(what: &str, text: &str) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Gives a target its environments, with the ports of what they run and of no other pipeline.
-/// `before` is none for a new target.
+/// Adds a target to its environments. Leases the ports of the pipelines that they run, and frees
+/// the ports of all other pipelines. `before` is None for a new target.
 pub(super) fn enter_environments<T: Tables>(
     context: &mut Context<'_, T>,
     target: &Target,
@@ -85,8 +85,8 @@ pub(super) fn enter_environments<T: Tables>(
     });
     let environments = join_environments(context, target, is_moved)?;
     let pipelines = pipelines_of(context, &target.info.name, &environments)?;
-    // A drained target returns with each service on its former ports, to which a gateway without a
-    // server still routes.
+    // A drained target keeps its leases, so that each service returns on its former ports. A
+    // gateway that cannot reach a server still routes to those ports.
     if before.is_some() && !target.is_drained {
         port_leases::free_except(context.tables, target.index, &pipelines)?;
     }
@@ -109,9 +109,11 @@ fn check(info: &TargetInfo) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Refuses a target whose port range overlaps that of another one at the same address: they would
-/// get each other's traffic. A lost target is displaced instead: it keeps its number, and its
-/// reports are deleted, so that gateways do not route to it at that address.
+/// Rejects a target whose port range overlaps that of another target at the same address, because
+/// the two would get each other's traffic.
+///
+/// If the other target is lost, it is displaced instead. It keeps its number, but its reports are
+/// deleted, so that gateways do not route to it at that address.
 fn take_address<T: Tables>(
     context: &mut Context<'_, T>,
     info: &TargetInfo,
@@ -138,8 +140,8 @@ fn take_address<T: Tables>(
     Ok(())
 }
 
-/// Reads a target that joined before. If it was displaced, it holds its address again: others are
-/// refused there from now on.
+/// Reads a target that has joined before. A displaced target gets its address back, so other
+/// targets that conflict with it are rejected from now on.
 fn known_target<T: Tables>(context: &mut Context<'_, T>, index: u32) -> Result<Target, RuleError> {
     let known: Option<Target> = context.tables.get(&key(index))?;
     let Some(mut known) = known else {
@@ -153,7 +155,7 @@ fn known_target<T: Tables>(context: &mut Context<'_, T>, index: u32) -> Result<T
     Ok(known)
 }
 
-/// Gives a target that never joined its number.
+/// Assigns a number to a target that joins for the first time.
 fn new_target<T: Tables>(
     context: &mut Context<'_, T>,
     info: &TargetInfo,
@@ -180,8 +182,8 @@ fn joined<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) {
     event.data(DataKey::Zone, &info.zone).data(DataKey::Region, &info.region);
 }
 
-/// Makes a target a member of the environments that select it, and of no others. Returns their
-/// names. `is_moved`: it changed its zone or region, on which plans depend.
+/// Makes a target a member of exactly the environments that select it, and returns their names.
+/// `is_moved` means that the target changed its zone or region, on which plans depend.
 fn join_environments<T: Tables>(
     context: &mut Context<'_, T>,
     target: &Target,
@@ -192,7 +194,8 @@ fn join_environments<T: Tables>(
         let is_member = target.is_selected_by(&environment.selector);
         let was_member = set_member(context, &mut environment, target.index, is_member)?;
         if was_member && !is_member {
-            // A straggler could no longer follow, and would keep its release should it return.
+            // A straggler that leaves could no longer catch up, and would keep its old release if
+            // it returned.
             stop_retaining(context, &environment.name, target.index)?;
         }
         if is_moved && was_member && is_member {
@@ -205,8 +208,8 @@ fn join_environments<T: Tables>(
     Ok(environments)
 }
 
-/// The pipelines that the `environments` of a target run. Refuses two that run the same: only one
-/// of them can assign the target a release.
+/// The pipelines that the `environments` of a target run. Rejects two environments that run the
+/// same pipeline, because only one of them can assign the target a release.
 fn pipelines_of<T: Tables>(
     context: &Context<'_, T>,
     target: &TargetName,

@@ -1,5 +1,5 @@
-//! Index of targets by label, so that a selector is evaluated without reading targets. Knows
-//! nothing of environments.
+//! An index of targets by label, so that a selector can be evaluated without reading the targets'
+//! records.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ type Label = (String, String);
 /// The targets of one chunk that have a label and are not drained.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TargetsByLabel {
-    /// `None`: whatever their labels, as the empty selector asks.
+    /// `None` indexes targets regardless of their labels, for the empty selector.
     label: Option<Label>,
     chunk: u32,
     targets: TargetChunk,
@@ -51,7 +51,7 @@ impl ChunkRecord for TargetsByLabel {
 }
 
 fn prefix(label: Option<&Label>) -> Key {
-    // A number is no label's name.
+    // A numeric key cannot collide with the name of a label.
     label.map_or_else(|| key(0u32), |(name, value)| key(name.as_str()).then(value.as_str()))
 }
 
@@ -78,7 +78,8 @@ fn entries(target: Option<&Target>) -> BTreeSet<Option<Label>> {
     target.info.labels.clone().into_iter().map(Some).chain([None]).collect()
 }
 
-/// The targets that have `label` and are not drained; without one, all that are not drained.
+/// The targets that have `label` and are not drained. If `label` is None, all targets that are not
+/// drained.
 pub(super) fn with_label<T: ReadTables>(
     tables: &T,
     label: Option<Label>,

@@ -1,5 +1,5 @@
-//! The whole fleet as one byte for each target. Reads a few records for each 1,024 targets. Knows
-//! nothing of how the map is drawn.
+//! Builds a map of the whole fleet with one byte for each target. Reads a few records for each
+//! 1,024 targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,18 @@ use crate::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-/// The most releases that a map tells apart. The number after theirs marks every other release.
+/// The maximum number of releases that a map distinguishes. All other releases share the next
+/// higher number.
 const RELEASES_MAX: usize = 30;
 
-/// The state is in so many low bits of a cell, and the release is above them.
+/// The number of low bits of a cell that hold the state. The higher bits hold the release.
 const STATE_BITS: u8 = 3;
 
-/// The state of a target on the map. Of several that apply, the last one is shown.
+/// The state of a target on the map. If several states apply, the one declared last is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CellState {
-    /// It runs nothing, or not the pipeline of the map. 0 means that no target has the index.
+    /// The target runs nothing, or does not run the map's pipeline. The value 0 means that no
+    /// target has this index.
     Idle = 1,
     Healthy,
     Starting,
@@ -45,14 +47,14 @@ impl From<TargetHealth> for CellState {
     }
 }
 
-/// The place and state of every target.
+/// The zone and state of every target.
 #[derive(Debug, Default, PartialEq)]
 pub struct FleetMap {
     pub zones: BTreeMap<Zone, RoaringBitmap>,
     /// The newest releases that targets report, newest first. Empty on a map of all pipelines.
     pub releases: Vec<ReleaseId>,
-    /// By the number of the chunk, a byte for each of its targets: the state, and above it 1 plus
-    /// the place in `releases`.
+    /// One byte for each target, by the number of the chunk. The low bits hold the state, and the
+    /// high bits hold the index in `releases` plus 1.
     pub chunks: BTreeMap<u32, Vec<u8>>,
 }
 

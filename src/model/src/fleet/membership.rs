@@ -1,5 +1,4 @@
-//! Reads which targets belong to an environment, are connected, or are lost. Knows nothing of how
-//! that changes.
+//! Reads which targets belong to an environment, are connected, or are lost.
 
 use std::collections::BTreeSet;
 
@@ -16,21 +15,22 @@ use crate::{
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-/// Whether the agent of a target is connected, and if not, whether anyone still waits for it.
+/// Whether the agent of a target is connected, and if not, whether rollouts still wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TargetState {
     Connected,
-    /// Its agent is away, but not for long enough to be lost: rollouts wait for it.
+    /// The agent is disconnected, but not for long enough to be declared lost. Rollouts wait for
+    /// the target.
     Disconnected,
-    /// The leader declared it lost, [`TARGET_GRACE`](crate::fleet::TARGET_GRACE) after its agent
-    /// left.
+    /// The leader declared the target lost, [`TARGET_GRACE`](crate::fleet::TARGET_GRACE) after its
+    /// agent disconnected.
     Lost,
 }
 
 impl TargetState {
-    /// The state of `target`, where `lost` is the record of its chunk. A connection counts for more
-    /// than having been declared lost.
+    /// The state of `target`, given the record `lost` of its chunk. A connected target counts as
+    /// connected even if it was declared lost.
     pub fn of(target: u32, connected: &RoaringBitmap, lost: Option<&LostTargets>) -> Self {
         if connected.contains(target) {
             TargetState::Connected
@@ -122,8 +122,8 @@ pub fn connected_to<T: ReadTables>(tables: &T, server: u64) -> Result<RoaringBit
     Ok(connected)
 }
 
-/// The servers to which the agent of `target` is connected: for a while after it has moved, the
-/// former one too.
+/// The servers to which the agent of `target` is connected. For a while after the agent has
+/// switched servers, the list includes the former server.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -155,7 +155,7 @@ pub fn connected_of<T: ReadTables>(
     Ok(connected & targets)
 }
 
-/// The lost ones of `targets`. Reads only their chunks.
+/// The lost targets among `targets`. Reads only their chunks.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -172,8 +172,8 @@ pub fn lost_of<T: ReadTables>(
     Ok(lost & targets)
 }
 
-/// The targets that the leader declared lost and that have not connected since. Reads a time for
-/// each of them: whoever asks about one environment uses [`lost_of`].
+/// The targets that the leader declared lost and that have not connected since. This reads a
+/// timestamp for every lost target of the fleet, so use [`lost_of`] for a single environment.
 ///
 /// # Errors
 /// When state cannot be read.

@@ -20,18 +20,19 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Progress {
-    /// Fetching, verifying or unpacking.
+    /// The target is fetching, verifying or unpacking the release.
     Fetching,
-    /// Starting instances and probing them, for the first time or after something killed them.
+    /// The target is starting and probing instances, for the first time or after something killed
+    /// them.
     Starting,
     /// Every service has passed its probes for `min_healthy` without a restart.
     Healthy,
-    /// Was healthy, and is no longer by its own fault.
+    /// The release was healthy, but has since become unhealthy through its own fault.
     Unhealthy,
-    /// Did not become healthy. The instances of the release before keep serving, unless they had to
-    /// stop first.
+    /// The release did not become healthy. Instances of the previous release keep serving, unless
+    /// they had to stop first.
     Failed,
-    /// Nothing should run, and instances still drain or stop.
+    /// Nothing should run, and some instances are still draining or stopping.
     Stopping,
     /// Nothing should run, and nothing does.
     Stopped,
@@ -61,16 +62,16 @@ impl Progress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum InstanceState {
-    /// Started, and has not passed its probes yet.
+    /// The instance has started, but has not passed its probes yet.
     Starting,
-    /// Passes its probes and takes traffic.
+    /// The instance passes its probes and takes traffic.
     Serving,
-    /// Fails its probes, or waits to be restarted.
+    /// The instance fails its probes, or is waiting to be restarted.
     Unhealthy,
-    /// Finishes its requests and takes no new ones.
+    /// The instance is finishing its requests and takes no new ones.
     Draining,
-    /// Passes its probes, and is kept beside the assigned release. Takes only the traffic that a
-    /// split sends to its release.
+    /// The instance passes its probes, and is kept running beside the assigned release. It takes
+    /// only the traffic that a split sends to its release.
     Warm,
 }
 
@@ -92,7 +93,8 @@ impl InstanceState {
 pub struct InstanceObserved {
     pub service: ServiceName,
     pub release: ReleaseId,
-    /// The environment whose settings it was started with. Gateways route to it in no other.
+    /// The environment whose settings the instance was started with. Gateways route to the instance
+    /// only in this environment.
     pub environment: EnvironmentName,
     pub ports: BTreeMap<PortName, u16>,
     pub state: InstanceState,
@@ -107,19 +109,19 @@ pub struct TargetFailure {
     pub service: Option<ServiceName>,
     /// The failure in a sentence, written by the agent.
     pub reason: String,
-    /// The way out of it, written by the agent.
+    /// Advice on how to fix the failure, written by the agent.
     pub hint: String,
     /// Exit of the process, such as `exit 3` or `signal 9 (out of memory)`.
     pub exit: Option<String>,
     /// Result of the last probe.
     pub probe: Option<String>,
-    /// The end of its output, at most 4 KiB.
+    /// The end of the process's output, at most 4 KiB.
     pub output: String,
-    /// Up to 64 KiB of its output, in the content store.
+    /// Up to 64 KiB of the process's output, in the content store.
     pub output_blob: Option<Digest>,
 }
 
-/// Step of an open rollout that assigned a target its release of a pipeline. A rollout takes each
+/// The step of an open rollout that assigned a pipeline's release to a target. A rollout takes each
 /// step at most once for each target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -128,17 +130,17 @@ pub enum AssignedBy {
     Change(RolloutId),
     /// The rollout reverted the target to the stable release.
     Revert(RolloutId),
-    /// No rollout: the [`Restart`](crate::rollout::Restart) of this number has reached the target,
-    /// which replaces its instances once.
+    /// The [`Restart`](crate::rollout::Restart) with this number has reached the target, which
+    /// replaces its instances once. No rollout is involved.
     Restart(u64),
-    /// The rollback found the target at risk and has not moved it yet. Its release stays: the
-    /// answer shows whether it has recovered.
+    /// The rollback found the target at risk and has not changed it yet. The target keeps its
+    /// release, and its next report shows whether it has recovered.
     TakeOver(RolloutId),
 }
 
 impl AssignedBy {
-    /// Whether an agent that followed the step `before` tries its release once more, also where it
-    /// failed.
+    /// Whether an agent whose previous step was `before` must try its release again, even if the
+    /// release failed.
     pub fn is_new_attempt(self, before: Option<Self>) -> bool {
         Some(self) != before && !matches!(self, Self::TakeOver(_))
     }
@@ -151,8 +153,8 @@ pub struct Report {
     /// The release that the target should run, as the agent knows it. None where nothing should
     /// run.
     pub release: Option<ReleaseId>,
-    /// Step that assigned `release`, as the agent knows it. A rollout counts only reports that
-    /// answer its own step: an earlier report may be on the same release.
+    /// The step that assigned `release`, as the agent knows it. A rollout counts only reports that
+    /// answer its own step, because an outdated report may name the same release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assigned_by: Option<AssignedBy>,
     pub progress: Progress,
@@ -170,7 +172,7 @@ const FAILURE_TEXT_BYTES_MAX: usize = 1 << 10;
 /// The longest output of a failure that state keeps, in bytes.
 pub const FAILURE_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
-/// The most instances of one pipeline on a target.
+/// The maximum number of instances of one pipeline on a target.
 const INSTANCES_MAX: usize = 256;
 
 impl TargetFailure {
@@ -188,28 +190,32 @@ impl TargetFailure {
 }
 
 impl Report {
-    /// Cuts the report to the bounds of state. Agents of this program stay below them.
+    /// Truncates the report to the size limits of state. Our own agents always stay below these
+    /// limits.
     pub(crate) fn bounded(mut self) -> Self {
         self.failure = self.failure.map(TargetFailure::bounded);
         self.instances.truncate(INSTANCES_MAX);
         self
     }
 
-    /// The instances that are not on their way out.
+    /// The instances that are not draining.
     pub(crate) fn staying(&self) -> impl Iterator<Item = &InstanceObserved> {
         self.instances.iter().filter(|instance| instance.state != InstanceState::Draining)
     }
 
-    /// SHA-256 of its MessagePack with field names.
+    /// SHA-256 of the report, encoded as MessagePack with field names.
     pub fn hash(&self) -> Digest {
         // A struct of plain fields always serializes.
         Digest::of(&rmp_serde::to_vec_named(self).unwrap_or_default())
     }
 }
 
-/// Hash over the newest reports of a target, by which agent and server find out whether they have
-/// the same ones: the wrapping sum of the first 16 bytes of each [`Report::hash`]. Their order does
-/// not matter, and a report is replaced in constant time. Guards against loss, not against forgery.
+/// A hash of a target's newest reports, which the agent and the server compare to check that they
+/// have the same reports.
+///
+/// The hash is the wrapping sum of the first 16 bytes of each [`Report::hash`]. The order of
+/// reports therefore does not matter, and a report can be replaced in constant time. The hash
+/// guards against loss, not against forgery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReportsHash(pub u128);
@@ -226,8 +232,8 @@ impl ReportsHash {
     }
 
     fn part(report: &Report) -> u128 {
-        // As good as no report: agents forget a pipeline that was undeployed, and state one that
-        // was removed.
+        // A stopped report counts as no report, because agents forget undeployed pipelines and
+        // state forgets removed ones.
         if report.progress == Progress::Stopped && report.assigned_by.is_none() {
             return 0;
         }
@@ -236,19 +242,20 @@ impl ReportsHash {
     }
 }
 
-/// The message that a report came with. Orders the reports of a target across sessions and servers.
+/// Identifies the message that carried a report. It orders the reports of a target across sessions
+/// and servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportOrigin {
     pub agent: AgentId,
     /// Number of starts of that agent.
     pub incarnation: u64,
-    /// Place of the message within the incarnation, from 1.
+    /// Position of the message within the incarnation, counted from 1.
     pub sequence: u64,
 }
 
 impl ReportOrigin {
-    /// Whether it is newer than `known`. Another agent's message always is, since no two agents of
-    /// a target are admitted at a time.
+    /// Whether this message is newer than `known`. A message from a different agent is always
+    /// newer, because a target never has two admitted agents at once.
     pub fn is_newer_than(&self, known: &Self) -> bool {
         self.agent != known.agent
             || (self.incarnation, self.sequence) > (known.incarnation, known.sequence)
@@ -270,7 +277,7 @@ pub struct TargetReports {
 pub struct Observation {
     pub target: u32,
     pub report: Report,
-    /// The message that it came with. A report that is not newer is ignored.
+    /// The message that carried the report. A later report is ignored unless its origin is newer.
     pub origin: ReportOrigin,
     /// Time at which the report was applied.
     pub at: Timestamp,
@@ -289,8 +296,8 @@ impl Record for Observation {
     }
 }
 
-/// Read access to all reports. There are as many as targets times pipelines, and a server that
-/// starts reads them, so storage has a faster way than record by record.
+/// Read access to all reports. A starting server reads one report for every target and pipeline, so
+/// storage provides a faster way than reading record by record.
 pub trait ReadReports: ReadTables {
     /// Calls `each` with the target and the report of every [`Observation`], in the order of their
     /// keys.

@@ -1,5 +1,5 @@
-//! Sets of targets by their last reports on a pipeline, in chunks: a step of a rollout reads one
-//! record for each 1,024 targets instead of their observations. Knows nothing of rollouts.
+//! Groups targets by their last reports on a pipeline, in chunks. A step of a rollout then reads
+//! one record for each 1,024 targets, instead of every target's observation.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -23,24 +23,24 @@ pub struct ObservedTargets {
     pub pipeline: PipelineName,
     /// [`Report::release`] of each target. Targets that never reported have no value.
     pub releases: ChunkValues<Option<ReleaseId>>,
-    /// Targets that are healthy on that release, or stopped where it is none.
+    /// Targets that are healthy on their reported release, or stopped if they report none.
     pub settled: TargetChunk,
     /// Targets on which every service has a healthy instance, of any release.
     pub serving: TargetChunk,
-    /// Targets on which that release is unhealthy or does not start.
+    /// Targets on which the reported release is unhealthy or does not start.
     pub failing: TargetChunk,
-    /// Targets on which the release that is kept beside it answers with all of its instances.
+    /// Targets that keep another release beside the reported one, with all of its instances warm.
     #[serde(default, skip_serializing_if = "TargetChunk::is_empty")]
     pub warm: TargetChunk,
-    /// Restarts of the present instances after their processes ended, by target. Most targets have
-    /// none, and no entry.
+    /// How often each target's current instances were restarted after their processes ended. Most
+    /// targets have no restarts, and therefore no entry.
     pub restarts: BTreeMap<u32, u32>,
     /// Number of the requested restart that each report answers, if any: [`AssignedBy::Restart`].
     pub answered_restarts: ChunkValues<u64>,
 }
 
 impl ObservedTargets {
-    /// Reads the record of a chunk, which is empty where no target has reported.
+    /// Reads the record of a chunk. Returns an empty record if no target of the chunk has reported.
     pub(crate) fn load<T: ReadTables>(
         tables: &T,
         chunk: u32,
@@ -187,11 +187,11 @@ pub(crate) fn running_on<T: ReadTables>(
 pub struct ObservedSets {
     /// Targets by [`Report::release`].
     pub releases: BTreeMap<Option<ReleaseId>, RoaringBitmap>,
-    /// Targets that are healthy on that release, or stopped where it is none.
+    /// Targets that are healthy on their reported release, or stopped if they report none.
     pub settled: RoaringBitmap,
     /// Targets on which every service has a healthy instance, of any release.
     pub serving: RoaringBitmap,
-    /// Targets on which the release that is kept beside it answers with all of its instances.
+    /// Targets that keep another release beside the reported one, with all of its instances warm.
     pub warm: RoaringBitmap,
 }
 
@@ -225,7 +225,7 @@ impl ObservedSets {
         Ok(all)
     }
 
-    /// The targets that are healthy on `release`, or stopped where it is none.
+    /// The targets that are healthy on `release`, or stopped if `release` is None.
     pub fn settled_on(&self, release: Option<&ReleaseId>) -> RoaringBitmap {
         self.releases
             .get(&release.cloned())

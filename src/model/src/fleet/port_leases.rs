@@ -1,5 +1,5 @@
-//! Leases of ports to the services of targets: a pair for each `auto` port, so that a new instance
-//! can start beside the old one. Computed for all targets of a chunk at once.
+//! Leases ports to the services on targets. Each `auto` port gets a pair of numbers, so that a new
+//! instance can start beside the old one. Leases are computed for all targets of a chunk at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +19,9 @@ use crate::{
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// Leases each of `targets` a pair for each `auto` port of `release` that has none yet: the lowest
-/// free one of its range. Targets that cannot run the release are leased nothing: see
-/// [`without_ports`].
+/// On each of `targets`, leases a pair for every `auto` port of `release` that has none yet. The
+/// pair is the lowest free one in the target's range. Targets that cannot run the release get no
+/// leases (see [`without_ports`]).
 pub(crate) fn lease<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
@@ -33,15 +33,15 @@ pub(crate) fn lease<T: Tables>(
     Ok(())
 }
 
-/// The targets that [`lease_uncordoned`] leased nothing. None is in both sets.
+/// The targets for which [`lease_uncordoned`] leased nothing. No target is in both sets.
 #[derive(Default)]
 pub(crate) struct Unleased {
     pub cordoned: RoaringBitmap,
     pub without_ports: RoaringBitmap,
 }
 
-/// Like [`lease`], for those of `targets` that are not cordoned. Cordons and port ranges are in one
-/// record, which it reads once.
+/// Like [`lease`], but skips cordoned targets. Cordons and port ranges are in the same record,
+/// which is read only once.
 pub(crate) fn lease_uncordoned<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
@@ -60,8 +60,8 @@ pub(crate) fn lease_uncordoned<T: Tables>(
     Ok(unleased)
 }
 
-/// Leases `targets` the ports of all `releases`. Rejects the first that one of them cannot run.
-/// Reads the leases of each chunk once.
+/// Leases the ports of all `releases` on `targets`. Rejects the first release that one of the
+/// targets cannot run. Reads the leases of each chunk once.
 pub(crate) fn lease_all<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
@@ -77,8 +77,8 @@ pub(crate) fn lease_all<T: Tables>(
     Ok(())
 }
 
-/// Those of `targets` that cannot run `release`: their range is used up, or has a fixed port of the
-/// release, which another service might be leased.
+/// The `targets` that cannot run `release`. Either their port range is used up, or it contains a
+/// fixed port of the release, which might be leased to another service.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -96,7 +96,8 @@ pub fn without_ports<T: ReadTables>(
     Ok(without)
 }
 
-/// Rejects `release` with the reason of the first target of `without`, if any.
+/// Rejects `release` unless `without` is empty. The rejection explains why the first target of
+/// `without` cannot run the release.
 pub(crate) fn refuse<T: ReadTables>(
     tables: &T,
     without: &RoaringBitmap,
@@ -120,8 +121,8 @@ pub(crate) fn refuse<T: ReadTables>(
     .into())
 }
 
-/// Moves the leases of a target into its new range. Running instances keep their ports, and those
-/// that start from now on use the new ones. A pair for which the range has no place is freed.
+/// Moves the leases of a target into its new port range. Running instances keep their ports, and
+/// later instances use the new ones. A lease that does not fit into the range is freed.
 pub(crate) fn follow_range<T: Tables>(
     tables: &mut T,
     target: u32,
@@ -184,7 +185,7 @@ pub(crate) fn free_all<T: Tables>(
     Ok(())
 }
 
-/// Frees all pairs that `target` leases for other pipelines than `kept`.
+/// Frees all pairs that `target` leases for pipelines that are not in `kept`.
 pub(crate) fn free_except<T: Tables>(
     tables: &mut T,
     target: u32,
@@ -227,15 +228,18 @@ fn first_ports(range: PortRange) -> impl Iterator<Item = u16> {
     (0..range.pairs()).map(move |pair| range.first + 2 * pair)
 }
 
-/// Chooses the port of a new instance: the first of the `numbers` leased to it that no instance on
-/// its target has. Instances of other services may have them from before the target was removed and
-/// joined again, and keep them for as long as they run. Where they have all that are left, the
-/// highest free port of the target's `range` is chosen: leases begin with the lowest. `own` are the
-/// ports that instances of the service have for the same purpose, `others` all others in use.
+/// Chooses the port of a new instance: the first of its leased `numbers` that no instance on the
+/// target uses. `own` holds the ports that the service's instances use for the same purpose, and
+/// `others` holds all other ports in use.
 ///
-/// Returns `None` while the service has an instance for each of its numbers: one of them must end
-/// first. On a target without any free port the answer is one of `numbers`, so that the instance
-/// fails to start and says who has the port.
+/// Instances of other services may still use the leased numbers, from before the target was removed
+/// and joined again. They keep those ports for as long as they run. If they use all remaining
+/// numbers, the highest free port of the target's `range` is chosen, because leases begin with the
+/// lowest.
+///
+/// Returns `None` while the service has as many instances as numbers, because one of them must end
+/// first. If the target has no free port at all, returns one of `numbers`, so that the instance
+/// fails to start and reports which process has the port.
 pub fn free_port(
     numbers: &[u16],
     own: &BTreeSet<u16>,
@@ -264,11 +268,11 @@ pub fn auto_ports(release: &Release) -> BTreeSet<(ServiceName, PortName)> {
     auto.map(|(service, port, _)| (service.clone(), port.clone())).collect()
 }
 
-/// Where targets of one chunk may be leased ports. Read when it is first needed, for as many
-/// releases as follow.
+/// The port ranges and existing leases of the targets of one chunk. Each is read when it is first
+/// needed, and then reused for further releases.
 struct Places {
     chunk: u32,
-    /// The targets that are leased ports.
+    /// The targets that need leases.
     wanted: TargetChunk,
     ranges: Option<ChunkValues<PortRange>>,
     taken: Option<Taken>,
@@ -279,7 +283,8 @@ impl Places {
         Self { chunk, wanted, ranges: None, taken: None }
     }
 
-    /// Leases the wanted targets the ports of `release`, and returns those that cannot run it.
+    /// Leases the ports of `release` on the wanted targets, and returns the targets that cannot run
+    /// the release.
     fn lease<T: Tables>(
         &mut self,
         tables: &mut T,
@@ -377,8 +382,9 @@ fn own_leases<T: ReadTables>(
     Ok(own)
 }
 
-/// Chooses the lowest free pair for each target of `wanted` that has none in one of `own`. Targets
-/// `without` a pair for one port are leased none for the others.
+/// For each port in `own`, chooses the lowest free pair on every `wanted` target that has no lease
+/// yet. A target that cannot get a pair for one port is added to `without`, and gets no pair for
+/// the other ports either.
 fn choose(
     mut own: Vec<PortLeases>,
     ranges: &ChunkValues<PortRange>,
@@ -430,8 +436,8 @@ impl Taken {
         }
     }
 
-    /// The targets on which the pair at `first` is not free. A pair of an earlier range may overlap
-    /// with either port.
+    /// The targets on which the pair that begins at `first` is not free. A pair leased from an
+    /// earlier range may overlap either of its two ports.
     fn around(&self, first: u16) -> TargetChunk {
         let overlapping = self.0.range(first.saturating_sub(1)..=first.saturating_add(1));
         overlapping.fold(TargetChunk::default(), |all, (_, targets)| all | *targets)

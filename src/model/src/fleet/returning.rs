@@ -1,4 +1,4 @@
-//! When the reports of an agent that has returned count again. Knows nothing of connections.
+//! Decides when the reports of a reconnected agent can be trusted again.
 
 use std::collections::BTreeSet;
 
@@ -11,48 +11,53 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// An agent of whose last reports state does not have all. It may have been started again, or its
-/// machine may have been, so that what state has of it is no evidence of anybody's health: no gate
-/// may pass by it, and no deadline be missed.
+/// A reconnected agent whose latest reports are not all in state yet. The agent or its machine may
+/// have restarted, so the stored reports say nothing about the current health of its instances. No
+/// gate may pass and no deadline may be missed because of them.
 #[derive(Debug, Clone, Default)]
 pub struct ReturningAgent {
-    /// The message with which state has everything that the agent could report when it returned; 0
-    /// where it could report nothing.
+    /// The sequence number of the message that completes the reports that the agent had when it
+    /// reconnected. 0 if it had no reports.
     awaited: u64,
-    /// The last message that it has sent since.
+    /// The sequence number of the agent's last message since it reconnected.
     last: u64,
-    /// The pipelines that it has reported on since.
+    /// The pipelines that the agent has reported on since it reconnected.
     reported: BTreeSet<PipelineName>,
 }
 
 impl ReturningAgent {
-    /// An agent that returned with reports up to the message `awaited`; 0 where it had none yet.
+    /// An agent that reconnected with reports up to the message `awaited`, which is 0 if it had no
+    /// reports yet.
     pub fn new(awaited: u64) -> Self {
         Self { awaited, ..Self::default() }
     }
 
-    /// Takes in the next message of its session.
+    /// Records the next message of the agent's session.
     pub fn report(&mut self, sequence: u64, reports: &[Report]) {
         self.last = self.last.max(sequence);
         self.reported.extend(reports.iter().map(|report| report.pipeline.clone()));
     }
 
-    /// The message that must be applied before its reports count; None while it has not sent that.
-    /// `pipelines` are those that its target should run, and those whose rollouts wait for its
-    /// answer: an agent reports on each of them, and may know no others.
+    /// The sequence number of the message that must be applied before the agent's reports count.
+    /// None until the agent has sent that message.
+    ///
+    /// `pipelines` holds the pipelines that the target should run, and those whose rollouts wait
+    /// for its answer. An agent reports on each of them, but may not know about any others.
     pub fn sufficient(&self, pipelines: &BTreeSet<PipelineName>) -> Option<u64> {
         (self.last >= self.awaited && pipelines.is_subset(&self.reported)).then_some(self.last)
     }
 
-    /// The pipelines that it has reported on since it returned.
+    /// The pipelines that the agent has reported on since it reconnected.
     pub fn reported(&self) -> &BTreeSet<PipelineName> {
         &self.reported
     }
 
-    /// Reports that say "stopped" of what only an earlier agent of `target` has reported, for a
-    /// server to record once [`Self::sufficient`] is some. A machine that replaced another never
-    /// hears of pipelines that it should not run. Gateways would go on routing to their ports,
-    /// which other services may get. Reads a record for each pipeline in the target's chunk.
+    /// Builds "stopped" reports for the pipelines that only an earlier agent of `target` has
+    /// reported on. A server records them once [`Self::sufficient`] returns a value.
+    ///
+    /// A machine that replaces another never hears of the pipelines that it should not run. Without
+    /// these reports, gateways would keep routing to the ports of those pipelines, which other
+    /// services may get. Reads one record for each pipeline in the target's chunk.
     ///
     /// # Errors
     /// When state cannot be read.

@@ -1,4 +1,4 @@
-//! Finds the targets that a selector of labels selects. Knows nothing of environments.
+//! Finds the targets that match a selector of labels.
 
 use std::collections::BTreeMap;
 

@@ -20,15 +20,15 @@ use crate::{
     units::{Amount, Millis, Timestamp},
 };
 
-/// Time after the end of its session, or of its server, at which a target is declared lost. Gates
-/// wait for it until then.
+/// A target is declared lost this long after its session ends or its server fails. Gates wait for
+/// the target until then.
 pub const TARGET_GRACE: Millis = Millis::from_secs(60);
 
-/// The most labels of a target or of a selector.
+/// The maximum number of labels on a target or in a selector.
 pub const LABELS_MAX: usize = 32;
 
-/// The label of a regional cache, whose value is `true`. Like every label, it must be granted by
-/// the agent's token.
+/// The label that marks a target as a regional cache when its value is `true`. Like every label, it
+/// must be granted by the agent's token.
 pub const CACHE_LABEL: &str = "swell.cache";
 
 /// Whether a target with these labels is a regional cache.
@@ -82,21 +82,23 @@ pub struct TargetInfo {
 /// How other agents recognize and reach an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerInfo {
-    /// SHA-256 of the public key that it proves to other agents.
+    /// SHA-256 of the public key with which the agent authenticates to other agents.
     pub key: Digest,
-    /// The port on which it serves pieces, at the target's address. None if that is turned off.
+    /// The port on which the agent serves pieces, at the target's address. None if serving is
+    /// turned off.
     pub port: Option<u16>,
 }
 
-/// One server of the fleet.
+/// One machine of the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// Number of the target in sets. Numbers are dense and never used again.
     pub index: u32,
     pub info: TargetInfo,
-    /// Text of the person who cordoned it. None unless it is cordoned.
+    /// The reason given by the person who cordoned the target. None unless it is cordoned.
     pub cordoned: Option<String>,
-    /// Whether it belongs to no environment, whatever its labels. A drained target is cordoned too.
+    /// Whether the target is excluded from all environments, regardless of its labels. A drained
+    /// target is also cordoned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_drained: bool,
     /// Whether another target took its address while it was lost. Its reports are ignored until it
@@ -110,7 +112,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Whether an environment with `selector` has it.
+    /// Whether an environment with `selector` includes this target.
     pub(crate) fn is_selected_by(&self, selector: &BTreeMap<String, String>) -> bool {
         !self.is_drained
             && selector.iter().all(|(name, value)| self.info.labels.get(name) == Some(value))
@@ -161,8 +163,8 @@ impl Record for TargetByAddress {
     }
 }
 
-/// The lost targets of one chunk: the leader declares them lost after [`TARGET_GRACE`], until their
-/// agents connect again.
+/// The lost targets of one chunk. The leader declares a target lost after [`TARGET_GRACE`], and it
+/// stays lost until its agent reconnects.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LostTargets {
     pub chunk: u32,
@@ -200,8 +202,9 @@ impl ChunkRecord for LostTargets {
     }
 }
 
-/// A gateway that has a session with some server, or had one lately. It is registered before it is
-/// sent routes, so that every server waits for it, whatever becomes of the one that sent them.
+/// A gateway that has a session with some server, or recently had one. A gateway is registered
+/// before it is sent routes, so that every server waits for it even if the server that sent the
+/// routes fails.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredGateway {
     pub id: GatewayId,
@@ -263,10 +266,10 @@ impl ChunkRecord for Presence {
     }
 }
 
-/// A freeze of an environment, which blocks new rollouts but rollbacks.
+/// A freeze of an environment, which blocks all new rollouts except rollbacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Freeze {
-    /// Text of the person who froze it.
+    /// The reason given by the person who froze the environment.
     pub why: String,
     pub by: Principal,
     pub at: Timestamp,
@@ -276,9 +279,9 @@ pub struct Freeze {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PolicyLimits {
-    /// Least time of every bake.
+    /// The minimum duration of every bake.
     pub min_bake: Option<Millis>,
-    /// The most targets of the first wave.
+    /// The maximum size of the first wave.
     pub max_first_wave: Option<Amount>,
     /// Whether a bake with too few requests to judge pauses the rollout, and `mode = "shadow"` is
     /// ignored.
@@ -287,7 +290,7 @@ pub struct PolicyLimits {
     pub freeze_windows: Vec<FreezeWindow>,
 }
 
-/// New settings of an environment. Those that are `None` stay.
+/// New settings of an environment. Fields that are `None` keep their current value.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EnvironmentEdit {
     pub selector: Option<BTreeMap<String, String>>,
@@ -309,8 +312,8 @@ pub struct Environment {
     pub frozen: Option<Freeze>,
     pub policy: PolicyLimits,
     pub created_at: Timestamp,
-    /// The log index of its last change: its ETag. A change of its members, or of a member's
-    /// cordon, region or zone, counts as one, since plans depend on them.
+    /// The log index of the environment's last change, used as its ETag. A change of its members,
+    /// or of a member's cordon, region or zone, also counts, because plans depend on these.
     pub revision: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Steps that the commands on targets share: membership of environments, ports, reports, and the
-//! set of lost targets. Decides nothing.
+//! Helpers that the commands on targets share, to update memberships, port leases, reports and the
+//! set of lost targets.
 
 use roaring::RoaringBitmap;
 
@@ -21,7 +21,8 @@ use crate::{
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 
-/// Changes the set of lost targets, with an event if any target came or went.
+/// Adds `lost` to the set of lost targets and removes `found` from it. Appends an event if the set
+/// changed.
 pub(super) fn change_lost<T: Tables>(
     context: &mut Context<'_, T>,
     lost: &RoaringBitmap,
@@ -129,7 +130,8 @@ pub(super) fn touch<T: Tables>(
     Ok(())
 }
 
-/// Leases a member of `environments` the ports of all releases that it may have to run there.
+/// Leases the ports of all releases that `target` may have to run in `environments`, of which it is
+/// a member.
 pub(super) fn lease_ports<T: Tables>(
     context: &mut Context<'_, T>,
     environments: &[EnvironmentName],

@@ -1,5 +1,5 @@
-//! The record of the cluster's certificate authority (CA). Knows nothing of what its certificates
-//! and its sealed key contain.
+//! The record of the cluster's certificate authority (CA). This module treats the certificates and
+//! the sealed key as opaque.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,28 +9,30 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Number of CAs, the present one included, of which a machine must trust one to find its way back.
-/// Verifiers bound chains.
+/// Number of CAs kept in the chain, including the current one. A machine that was offline must
+/// trust one of them to reconnect. The number is limited because verifiers limit the length of a
+/// chain.
 pub const AUTHORITIES_KEPT: usize = 6;
 
-/// The CA that signs, of which there is one.
+/// The cluster's single active CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// One more than the number of rotations.
+    /// The CA's sequence number, which is the number of rotations plus one.
     pub number: u64,
-    /// SHA-256 of its public key, by which clients trust it.
+    /// SHA-256 of the CA's public key, which clients pin.
     pub hash: Digest,
-    /// Its self-signed certificate, as PEM.
+    /// The CA's self-signed certificate, as PEM.
     pub root: String,
-    /// Certificates of this CA and of former ones as PEM, each signed by the next. At most
-    /// [`AUTHORITIES_KEPT`].
+    /// Certificates of this CA and of former ones, as PEM. Each is signed by the next one in the
+    /// list. There are at most [`AUTHORITIES_KEPT`].
     pub chain: Vec<String>,
-    /// Its private key, encrypted with the seal key.
+    /// The CA's private key, encrypted with the seal key.
     pub sealed_key: Vec<u8>,
-    /// By the cluster's clock once it is applied, as the times of backups are.
+    /// Time at which the CA was created. It is set from the cluster's clock when the command is
+    /// applied, like the times of backups.
     pub created_at: Timestamp,
-    /// Uptimes of the cluster at which the former CAs of `chain` were replaced, in its order. Set
-    /// when this one is applied.
+    /// The cluster uptime at which each former CA in `chain` was replaced, in the same order. Set
+    /// when the command that records this CA is applied.
     pub replaced_at: Vec<Millis>,
 }
 
@@ -43,7 +45,7 @@ impl Authority {
         tables.get(&key(0_u64))
     }
 
-    /// The number of the CA that signs, or of the first until it is recorded.
+    /// The number of the active CA. Returns 1 if no CA has been recorded yet.
     pub(crate) fn present_number<T: ReadTables>(tables: &T) -> Result<u64, TablesError> {
         Ok(Self::read(tables)?.map_or(1, |authority| authority.number))
     }

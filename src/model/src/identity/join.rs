@@ -1,5 +1,5 @@
-//! Holds a joiner to its join token. Changes nothing, so a server asks here before it puts a join
-//! into the log.
+//! Checks a joining machine against the terms of its join token. This module changes nothing, so a
+//! server also uses it to check a join before proposing it.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -22,8 +22,8 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The most tokens of one name that are read. A name with so many counts as taken, until some are
-/// forgotten.
+/// Maximum number of tokens with the same name that are read. A name with this many tokens counts
+/// as taken until some of them are removed.
 const NAMESAKES_MAX: usize = 256;
 
 /// The region and the zone of an agent that names none.
@@ -32,10 +32,10 @@ const DEFAULT: &str = "default";
 /// A machine that asks to join.
 pub struct Join<'a> {
     pub token: &'a Token,
-    /// Hash of the key that it proved.
+    /// Hash of the key that the machine proved possession of.
     pub key: Digest,
     pub applicant: &'a Applicant,
-    /// The address that it connects from.
+    /// The address that the machine connects from.
     pub peer: IpAddr,
 }
 
@@ -46,11 +46,11 @@ pub enum Joiner<'a> {
 }
 
 impl<'a> Join<'a> {
-    /// Decides at the wall clock's time `now`. None if this key has joined already, which holds
-    /// also once the token has ended.
+    /// Decides on the join at the wall-clock time `now`. Returns None if this key has already
+    /// joined, even if the token has since expired or been used up.
     ///
     /// # Errors
-    /// The reason for which it is refused.
+    /// The reason why the join is refused.
     pub fn check<T: ReadTables>(
         &self,
         tables: &T,
@@ -65,7 +65,7 @@ impl<'a> Join<'a> {
         if self.has_joined(tables, &joiner)? {
             return Ok(None);
         }
-        // A wall clock that was set back revives no token.
+        // Check the uptime too, so that setting the wall clock back cannot revive a token.
         if now >= self.token.expires_at
             || self.token.is_outlived(uptime) && is_enforced(Check::JoinTokenUptime)
         {
@@ -74,7 +74,8 @@ impl<'a> Join<'a> {
         if terms.uses_left == 0 && is_enforced(Check::JoinTokenUses) {
             return Err(IdentityRejection::UsedUp(id).into());
         }
-        // A build that takes over the machine finds the join token there.
+        // A build that takes over the machine can read the join token there, so the token must have
+        // no uses left afterward.
         if matches!(self.applicant, Applicant::Runner { once: true, .. }) && terms.uses_left > 1 {
             return Err(invalid(
                 "join token",
@@ -154,7 +155,7 @@ fn is_among(value: &str, allowed: &BTreeSet<String>) -> bool {
     allowed.contains(value) || allowed.contains("*")
 }
 
-/// The region or zone of an agent.
+/// Checks and returns the region or zone of an agent.
 fn place(
     property: &str,
     claimed: &Option<String>,
@@ -169,8 +170,8 @@ fn place(
     Ok(claimed.to_owned())
 }
 
-/// Returns a revoked token of this role and name, if there are such tokens and all of them are
-/// revoked.
+/// If all tokens with this role and name are revoked, returns one of them. None if there are no
+/// such tokens.
 pub(crate) fn revoked_holder<T: ReadTables>(
     tables: &T,
     role: Role,
@@ -188,8 +189,8 @@ pub(crate) fn revoked_holder<T: ReadTables>(
     Ok(revoked.filter(|_| namesakes.len() < NAMESAKES_MAX))
 }
 
-/// A name is free once all who had it in this role are revoked or forgotten: one whose token has
-/// expired may come back.
+/// Checks that the name is free. It is free once every token with this name and role has been
+/// revoked or removed. An expired token still holds the name, because its machine may come back.
 fn check_name<T: ReadTables>(tables: &T, grant: &Grant) -> Result<(), RuleError> {
     let taken = |holder: TokenId| IdentityRejection::NameTaken { name: grant.name.clone(), holder };
     let namesakes: Vec<TokenByName> =

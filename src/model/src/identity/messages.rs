@@ -1,5 +1,5 @@
-//! The bodies of `POST /v1/join` and `POST /v1/renew`, and what certificates say. A machine's key
-//! is in none of them: it is the one that the machine proves in the TLS handshake.
+//! The bodies of `POST /v1/join` and `POST /v1/renew`, and the claims in certificates. No body
+//! contains a machine's key. The server uses the key that the machine proves in the TLS handshake.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -19,8 +19,8 @@ pub const fn certificate_lifetime(role: Role) -> Millis {
     Millis::from_secs(86_400 * if matches!(role, Role::Server) { 7 } else { 30 })
 }
 
-/// Whether a certificate is to be renewed, by the clock of its holder alone, which may have jumped
-/// either way since it was received.
+/// Whether a certificate is due for renewal. Only the holder's own clock is used, and that clock
+/// may have jumped in either direction since the certificate was received.
 pub fn is_renewal_due(received_at: Timestamp, now: Timestamp) -> bool {
     received_at.0.abs_diff(now.0) >= RENEW_EVERY.0
 }
@@ -31,7 +31,8 @@ pub struct Claims {
     pub role: Role,
     /// Name of the target, runner or gateway, or the id of the server.
     pub name: String,
-    /// The generation in which the servers were founded, restored or recovered. Binds only servers.
+    /// The cluster's generation, which begins when the cluster is founded, restored or recovered.
+    /// It is checked only for servers.
     pub generation: u64,
 }
 
@@ -47,14 +48,14 @@ impl Claims {
     }
 }
 
-/// A machine as it describes itself in `POST /v1/join`, whose bearer is the secret of a join token.
-/// May be repeated with the same key.
+/// A machine's description of itself in `POST /v1/join`. The request's bearer token is the secret
+/// of a join token. The request may be repeated with the same key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Applicant {
     Server(Box<ServerInfo>),
-    /// Unless named, region and zone are `default`, and the address is the one that it connects
-    /// from.
+    /// An agent. Region and zone default to `default`, and the address defaults to the one that the
+    /// agent connects from.
     Agent {
         name: String,
         region: Option<String>,
@@ -64,7 +65,7 @@ pub enum Applicant {
     },
     Runner {
         name: String,
-        /// Whether it gets only one attempt, at whose end its key is revoked.
+        /// Whether the runner gets only one attempt. Its key is revoked when that attempt ends.
         #[serde(default)]
         once: bool,
     },
@@ -74,7 +75,7 @@ pub enum Applicant {
 }
 
 impl Applicant {
-    /// The role that it asks for.
+    /// The role that the machine asks for.
     pub fn role(&self) -> Role {
         match self {
             Self::Server(_) => Role::Server,
@@ -89,18 +90,21 @@ impl Applicant {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct JoinAnswer {
     pub credentials: Credentials,
-    /// In hexadecimal digits. Only for a server, whose id is in its certificate.
+    /// The cluster's seal key, in hexadecimal. Only a joining server gets it. The server's id is in
+    /// its certificate.
     pub seal_key: Option<String>,
 }
 
-/// All that a machine needs besides its key. The answer to `POST /v1/renew`, which has no body.
+/// Everything that a machine needs in addition to its key. This is also the response to
+/// `POST /v1/renew`, whose request has no body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
-    /// The certificate as PEM. That of a server is followed by those of the CAs.
+    /// The machine's certificate, as PEM. A server's certificate is followed by the certificates of
+    /// the CAs.
     pub chain: String,
     /// The self-signed certificate of the CA to trust from now on, as PEM.
     pub authority: String,
-    /// One more than the number of rotations before that CA.
+    /// The sequence number of that CA, which is the number of earlier rotations plus one.
     pub authority_number: u64,
     /// HOST:PORT of each server's API.
     pub servers: Vec<String>,

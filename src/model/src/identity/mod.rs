@@ -1,5 +1,5 @@
-//! Machines that prove themselves by a key: the cluster's CA, joining and renewal. Knows nothing of
-//! cryptography.
+//! Identities of machines that authenticate with a key: the cluster's CA, joining and renewal. The
+//! cryptography is implemented elsewhere.
 
 mod action;
 pub(crate) mod apply;

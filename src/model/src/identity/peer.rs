@@ -1,6 +1,7 @@
-//! Decides whether the other side of the peer port is a server of this cluster. Reads no clock and
-//! needs no leader, so servers find each other however long they were off, and with state that lags
-//! or is empty.
+//! Decides whether the other end of a connection on the peer port is a server of this cluster.
+//!
+//! The decision reads no clock and needs no leader. Servers can therefore reconnect after any
+//! length of downtime, even if their state is stale or empty.
 
 use super::messages::Claims;
 use crate::{
@@ -11,21 +12,23 @@ use crate::{
     token::Denial,
 };
 
-/// Reason for which a server does not speak to the holder of a certificate.
+/// Reason why a server refuses to talk to the holder of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRefusal {
     #[error(
-        "the certificate does not belong to this cluster; check the addresses, or join with an empty data folder"
+        "the certificate does not belong to this cluster; check the addresses, or join with an empty data directory"
     )]
     Foreign,
     #[error("the certificate has the role {0}, and the peer port is for servers; use the API port")]
     Role(Role),
     #[error(
-        "server {server} is of generation {theirs}, not {own}: the cluster was restored or recovered; a server of the earlier generation must join again with an empty data folder"
+        "server {server} is of generation {theirs}, not {own}: the cluster was restored or recovered; a server of the earlier generation must join again with an empty data directory"
     )]
     Generation { server: u64, theirs: u64, own: u64 },
     /// Servers of all versions recognize their removal by this sentence, so it must not change.
-    #[error("server {0} was removed from the cluster; it can join again with an empty data folder")]
+    #[error(
+        "server {0} was removed from the cluster; it can join again with an empty data directory"
+    )]
     Removed(u64),
     #[error(
         "server {0} has another key; if somebody else has the key of the CA, run `swell cluster ca rotate`"
@@ -34,7 +37,7 @@ pub enum PeerRefusal {
 }
 
 impl PeerRefusal {
-    /// The reason as the event has it.
+    /// The denial reason that is recorded in the event.
     pub fn denial(self) -> Denial {
         match self {
             Self::Foreign => Denial::UnknownCertificate,
@@ -45,12 +48,14 @@ impl PeerRefusal {
     }
 }
 
-/// The id of the server that proved `key`. `is_signed`: whether its certificate is from the newest
-/// CA known here, or from a successor. A member that missed a rotation is known by its key, and one
-/// that joined while this server was away by the signature.
+/// Returns the id of the server that proved possession of `key`. `is_signed` tells whether its
+/// certificate was signed by the newest CA known here, or by a successor of that CA.
+///
+/// A member that missed a CA rotation is recognized by its key. A member that joined while this
+/// server was offline is recognized by the signature.
 ///
 /// # Errors
-/// When it is no server of this cluster and `generation`.
+/// When the peer is not a server of this cluster and `generation`.
 pub fn identify(
     servers: &Servers,
     generation: u64,

@@ -1,4 +1,4 @@
-//! Reasons for which a join, a renewal or a new CA is refused, each with its code and the way out.
+//! Reasons why a join, a renewal or a new CA is refused, each with its code and a hint.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ impl IdentityRejection {
         }
     }
 
-    /// The way out of it.
+    /// A hint on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
             Self::Expired(_) | Self::UsedUp(_) | Self::FormerAuthority(_) => "`swell cluster token` makes another".into(),
@@ -57,7 +57,7 @@ impl IdentityRejection {
             Self::NameTaken { holder, .. } => {
                 format!("give this one another --name; if it replaces that one, run `swell token revoke {holder}` first")
             }
-            Self::KeyUsed(_) => "remove `identity` from its data folder, and join again".into(),
+            Self::KeyUsed(_) => "remove `identity` from its data directory, and join again".into(),
             Self::Lapsed(token) => format!("an administrator lets the machine back in with `swell token renew {token}`"),
             Self::AuthorityChanged => "`swell cluster ca show` shows the present one".into(),
             Self::RotatedTooOften { wait } => format!("it can be rotated again in {} days", wait.0.div_ceil(86_400_000)),

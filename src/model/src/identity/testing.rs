@@ -26,7 +26,7 @@ pub fn uses(uses_left: u32) -> JoinTerms {
     JoinTerms { uses_left, ..JoinTerms::default() }
 }
 
-/// Creates a join token for a day.
+/// Creates a join token that is valid for a day.
 pub fn join_token(secret: u64, role: Role, terms: JoinTerms) -> IdentityAction {
     IdentityAction::CreateJoinToken {
         hash: hash(secret),

@@ -327,8 +327,8 @@ fn order_of_a_rotation_and_a_join_token_counts_within_one_millisecond() {
         [join_token(1, Role::Agent, uses(1)), set_authority(2), join_token(2, Role::Agent, uses(1))]
     {
         world.ok(action);
-        // Each command comes a second after `world.now`, so the next one comes in the same
-        // millisecond.
+        // Each command is applied one second after `world.now`. Step back, so that the next command
+        // is applied in the same millisecond as this one.
         world.now.0 -= 1000;
     }
     assert_eq!(world.refused(join(1, 10, agent("web"))), "join_token_of_former_ca");

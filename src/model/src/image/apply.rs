@@ -1,4 +1,4 @@
-//! Applies commands on images. Their layers go with the sweep, once no image has them.
+//! Applies commands on images. The content store's sweep deletes a layer once no image contains it.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::{
     tables::{Record, Tables, key},
 };
 
-/// The most names of one image.
+/// Maximum number of names per image.
 const NAMES_MAX: usize = 32;
 
 pub(crate) fn apply<T: Tables>(
@@ -89,7 +89,7 @@ mod tests {
         release::retention::{unnamed_content, without_layers},
     };
 
-    /// The import of an image that has one layer, of the same digest as itself.
+    /// Imports an image with a single layer that has the same digest as the image.
     fn import_of(text: &str, digest: Digest) -> ImageAction {
         let layers = vec![Layer { digest, size: 1, diff_id: digest, ..Layer::default() }];
         ImageAction::Import {

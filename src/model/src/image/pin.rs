@@ -1,5 +1,5 @@
 //! Pins the images of a release's services. Their layers become artifacts, so that targets fetch
-//! them, and servers keep them, like any other.
+//! them and servers retain them like any other artifact.
 
 use std::sync::Arc;
 
@@ -30,8 +30,9 @@ pub(crate) fn missing<'f, T: ReadTables>(
     Ok(None)
 }
 
-/// Returns `file` with the images that its names mean now. A name that `base` has too keeps its
-/// meaning, so that new settings bring no new image with them.
+/// Returns `file` with each image name pinned to the image that it currently refers to. A name that
+/// also appears in `base` keeps the image pinned there, so that a change of settings does not also
+/// bring in a new image.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
     (pipeline, commit): (&Pipeline, &CommitId),

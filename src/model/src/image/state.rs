@@ -1,5 +1,5 @@
-//! OCI images in which builds and services run: their records, their names and the commands on
-//! them. Knows nothing of archives or registries.
+//! The records and names of the OCI images in which builds and services run, and the commands on
+//! them. Image archives and registries are handled elsewhere.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +16,11 @@ use crate::{
     units::Timestamp,
 };
 
-/// The most layers of an image, as with Docker: the options of their mount must fit a page.
+/// Maximum number of layers in an image, the same as in Docker. The mount options for all layers
+/// must fit in one memory page.
 pub const LAYERS_MAX: usize = 127;
 
-/// The most bytes of an image's environment and command together.
+/// Maximum combined size of an image's environment and command, in bytes.
 pub const ENV_BYTES_MAX: usize = 16 << 10;
 
 /// The only file in the artifact of a pipeline that has nothing but images.
@@ -28,8 +29,8 @@ pub const IMAGES_ONLY_FILE: &str = ".swell-images-only";
 /// The longest name of an image, in bytes.
 pub const IMAGE_NAME_BYTES_MAX: usize = 255;
 
-/// Name of an image, such as `debian:13`, or its digest. Compared as it is written: no registry or
-/// tag is implied.
+/// The name of an image, such as `debian:13`, or its digest. Names are compared literally; no
+/// default registry or tag is added.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ImageName(String);
@@ -71,45 +72,47 @@ impl fmt::Display for ImageName {
     }
 }
 
-/// A tar in the content store with changes to the layers below it.
+/// A tar archive in the content store that holds changes to the layers below it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
     /// Digest of the stored bytes, which may be compressed.
     pub digest: Digest,
     /// Number of stored bytes.
     pub size: u64,
-    /// Digest of the tar itself.
+    /// Digest of the uncompressed tar archive.
     pub diff_id: Digest,
-    /// Digest of the list of its pieces, by which it reaches targets as an artifact does.
+    /// Digest of the manifest that lists the layer's pieces. The manifest lets targets fetch the
+    /// layer like an artifact.
     pub manifest: Digest,
-    /// The most disk space that its files take, in bytes.
+    /// Upper bound on the disk space that the layer's files take, in bytes.
     pub unpacked_size: u64,
 }
 
-/// All that a runner or an agent needs to run in an image.
+/// Everything that a runner or an agent needs to run a process in an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// Digest of its configuration, OCI's image id. It covers all layers, however they are
-    /// compressed or transported.
+    /// Digest of the image's configuration, which is the OCI image id. It covers all layers,
+    /// regardless of how they are compressed or transported.
     pub digest: Digest,
-    /// Kind of CPU, as [`architecture`] names it.
+    /// The CPU architecture, as [`architecture`] names it.
     pub architecture: String,
     pub env: BTreeMap<String, String>,
     /// Layers from the bottom up.
     pub layers: Vec<Layer>,
-    /// Its entry point, followed by its default arguments.
+    /// The image's entry point, followed by its default arguments.
     pub command: Vec<String>,
-    /// The working directory of that command. Empty for `/`.
+    /// The working directory of `command`. Empty means `/`.
     pub folder: String,
-    /// The user that it was made for, as `USER` or `USER:GROUP`, by names or numbers. Empty for
-    /// root.
+    /// The user that the image is meant to run as, written `USER` or `USER:GROUP` with names or
+    /// numbers. Empty means root.
     pub user: String,
-    /// The ports that it says it listens on.
+    /// The ports that the image declares as exposed.
     pub ports: BTreeSet<u16>,
 }
 
 impl Image {
-    /// OCI's chain ids, from the bottom up: each names a layer together with those below it.
+    /// The OCI chain ids, from the bottom layer up. Each identifies a layer together with all
+    /// layers below it.
     pub fn chain_ids(&self) -> Vec<Digest> {
         let mut ids: Vec<Digest> = Vec::new();
         for Layer { diff_id, .. } in &self.layers {
@@ -122,7 +125,7 @@ impl Image {
     }
 }
 
-/// OCI's name for the kind of CPU that Rust calls `name`.
+/// The OCI name of the CPU architecture that Rust calls `name`.
 pub fn architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
@@ -131,13 +134,13 @@ pub fn architecture(name: &str) -> &str {
     }
 }
 
-/// An image of the cluster. It stays when its last name moves to another one, since pipeline files
-/// may have its digest.
+/// An image stored in the cluster. The image is kept when its last name moves to another image,
+/// because pipeline files may refer to it by digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredImage {
     pub image: Image,
     pub names: BTreeSet<ImageName>,
-    /// Time of its last import.
+    /// Time of the image's last import.
     pub imported_at: Timestamp,
 }
 
@@ -149,7 +152,7 @@ impl Record for StoredImage {
     }
 }
 
-/// The image that a name stands for now.
+/// The image that a name currently refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageByName {
     pub name: ImageName,
@@ -167,11 +170,11 @@ impl Record for ImageByName {
 /// Actions on images, proposed by administrators.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ImageAction {
-    /// Records an image whose layers are stored, and moves `name` to it: `image.imported`. Rejected
-    /// for `host` or a digest as its name.
+    /// Records an image whose layers are already stored, and points `name` to it. Emits
+    /// `image.imported`. Rejected if the name is `host` or a digest.
     Import { name: ImageName, image: Box<Image> },
-    /// Removes a name, and the image with its last one; or, by digest, an image with all its names:
-    /// `image.removed`.
+    /// Removes a name, and also the image if that was its last name. Given a digest, removes the
+    /// image with all of its names. Emits `image.removed`.
     Remove { name: ImageName },
 }
 

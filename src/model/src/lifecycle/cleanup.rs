@@ -22,7 +22,7 @@ use crate::{
     tables::{ReadTables, Record, Scan, Tables, key},
 };
 
-/// The most builds, rollouts, releases, artifacts or reports of one step.
+/// Maximum number of builds, rollouts, releases, artifacts or reports that one step handles.
 pub(crate) const CLEANED_AT_ONCE_MAX: usize = 200;
 
 /// Rejects a name whose records are still being deleted or moved.
@@ -34,7 +34,7 @@ pub(crate) fn check_cleaned<T: ReadTables>(tables: &T, subject: &Subject) -> Res
     }
 }
 
-/// Takes the next step. The one that finds nothing left frees the name.
+/// Takes the next step of a cleanup. When a step finds nothing left, it frees the name.
 pub(crate) fn step<T: Tables>(
     context: &mut Context<'_, T>,
     subject: &Subject,
@@ -43,7 +43,7 @@ pub(crate) fn step<T: Tables>(
         return Ok(subject.clone());
     };
     let to = cleanup.successor.as_ref();
-    // In this order nothing names what goes next.
+    // In this order, a record is removed only after the records that refer to it.
     let has_cleaned = match subject {
         Subject::Pipeline(name) => {
             some(context, name, |context, listed: BuildByPipeline| {
@@ -67,7 +67,7 @@ pub(crate) fn step<T: Tables>(
     Ok(subject.clone())
 }
 
-/// Calls `clean` with the first records of `pipeline`, and returns whether there were any.
+/// Calls `clean` on the next batch of records of `pipeline`, and returns whether there were any.
 fn some<T: Tables, R: Record>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -133,7 +133,7 @@ fn release<T: Tables>(
     Ok(remove_release(context.tables, &release.id)?)
 }
 
-/// Gives the successor a release, unless it has it.
+/// Copies a release to the successor, unless the successor already has it.
 pub(crate) fn copy_release<T: Tables>(
     tables: &mut T,
     release: &Release,
@@ -150,7 +150,8 @@ pub(crate) fn copy_release<T: Tables>(
     Ok(uses::add_release(tables, release)?)
 }
 
-/// Without a successor the artifact expires now, unless a release of another pipeline has it too.
+/// Moves an artifact to the successor. Without a successor, the artifact expires now, unless a
+/// release of another pipeline also contains it.
 fn artifact<T: Tables>(
     context: &mut Context<'_, T>,
     listed: ArtifactByPipeline,

@@ -1,11 +1,11 @@
-//! Dependents of a resource that is to be changed: those that forbid the change, and those that it
-//! affects. Knows nothing of how they are found.
+//! The dependents of a resource that is about to change: those that block the change, and those
+//! that the change affects.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{EnvironmentName, PipelineName, RolloutId};
 
-/// A dependent that forbids a change while it is there.
+/// A dependent that blocks a change for as long as it exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Blocker {
@@ -21,7 +21,7 @@ pub enum Blocker {
 }
 
 impl Blocker {
-    /// The way out of it.
+    /// A hint on how to remove the blocker.
     pub fn hint(&self) -> String {
         match self {
             Blocker::Rollout(id) => format!("wait for {id}, or stop it with `swell abort {id}`"),
@@ -43,23 +43,24 @@ impl Blocker {
 /// The effect of an allowed change on a dependent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Consequence {
-    /// Instances leave the routes and stop. `serving_after` counts the environment's other targets
-    /// on which the pipeline serves now.
+    /// Instances are taken out of the routes and stopped. `serving_after` is the number of the
+    /// environment's other targets on which the pipeline is currently serving.
     Stops { environment: EnvironmentName, pipeline: PipelineName, targets: u64, serving_after: u64 },
     /// Targets start the stable release, all at once.
     Starts { environment: EnvironmentName, pipeline: PipelineName, targets: u64 },
-    /// Instances on a removed target leave the routes, and nobody stops them.
+    /// Instances on a removed target are taken out of the routes, but nothing stops them.
     Abandoned(PipelineName),
     /// The pipeline's builds, rollouts, releases and artifacts are deleted.
     HistoryDeleted(PipelineName),
-    /// So many refs of the repository are deleted, with their commits.
+    /// This many refs of the repository are deleted, together with their commits.
     RefsDeleted(u32),
     /// The pipeline's next release may start a rollout to the environment.
     DeploysAgain { environment: EnvironmentName, pipeline: PipelineName },
-    /// The pipeline's newest release has sections for the environment, which do not follow its
-    /// name.
+    /// The pipeline file of the newest release has sections for the environment. Those sections
+    /// keep the environment's old name.
     NamedInFile { environment: EnvironmentName, pipeline: PipelineName },
-    /// Data, users and grants on targets belong to the pipeline's present name, and stay with it.
+    /// Data, users and grants on targets belong to the pipeline's current name, and stay under that
+    /// name.
     DataStays(PipelineName),
     /// Every branch of the pipeline's new repository counts as pushed.
     BranchesBuilt(PipelineName),
@@ -68,7 +69,7 @@ pub enum Consequence {
 }
 
 impl Consequence {
-    /// Whether something stops or is lost, so that a person should confirm it.
+    /// Whether something is stopped or lost, so that a person should confirm the change.
     pub fn is_destructive(&self) -> bool {
         use Consequence::*;
         match self {

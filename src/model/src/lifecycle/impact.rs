@@ -27,10 +27,10 @@ use crate::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-/// The most blockers that a rejection names.
+/// Maximum number of blockers that a rejection lists.
 const BLOCKERS_MAX: usize = 20;
 
-/// Rejects an action that dependents forbid.
+/// Rejects an action that is blocked by dependents.
 pub(crate) fn check_dependents<T: ReadTables>(
     tables: &T,
     action: &Action,
@@ -109,8 +109,8 @@ fn open_builds<T: ReadTables>(
         .map(|load| Blocker::Builds(load.pipeline)))
 }
 
-/// Reads what `action` would do to dependents if it were applied now, the destructive consequences
-/// first.
+/// Lists the effects that `action` would have on dependents if it were applied now. Destructive
+/// consequences come first.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -225,8 +225,8 @@ impl<T: ReadTables> Found<'_, T> {
         Ok(())
     }
 
-    /// Adds what stops and starts when `deployments` run on the targets `after` instead of
-    /// `before`.
+    /// Adds the stops and starts that result when `deployments` run on the targets `after` instead
+    /// of `before`.
     fn move_members(
         &mut self,
         deployments: impl IntoIterator<Item = Deployment>,

@@ -1,5 +1,5 @@
-//! Reads how far an undeploy, a drain, a rename or a removal has come, for those who wait for its
-//! end.
+//! Reads the progress of an undeploy, a drain, a rename or a removal, for clients that wait for it
+//! to finish.
 
 use roaring::RoaringBitmap;
 
@@ -13,20 +13,20 @@ use crate::{
     tables::{ReadTables, TablesError, key},
 };
 
-/// Instances and records that should be gone and are not yet.
+/// Instances and records that should be gone but still exist.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Leftovers {
-    /// Connected targets whose instances drain or stop.
+    /// Connected targets whose instances are draining or stopping.
     pub stopping: RoaringBitmap,
-    /// Targets that stop their instances when their agents return.
+    /// Disconnected targets, which will stop their instances when their agents reconnect.
     pub unreachable: RoaringBitmap,
-    /// Whether the leader still deletes or moves records.
+    /// Whether the leader is still deleting or moving records.
     pub is_cleaning_up: bool,
 }
 
 impl Leftovers {
-    /// Reads those of a pipeline, a repository or a target. Reads a few records for each 1,024
-    /// targets.
+    /// Reads the leftovers of a pipeline, a repository or a target. This reads a few records per
+    /// 1,024 targets.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -50,8 +50,8 @@ impl Leftovers {
     }
 }
 
-/// Those of `targets` that have not stopped `pipeline`, although none of their environments runs
-/// it.
+/// The members of `targets` that have not stopped `pipeline`, although none of their environments
+/// runs it.
 fn undesired<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,

@@ -1,4 +1,4 @@
-//! Records of names that were given up.
+//! Records of the names that removed or renamed resources leave behind.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,18 +8,18 @@ use crate::{
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, TablesError, key},
 };
 
-/// A removed or renamed pipeline or repository of which something is left. Its name is not free
-/// until the leader has cleaned up.
+/// A removed or renamed pipeline or repository that still has data to clean up. Its name cannot be
+/// reused until the leader has finished the cleanup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cleanup {
     pub subject: Subject,
-    /// The pipeline that gets the records. Without one they are deleted.
+    /// The pipeline that receives the records. Without a successor, the records are deleted.
     pub successor: Option<Successor>,
 }
 
 impl Cleanup {
-    /// Whether a cleanup takes records from `subject` or brings it some. There are few cleanups,
-    /// since each ends within moments.
+    /// Whether a cleanup is taking records from `subject` or moving records to it. Scanning all
+    /// cleanups is cheap, because each one finishes within moments.
     pub(crate) fn is_running<T: ReadTables>(
         tables: &T,
         subject: &Subject,
@@ -48,7 +48,8 @@ impl Record for Cleanup {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
     pub name: PipelineName,
-    /// Added to the numbers of releases. Zero unless a former pipeline of the name has used them.
+    /// The offset that is added to release numbers. It is zero unless an earlier pipeline with the
+    /// new name has used those numbers.
     pub shift: u64,
 }
 
@@ -58,8 +59,8 @@ impl Successor {
     }
 }
 
-/// The numbers that former pipelines of a free name have used. Events, the archive and agents know
-/// releases by their ids, so no id is given twice.
+/// The release numbers that earlier pipelines used under a name that is now free. Events, the
+/// archive and agents refer to releases by id, so an id is never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseNumbers {
     pub pipeline: PipelineName,

@@ -1,5 +1,5 @@
-//! The private repositories that the checkouts of a pipeline may read. Names secrets, and knows
-//! nothing of their scopes.
+//! The private repositories that a pipeline's checkouts may read. Logins refer to secrets by name;
+//! the secrets' scopes are checked elsewhere.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::{
 #[serde(deny_unknown_fields)]
 pub struct GitLogin {
     pub address: String,
-    /// Holds the token, or for ssh the private key.
+    /// The secret that holds the token, or the private key for ssh.
     pub secret: SecretName,
     /// The user name that goes with a token.
     #[serde(default)]
@@ -30,20 +30,21 @@ pub struct GitLogin {
 /// Logins with the values of their secrets.
 pub type OpenLogins = Vec<(GitLogin, SecretValue)>;
 
-/// Access of a pipeline beyond what the operator gives to all. Only administrators change it.
+/// A pipeline's access to repositories, beyond what the operator grants to all pipelines. Only
+/// administrators can change it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceAccess {
-    /// At most one for an address, in the order of addresses.
+    /// At most one login per address, sorted by address.
     pub logins: Vec<GitLogin>,
-    /// Hosted repositories that may be submodules, and that the pipeline's runners may therefore
-    /// read.
+    /// Hosted repositories that the pipeline may use as submodules, and that its runners may
+    /// therefore read.
     pub submodule_repositories: BTreeSet<RepositoryName>,
 }
 
 /// A change of [`SourceAccess`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceAccessEdit {
-    /// Replaces the login with the same address.
+    /// A login to add. It replaces any login with the same address.
     pub login: Option<GitLogin>,
     /// Address whose login is removed.
     pub logout: Option<String>,
@@ -51,7 +52,7 @@ pub struct SourceAccessEdit {
 }
 
 impl GitLogin {
-    /// The use that the scope of its secret must allow.
+    /// The purpose that the scope of the login's secret must allow.
     pub fn purpose(&self, pipeline: &PipelineName) -> Purpose {
         let host = self
             .address
@@ -63,7 +64,7 @@ impl GitLogin {
 }
 
 impl SourceAccess {
-    /// The login with the longest address that `url` is at or below.
+    /// The login whose address is the longest prefix of `url`.
     pub(super) fn login_for(&self, url: &str) -> Option<&GitLogin> {
         let url: Address = url.parse().ok()?;
         self.logins.iter().rfind(|login| {
@@ -71,7 +72,7 @@ impl SourceAccess {
         })
     }
 
-    /// The text for events, which differs whenever the access does.
+    /// A description of the access for events. Any change of the access changes the text.
     pub(super) fn summary(&self) -> String {
         let login = |login: &GitLogin| match &login.user {
             Some(user) => format!("{} as {user} with {}", login.address, login.secret),

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{apply::context::invalid, rejection::RuleError};
 
-/// Bounds that keep a pipeline's record and its assignments small.
+/// Limits that keep a pipeline's record and its assignments small.
 const LOGINS_MAX: usize = 16;
 const REPOSITORIES_MAX: usize = 64;
 const HOST_KEYS_BYTES_MAX: usize = 4096;
@@ -51,11 +51,11 @@ fn is_host_key(text: &str) -> bool {
 }
 
 impl SourceAccessEdit {
-    /// Checks the texts, also before they are proposed: the log keeps what is refused, and an
-    /// address may hold a password.
+    /// Validates the edit's texts. This also runs before the edit is proposed, because the Raft log
+    /// keeps rejected commands too, and an address may contain a password.
     ///
     /// # Errors
-    /// A rejection that repeats none of them.
+    /// A rejection that does not quote any of the texts.
     pub fn check(&self) -> Result<(), RuleError> {
         if let Some(Err(error)) = self.logout.as_deref().map(str::parse::<Address>) {
             return Err(invalid("logout", error.to_string()));

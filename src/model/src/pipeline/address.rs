@@ -1,6 +1,6 @@
-//! Addresses of repositories that Groundswell does not host. Only a spelling that git, curl and ssh
-//! all read the same way passes, so that an operator's rule about a prefix holds. Knows nothing of
-//! which addresses an operator allows.
+//! Addresses of repositories that Groundswell does not host. An address is accepted only if git,
+//! curl and ssh all interpret it the same way, so that an operator's prefix rules cannot be
+//! bypassed. Those rules are applied elsewhere.
 
 use std::{fmt, net::Ipv6Addr, str::FromStr};
 
@@ -13,12 +13,12 @@ pub enum Transport {
     Https,
     Ssh,
     Http,
-    /// A folder of the machine that fetches.
+    /// A directory on the machine that fetches.
     File,
 }
 
 impl Transport {
-    /// Git's name of it, as in `GIT_ALLOW_PROTOCOL`.
+    /// Git's name for the transport, as used in `GIT_ALLOW_PROTOCOL`.
     pub const fn name(self) -> &'static str {
         match self {
             Transport::Https => "https",
@@ -29,7 +29,8 @@ impl Transport {
     }
 }
 
-/// Reason why a text is no address. It never repeats the text, which may hold a password.
+/// Reason why a text is not a valid address. The error never quotes the text, which may contain a
+/// password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error(
@@ -42,7 +43,7 @@ pub enum AddressError {
     Credentials,
 }
 
-/// The checked address of a repository. It holds no secret.
+/// The validated address of a repository. It contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     transport: Transport,
@@ -50,7 +51,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// The only transport that git may use for it.
+    /// The only transport that git may use for this address.
     pub fn transport(&self) -> Transport {
         self.transport
     }
@@ -60,15 +61,15 @@ impl Address {
         &self.text
     }
 
-    /// The host, with its port if one is written; empty for a path.
+    /// The host, including the port if the address has one. Empty for a local path.
     pub fn host(&self) -> &str {
         split(&self.text)
             .and_then(|(_, authority, _)| authority.rsplit('@').next())
             .unwrap_or_default()
     }
 
-    /// The address that `url` means in this repository's `.gitmodules`. Unlike in git, `../` never
-    /// leads to another host.
+    /// Resolves `url` from this repository's `.gitmodules`. Unlike in git, `../` can never lead to
+    /// another host.
     pub(super) fn join(&self, mut url: &str) -> Result<Self, AddressError> {
         if !url.starts_with("./") && !url.starts_with("../") {
             return url.parse();
@@ -85,7 +86,7 @@ impl Address {
         format!("{}{}{url}", &base[..base.len() - path.len()], folders.concat()).parse()
     }
 
-    /// The host without user and port, and the path there.
+    /// The host without user and port, and the path on that host.
     pub(crate) fn host_and_path(&self) -> (&str, &str) {
         let host = self.host().rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
         (
@@ -94,8 +95,8 @@ impl Address {
         )
     }
 
-    /// Whether it is `prefix` or lies below it, by whole names: `https://host/team` has neither
-    /// `https://host/teams` nor `https://host/team.evil` below it.
+    /// Whether the address equals `prefix` or lies below it. Only whole path segments match:
+    /// neither `https://host/teams` nor `https://host/team.evil` is below `https://host/team`.
     pub fn is_below(&self, prefix: &Address) -> bool {
         let is_whole = |rest: &str| {
             rest.is_empty() || rest.starts_with('/') || prefix.text.ends_with(['/', ':'])
@@ -149,7 +150,7 @@ fn split(text: &str) -> Option<(Transport, &str, &str)> {
     Some((transport, authority, path))
 }
 
-/// Whether it can be a user or a host, and no option of ssh.
+/// Whether `name` is a valid user or host name that ssh cannot mistake for an option.
 fn is_name(name: &str) -> bool {
     !name.is_empty()
         && !name.starts_with('-')
@@ -165,8 +166,9 @@ fn is_host(text: &str) -> bool {
     is_name(host) || in_brackets.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
-/// Whether a path leads nowhere but down. Of escapes only the space passes, which some forges have
-/// in names; `:` would name a helper program.
+/// Whether a path is safe and cannot lead to a parent directory. The only percent escape allowed is
+/// the space, which some forges permit in names. `:` is refused because it could name a git helper
+/// program.
 fn is_path(path: &str) -> bool {
     !path.starts_with('-')
         && path.split('/').all(|part| !matches!(part, "." | ".."))

@@ -1,6 +1,6 @@
-//! Decides which pipeline files of a repository a push concerns: by their path filters, and by
-//! those of the files that they depend on. In doubt it concerns them, since an unneeded build harms
-//! less than a missing one. Knows nothing of git.
+//! Decides which pipeline files of a repository a push affects, using their path filters and the
+//! filters of the files that they depend on. When in doubt, a file counts as affected, because an
+//! unneeded build does less harm than a missing one. The caller reads the files from git.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,30 +13,33 @@ use crate::{
     pipeline_file::{PathFilter, PipelineFile},
 };
 
-/// The most times that files are read for a push: once, and once for each level of dependencies
-/// that have no pipeline.
+/// Maximum number of rounds of reading files for one push. There is one initial round, plus one for
+/// each level of dependencies that have no pipeline of their own.
 const ROUNDS_MAX: usize = 16;
 
-/// The most bytes of such dependencies that are parsed, and the most of them that are read.
+/// Limits on dependencies that have no pipeline of their own: the total bytes that are parsed, and
+/// the number of files that are read.
 const DEPENDENCY_BYTES_MAX: usize = 4 << 20;
 const DEPENDENCIES_MAX: usize = 500;
 
-/// The pipeline files at a pushed commit, as far as they were read.
+/// The pipeline files at a pushed commit that have been read so far.
 #[derive(Debug, Default)]
 pub struct AffectedFiles {
-    /// Paths that differ from the last considered commit. None if they are not known, as after a
-    /// forced push.
+    /// Paths that changed since the last considered commit. None if they are unknown, such as after
+    /// a force push.
     changed: Option<Vec<String>>,
-    /// The files of pipelines, with the resources that they ask for once they are found.
+    /// The files that belong to pipelines. Once a file has been found, its value is the resources
+    /// that it asks for.
     wanted: BTreeMap<String, Option<Resources>>,
-    /// Every file that is or was to be read, with those that depend on it.
+    /// Every file that has been or will be read, mapped to the files that depend on it.
     dependents: BTreeMap<String, Vec<String>>,
     /// Files whose own filter the push does not match.
     unmatched: BTreeSet<String>,
     unread: Vec<String>,
     rounds: usize,
     dependency_bytes: usize,
-    /// Work of the filters of all dependencies, which together have the bound of one.
+    /// Matching steps spent on the filters of all dependencies. Together they share the step limit
+    /// of a single filter.
     dependency_steps: u64,
 }
 
@@ -52,14 +55,15 @@ impl AffectedFiles {
         }
     }
 
-    /// The paths to read next, each once. None when there is enough to decide on.
+    /// Returns the paths to read next. Each path is returned only once. None when enough has been
+    /// read to decide.
     pub fn take_unread(&mut self) -> Option<Vec<String>> {
         self.rounds += 1;
         (self.rounds <= ROUNDS_MAX && !self.unread.is_empty())
             .then(|| std::mem::take(&mut self.unread))
     }
 
-    /// Takes in a file that was found.
+    /// Adds a file that was found in the commit.
     pub fn add(&mut self, path: &str, file: PushedFile<'_>) {
         let parsed = match file {
             PushedFile::TooLarge => None,
@@ -78,7 +82,8 @@ impl AffectedFiles {
                 parsed.as_ref().map(|file| Resources::asked_by(&file.build)).unwrap_or_default(),
             );
         }
-        // The build of an invalid file fails with the reason, where people look for it.
+        // An invalid file is built anyway, so that the failed build shows the error where people
+        // look for it.
         let (Some(file), Some(changed)) = (parsed, &self.changed) else { return };
         let filter = file.path_filter();
         let mut steps = filter.steps(changed);
@@ -86,7 +91,8 @@ impl AffectedFiles {
             self.dependency_steps += steps;
             steps = self.dependency_steps;
         }
-        // The file says how to build and what to run, so it counts as one of its own `paths`.
+        // The pipeline file says how to build and what to run, so it counts as one of its own
+        // `paths`.
         let is_itself_changed =
             || changed.iter().any(|changed| changed == path) && !filter.ignores(path);
         if steps > PathFilter::STEPS_MAX || filter.concerns(changed) || is_itself_changed() {
@@ -104,7 +110,7 @@ impl AffectedFiles {
         self.unmatched.insert(path.to_owned());
     }
 
-    /// The decision for each file of a pipeline.
+    /// Returns the decision for each file that belongs to a pipeline.
     pub fn decisions(self) -> BTreeMap<String, PushDecision> {
         let Self { wanted, dependents, mut unmatched, .. } = self;
         let mut concerned: Vec<&String> =
@@ -186,8 +192,8 @@ mod tests {
         assert!(!is_built("*.toml", "shop.toml"));
     }
 
-    /// Whether the first of numbered files is built after a change of the folder `changed`, and the
-    /// number of files that were read.
+    /// Returns whether the first of the numbered files is built after a change in the directory
+    /// `changed`, and the number of files that were read.
     fn is_built(graph: &[BTreeSet<usize>], changed: usize) -> (bool, usize) {
         let (mut affected, mut reads) = (
             AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")])),
@@ -244,7 +250,7 @@ mod tests {
 
     #[test]
     fn globs_are_matched_up_to_the_bound_of_their_work() {
-        // 256 bytes of globs for each of 4 MiB of paths are 2^30 steps.
+        // Matching 256 bytes of globs against 4 MiB of paths takes 2^30 steps.
         let text = format!("paths = ['*.{}']", "x".repeat(254));
         for (paths, is_built) in [(4096, false), (4097, true)] {
             let mut affected =

@@ -145,7 +145,7 @@ fn edit<T: Tables>(
     check(context, &after)?;
     if after.source != before.source {
         check_new_source(context, name)?;
-        // The new repository may not have the commits at which the branches were.
+        // The new repository may not contain the commits that the branches pointed to.
         take_considered(context.tables, name)?;
         after.default_release = None;
         follow_source(context, &after)?;
@@ -203,7 +203,8 @@ fn skip_push<T: Tables>(
     let mut subject = Subject::Cluster;
     for (name, reason) in pipelines {
         if context.tables.get::<Pipeline>(&key(name.as_str()))?.is_none() {
-            // Removed since it was proposed, which is nothing to the others.
+            // The pipeline was removed after the command was proposed. That must not affect the
+            // other pipelines.
             continue;
         }
         consider(context, name, git_ref, commit, Some(*reason))?;

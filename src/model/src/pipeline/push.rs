@@ -1,5 +1,5 @@
-//! Decides which refs of a hosted repository a pipeline has still to consider, and whether a push
-//! to one is built.
+//! Decides which refs of a hosted repository a pipeline has not yet considered, and whether a push
+//! to such a ref is built.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::{
     trigger::Trigger,
 };
 
-/// Failures to read a push after which it is built without its path filter.
+/// Number of failed attempts to read a push, after which the push is built without applying its
+/// path filter.
 const READS_MAX: u32 = 3;
 
 /// A branch that moved since it was last considered.
@@ -20,9 +21,9 @@ const READS_MAX: u32 = 3;
 pub struct MovedRef {
     /// Full name of the branch, such as `refs/heads/main`.
     pub git_ref: String,
-    /// Commit at which it was last considered. None if it never was.
+    /// Commit at which the branch was last considered. None if it never was.
     pub old: Option<CommitId>,
-    /// Present commit, and who moved it there. None if the branch was deleted.
+    /// The branch's current commit, and who pushed it. None if the branch was deleted.
     pub new: Option<(CommitId, Principal)>,
 }
 
@@ -62,8 +63,8 @@ pub fn moved_refs(considered: &[ConsideredRef], refs: &[Ref]) -> Vec<MovedRef> {
     changed.chain(gone).collect()
 }
 
-/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`:
-/// the default one of its repository, if that is known.
+/// Returns the full name of the default branch of the pipeline's repository, if it is known. Pushes
+/// and builds of that branch go before the pipeline's others.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -87,13 +88,15 @@ pub enum PushedFile<'a> {
     Text(&'a str),
 }
 
-/// Decides on a push that is not to be read: a fork's objects reach no server, and no branch waits
-/// for them. None: it is read.
+/// Decides on a push that must not be read, which is a push to a fork's ref. Servers never fetch a
+/// fork's objects, and no branch should have to wait for them. None means that the push must be
+/// read first.
 pub fn decide_unread_push(git_ref: &str) -> Option<PushDecision> {
     is_fork_ref(git_ref).then(|| PushDecision::Build(Resources::default()))
 }
 
-/// Decides on a push that could not be read `failures` times in a row. None: it is read again.
+/// Decides on a push that could not be read `failures` times in a row. None means that reading is
+/// retried.
 pub fn decide_unreadable_push(failures: u32) -> Option<PushDecision> {
     (failures >= READS_MAX).then(|| PushDecision::Build(Resources::default()))
 }

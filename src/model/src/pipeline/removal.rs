@@ -1,5 +1,6 @@
-//! Takes and gives up the names of pipelines. A rename is a removal with a successor; the history
-//! follows in the steps of a [`Cleanup`].
+//! Claims and releases pipeline names, which covers removing and renaming pipelines. A rename is a
+//! removal with a successor. The pipeline's history is handled afterward, in the steps of a
+//! [`Cleanup`].
 
 use crate::{
     apply::context::Context,
@@ -21,7 +22,8 @@ use crate::{
     trigger::apply::hand_over,
 };
 
-/// Takes a free name, and returns the first number that no release of that name has had.
+/// Claims an unused pipeline name, and returns the first release number that has never been used
+/// under that name.
 pub(super) fn take_name<T: Tables>(tables: &mut T, name: &PipelineName) -> Result<u64, RuleError> {
     let (subject, by_name) = (Subject::Pipeline(name.clone()), key(name.as_str()));
     if tables.get::<Pipeline>(&by_name)?.is_some() {
@@ -44,8 +46,8 @@ pub(super) fn remove<T: Tables>(
     Ok(subject)
 }
 
-/// Gives the new name at once what builds and deploys need: settings, considered refs, the retained
-/// releases, and quarantines.
+/// Renames a pipeline. Everything that builds and deploys need moves to the new name immediately:
+/// settings, considered refs, retained releases and quarantines.
 pub(super) fn rename<T: Tables>(
     context: &mut Context<'_, T>,
     name: &PipelineName,
@@ -77,7 +79,7 @@ pub(super) fn rename<T: Tables>(
         context.keep_quarantined(&deployment.environment, to, deployment.quarantined)?;
     }
     for id in used {
-        // A retention that was raised may reach into the archive.
+        // If the retention was raised, it may cover releases that are already archived.
         if let Some(release) = context.tables.get::<Release>(&release_key(&id))? {
             copy_release(context.tables, &release, &successor)?;
         }
@@ -88,7 +90,8 @@ pub(super) fn rename<T: Tables>(
     Ok(subject)
 }
 
-/// Reads a pipeline that has the expected revision and all of its history.
+/// Reads a pipeline that is about to be changed. The pipeline must have the expected revision, and
+/// no cleanup may still be moving its history.
 pub(super) fn changeable<T: Tables>(
     context: &Context<'_, T>,
     name: &PipelineName,
@@ -99,7 +102,7 @@ pub(super) fn changeable<T: Tables>(
     Ok(pipeline)
 }
 
-/// Deletes a pipeline that is deployed nowhere, and begins the cleanup of its history.
+/// Deletes a pipeline that is not deployed anywhere, and starts the cleanup of its history.
 fn give_up<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
@@ -134,8 +137,8 @@ fn give_up<T: Tables>(
     Ok(())
 }
 
-/// Deletes the refs that a pipeline has considered, and returns them. The limit on the refs of a
-/// repository bounds them.
+/// Deletes the refs that a pipeline has considered, and returns them. Their number is bounded by
+/// the limit on a repository's refs.
 pub(super) fn take_considered<T: Tables>(
     tables: &mut T,
     name: &PipelineName,

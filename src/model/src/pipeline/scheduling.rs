@@ -1,5 +1,5 @@
-//! The settings of a pipeline that say when and where its builds run. They are kept on the server,
-//! so that no commit changes them.
+//! The pipeline settings that decide when and where builds run. They are stored on the server, so
+//! that a commit cannot change them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// The class of a queued build. The least is served first.
+/// The priority class of a queued build. The variant that sorts lowest is served first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
     Hotfix,
@@ -19,7 +19,8 @@ pub(crate) enum Priority {
 /// The order of a pipeline's builds, and the runners that may take them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Scheduling {
-    /// Branches that are built before all others. With `*` at the end, all that begin so.
+    /// Branches that are built before all others. An entry that ends in `*` matches every branch
+    /// with that prefix.
     pub hotfix: BTreeSet<String>,
     /// Branches that are built after all others, unless they are also in `hotfix`.
     pub background: BTreeSet<String>,
@@ -28,8 +29,8 @@ pub struct Scheduling {
 }
 
 impl Scheduling {
-    /// The class of the builds of a ref. Tags and pull requests of forks are normal, whatever they
-    /// are called.
+    /// The priority class of a ref's builds. Tags and pull requests from forks always have normal
+    /// priority, regardless of their names.
     pub(crate) fn priority(&self, git_ref: &str) -> Priority {
         match git_ref.strip_prefix("refs/heads/") {
             Some(branch) if self.hotfix.iter().any(|pattern| covers(pattern, branch)) => {
@@ -48,20 +49,20 @@ impl Scheduling {
     }
 }
 
-/// Whether `pattern` is the name of `branch`, or its beginning followed by `*`.
+/// Whether `pattern` is the name of `branch`, or a prefix of that name followed by `*`.
 pub(crate) fn covers(pattern: &str, branch: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == branch, |start| branch.starts_with(start))
 }
 
-/// Times at which a ref is built without a push. The leader evaluates them: rules cannot, since
-/// servers may differ in their time zones.
+/// A schedule on which a ref is built without a push. The leader evaluates the schedule. The
+/// replicated rules cannot, because servers may disagree about time zones.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cron {
-    /// The fields of a crontab's line, such as `30 2 * * MON-FRI`.
+    /// The time fields of a crontab line, such as `30 2 * * MON-FRI`.
     pub expression: String,
-    /// Name in the IANA database, such as `Europe/Berlin`.
+    /// The IANA name of the time zone, such as `Europe/Berlin`.
     pub time_zone: String,
-    /// Branch or tag. None: the default branch.
+    /// The branch or tag to build. None means the default branch.
     pub git_ref: Option<String>,
 }
 
@@ -72,12 +73,12 @@ impl fmt::Display for Cron {
     }
 }
 
-/// New values of [`Scheduling`] and [`Cron`]. Those that are `None` stay.
+/// New values for [`Scheduling`] and [`Cron`]. A field that is `None` is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SchedulingEdit {
     pub hotfix: Option<BTreeSet<String>>,
     pub background: Option<BTreeSet<String>>,
     pub runner_labels: Option<BTreeMap<String, String>>,
-    /// One with an empty expression ends the scheduled builds.
+    /// The new schedule. An empty expression turns scheduled builds off.
     pub cron: Option<Cron>,
 }

@@ -1,5 +1,5 @@
-//! Changes when and where a pipeline's builds run, and lets each time of its cron expression start
-//! at most one.
+//! Changes when and where a pipeline's builds run, and ensures that each due time of its cron
+//! expression starts at most one build.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::{
     units::Timestamp,
 };
 
-/// The most names and patterns of branches in one class.
+/// Maximum number of branch names and patterns in one priority class.
 const PATTERNS_MAX: usize = 16;
 
 /// Applies `edit` to the record of a pipeline at the time `at`.
@@ -58,15 +58,17 @@ fn checked(
     Ok(patterns)
 }
 
-/// Records that the time `due` of a pipeline's cron expression is served, and with it all that have
-/// passed. Returns the build of an earlier time if that is still queued: it serves this one too.
+/// Marks the cron time `due` as served, together with all other times that have passed. If a
+/// scheduled build for an earlier time is still queued, returns that build, because it serves this
+/// time too.
 pub(crate) fn serve_cron<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
     git_ref: &str,
     due: Timestamp,
 ) -> Result<Option<BuildId>, RuleError> {
-    // By the time of state, so that a clock that jumps ahead uses up none of the times to come.
+    // Compare with the state's clock, so that a server clock that jumps ahead cannot use up future
+    // times.
     if pipeline.cron.is_none() || due <= pipeline.cron_served_until || due > context.at {
         return Err(invalid("scheduled time", "it was served already, or has not come"));
     }

@@ -19,25 +19,26 @@ use crate::{
 pub enum Source {
     /// A repository that Groundswell hosts.
     Hosted(RepositoryName),
-    /// Another repository, at an address from which git can fetch.
+    /// A repository hosted elsewhere, at an address from which git can fetch.
     Remote(String),
 }
 
 /// The highest concurrency of a pipeline.
 pub const CONCURRENCY_MAX: u32 = 64;
 
-/// The most releases whose artifacts a pipeline's retention keeps.
+/// Maximum number of releases whose artifacts a pipeline's retention can keep.
 pub const RETAINED_RELEASES_MAX: u32 = 1000;
 
-/// Time and number for which artifacts and records of a pipeline are kept. An artifact that an
+/// How long, and how many, of a pipeline's artifacts and records are kept. An artifact that an
 /// environment runs or can roll back to is always kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// Number of newest releases whose artifacts are kept, at most [`RETAINED_RELEASES_MAX`].
     pub releases: u32,
-    /// Age up to which all artifacts are kept.
+    /// All artifacts younger than this age are kept.
     pub age: Millis,
-    /// Time after their end at which builds, rollouts and releases leave state for the archive.
+    /// How long builds, rollouts and releases stay in state after they end. They then move to the
+    /// archive.
     #[serde(default = "history_default")]
     pub history: Millis,
 }
@@ -52,7 +53,7 @@ impl Default for Retention {
     }
 }
 
-/// New settings of a pipeline. Those that are `None` stay.
+/// New settings for a pipeline. A field that is `None` is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PipelineEdit {
     pub source: Option<Source>,
@@ -63,7 +64,8 @@ pub struct PipelineEdit {
     pub scheduling: Box<SchedulingEdit>,
     pub retention_releases: Option<u32>,
     pub retention_age: Option<Millis>,
-    /// A longer history also applies to records that have ended; a shorter one does not.
+    /// The new history period. A longer period also applies to records that have already ended; a
+    /// shorter one does not.
     pub retention_history: Option<Millis>,
 }
 
@@ -74,36 +76,38 @@ pub struct Pipeline {
     pub source: Source,
     #[serde(default)]
     pub access: SourceAccess,
-    /// The path of its pipeline file within the repository.
+    /// The path of the pipeline file within the repository.
     pub file: String,
-    /// The most builds that run at once.
+    /// Maximum number of builds that run at once.
     pub concurrency: u32,
-    /// Whether a push ends queued builds of the same ref as superseded.
+    /// Whether a push supersedes the queued builds of the same ref.
     pub supersede: bool,
     pub scheduling: Scheduling,
     pub cron: Option<Cron>,
-    /// The times of `cron` up to this one start no more builds.
+    /// Due times of `cron` up to and including this time start no more builds.
     pub cron_served_until: Timestamp,
     pub retention: Retention,
-    /// The number of its first release: 1 unless a former pipeline had its name.
+    /// The number of the pipeline's first release. This is 1 unless an earlier pipeline had the
+    /// same name.
     pub first_release: u64,
     /// The number of the next release.
     pub next_release: u64,
-    /// Number of the release that is deployed when none is named: the newest of the default branch.
+    /// Number of the release that is deployed when none is named. This is the newest release of the
+    /// default branch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_release: Option<u64>,
     pub created_at: Timestamp,
-    /// The log index of its last change: its ETag.
+    /// The Raft log index of the pipeline's last change, which serves as its ETag.
     pub revision: u64,
 }
 
 impl Pipeline {
-    /// The id of its release with this number.
+    /// The id of the pipeline's release with this number.
     pub(crate) fn release(&self, number: u64) -> ReleaseId {
         ReleaseId { pipeline: self.name.clone(), number }
     }
 
-    /// The login with which its own repository is fetched.
+    /// The login used to fetch the pipeline's own repository.
     pub fn source_login(&self) -> Option<&GitLogin> {
         match &self.source {
             Source::Remote(url) => self.access.login_for(url),
@@ -111,7 +115,7 @@ impl Pipeline {
         }
     }
 
-    /// The id of its last release. None before its first.
+    /// The id of the pipeline's newest release. None if it has no release yet.
     pub fn newest_release(&self) -> Option<ReleaseId> {
         (self.first_release..self.next_release).next_back().map(|number| self.release(number))
     }
@@ -142,7 +146,8 @@ impl Record for Pipeline {
         Some(Change::Pipeline(record))
     }
 
-    /// The newest releases, as many as its retention keeps, and with them the default one.
+    /// A pipeline needs its default release, and as many of its newest releases as its retention
+    /// keeps.
     fn uses(&self) -> Uses {
         let oldest = self
             .next_release
@@ -158,7 +163,8 @@ impl Record for Pipeline {
     }
 }
 
-/// The most pipelines for which one command records that a push was skipped: about 10 kB.
+/// Maximum number of pipelines for which one command records a skipped push. This keeps the command
+/// at about 10 kB.
 pub const SKIPPED_AT_ONCE_MAX: usize = 250;
 
 /// Why a moved ref leads to no build.
@@ -191,20 +197,21 @@ impl SkipReason {
     }
 }
 
-/// The commit at which a ref was last considered for a pipeline. Tells a new leader which pushes
-/// are still to be considered.
+/// The commit at which a pipeline last considered a ref, that is, decided to build or skip a push.
+/// A new leader uses these records to find the pushes that it has yet to consider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsideredRef {
     pub pipeline: PipelineName,
     /// The ref's full name.
     pub git_ref: String,
     pub commit: CommitId,
-    /// Reason why the push of that commit led to no build, if it did not.
+    /// Reason why the push of `commit` was skipped. None if it was built.
     pub skipped: Option<SkipReason>,
     /// The last commit that was built, if path filters skipped every push since then.
     pub before_skips: Option<CommitId>,
-    /// Earlier builds of pushes are not deployed for the ref. Since they were queued, the ref was
-    /// created anew, lost its pipeline file, or was reset to a commit that it had before.
+    /// Builds of pushes with a lower id than this are not deployed for the ref. After they were
+    /// queued, the ref was re-created, lost its pipeline file, or was reset to a commit that it had
+    /// before.
     pub deploys_from: BuildId,
 }
 

@@ -1,5 +1,5 @@
-//! The repositories that a commit names, for submodules and LFS. Knows nothing of the operator's
-//! rules, which apply afterwards.
+//! Resolves the repositories that a commit refers to for submodules and LFS. The operator's rules
+//! are applied afterward, elsewhere.
 
 use super::{
     access::SourceAccess,
@@ -8,20 +8,20 @@ use super::{
 };
 use crate::{ids::RepositoryName, repository::CommitId};
 
-/// The most submodules of one checkout, nested ones included.
+/// Maximum number of submodules in one checkout, including nested ones.
 pub const SUBMODULES_MAX: usize = 256;
 
-/// A submodule, as its parent's commit has it.
+/// A submodule, as recorded in its parent's commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submodule {
     /// Path within the parent.
     pub path: String,
-    /// Unchecked, and not to be shown: it may hold a password.
+    /// The unvalidated URL. Never display it, because it may contain a password.
     pub url: String,
     pub commit: CommitId,
 }
 
-/// Reason why a commit may not name an address.
+/// Reason why a commit may not refer to an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmoduleError {
     #[error(transparent)]
@@ -34,11 +34,11 @@ pub enum SubmoduleError {
     OfFork,
 }
 
-/// The source that `url` means in a commit of the repository at `parent`, which is None for a
-/// hosted one.
+/// Resolves `url`, found in a commit of the repository at `parent`, to a source. `parent` is None
+/// for a hosted repository.
 ///
 /// # Errors
-/// Where it is no address, or none that this build may read.
+/// When `url` is not a valid address, or this build may not read it.
 pub fn named_source(
     url: &str,
     parent: Option<&Address>,

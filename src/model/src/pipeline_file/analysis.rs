@@ -1,5 +1,5 @@
-//! `analysis` and `sticky` of `[deploy.NAME]`: how a release is judged by its users' requests.
-//! Knows nothing of statistics.
+//! The keys `analysis` and `sticky` of `[deploy.NAME]`, which configure how a release is judged
+//! from its users' requests.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,15 +13,15 @@ use crate::pipeline_file::{quantities::Thousandths, read::Value, schema};
 pub struct Analysis {
     /// The rule that compares the two releases.
     pub judge: Judge,
-    /// Error rate of the new release that must be found, as a multiple of the old one's (1.1 to
-    /// 1000). Default: 2.
+    /// The increase in errors that the judge must detect, given as a multiple of the old release's
+    /// error rate (1.1 to 1000). Default: 2.
     #[schemars(with = "schema::Number")]
     pub error_rate: Thousandths,
-    /// Latency of the new release that must be found, as a multiple of the old one's (1.1 to 1000).
-    /// Default: 1.5.
+    /// The increase in latency that the judge must detect, given as a multiple of the old release's
+    /// latency (1.1 to 1000). Default: 1.5.
     #[schemars(with = "schema::Number")]
     pub p99: Thousandths,
-    /// Whether a failing verdict rolls back, or is only recorded.
+    /// Whether a failing verdict rolls the release back, or is only recorded.
     pub mode: AnalysisMode,
     /// What happens when a bake had too few requests to judge the release.
     pub inconclusive: Inconclusive,
@@ -40,7 +40,7 @@ impl Default for Analysis {
 }
 
 impl Analysis {
-    /// The two ratios, as the judge takes them.
+    /// The two ratios, in the form that the judge expects.
     pub fn limits(&self) -> swell_analysis::Limits {
         swell_analysis::Limits { error_rate: self.error_rate.0 as u32, p99: self.p99.0 as u32 }
     }
@@ -78,8 +78,8 @@ impl Analysis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Judge {
-    /// A sequential test, which can fail a release at any second without raising the rate of false
-    /// alarms.
+    /// A sequential test. It can fail a release at any time during the bake without raising the
+    /// false-alarm rate.
     Sequential,
     /// Compares the ratios once, at the end of the bake.
     Threshold,
@@ -99,23 +99,23 @@ pub enum AnalysisMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Inconclusive {
-    /// The rollout goes on, and says that the release was not judged.
+    /// The rollout continues, and reports that the release was not judged.
     Proceed,
-    /// The rollout waits for a person.
+    /// The rollout pauses until a person decides.
     Pause,
 }
 
-/// What identifies a user, who then stays on one release.
+/// How a user is identified, so that all of the user's requests go to the same release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Sticky {
-    /// The request header of this name.
+    /// Identifies users by the request header with this name.
     Header(String),
-    /// The application's cookie of this name.
+    /// Identifies users by the application's cookie with this name.
     Cookie(String),
-    /// The client's IP address.
+    /// Identifies users by the client's IP address.
     Address,
-    /// Nothing: every request counts as a user of its own.
+    /// Does not identify users. Every request counts as a separate user.
     None,
 }
 

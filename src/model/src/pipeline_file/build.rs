@@ -1,5 +1,5 @@
-//! `[build]`, `[[cache]]`, `[test]`, `[package]`: the phases of a build. Knows nothing of how they
-//! are isolated.
+//! The sections `[build]`, `[[cache]]`, `[test]` and `[package]`, which define the phases of a
+//! build.
 
 use std::collections::BTreeMap;
 
@@ -16,31 +16,31 @@ use crate::pipeline_file::{
 };
 use crate::units::{ByteSize, Millis};
 
-/// The most secrets that one phase or service may name.
+/// Maximum number of secrets that one phase or service may name.
 pub(super) const SECRETS_MAX: usize = 64;
-/// The most variables of one environment.
+/// Maximum number of variables in one `env` table.
 pub(super) const ENV_MAX: usize = 256;
-/// The most paths of one list of paths.
+/// Maximum number of entries in one list of paths.
 pub(super) const PATHS_MAX: usize = 256;
-/// The longest time-out of a build: a week.
+/// Maximum build timeout: one week.
 const TIMEOUT_MAX: Millis = Millis::from_secs(7 * 24 * 3600);
 
-/// `[build]`: the first phase, and settings of all phases.
+/// `[build]`: the first phase of a build, and the settings that apply to all phases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Build {
     /// The root file system that every phase runs on.
     pub image: Image,
-    /// The shell script of the phase. Without it the phase is skipped.
+    /// The shell script of the build phase. Without a script, the phase is skipped.
     #[schemars(with = "String")]
     pub run: Option<String>,
-    /// Environment variables of every phase.
+    /// Environment variables that are set in every phase.
     pub env: BTreeMap<String, String>,
-    /// CPUs of every phase, such as 2.0 (0.1 to 1024).
+    /// Number of CPUs that each phase may use, such as 2.0 (0.1 to 1024).
     #[schemars(with = "schema::Number")]
     pub cpu: Thousandths,
-    /// Memory of every phase, such as "4GiB" (16MiB to 16TiB).
+    /// Memory that each phase may use, such as "4GiB" (16MiB to 16TiB).
     #[serde(with = "exact_size")]
     #[schemars(with = "schema::SizeText")]
     pub memory: ByteSize,
@@ -48,15 +48,16 @@ pub struct Build {
     #[serde(with = "exact_size")]
     #[schemars(with = "schema::SizeText")]
     pub disk: ByteSize,
-    /// Time within which all phases together must end, such as "30m" (1s to 7d).
+    /// Time limit for all phases together, such as "30m" (1s to 7d).
     #[schemars(with = "schema::DurationText")]
     pub timeout: Millis,
-    /// Network access of every phase: "none", or a list of host:port.
+    /// Network access for every phase: "none", or a list of host:port that the build may connect
+    /// to.
     pub network: Network,
-    /// Whether the checkout has all earlier commits and their tags, as `git describe` needs. No
-    /// earlier artifact is reused then.
+    /// Whether the checkout includes all earlier commits and their tags, which `git describe`
+    /// needs. A build with history never reuses an earlier artifact.
     pub history: bool,
-    /// Names of secrets given to the build phase as read-only files under /run/secrets.
+    /// Names of the secrets that the build phase gets, as read-only files under /run/secrets.
     pub secrets: Vec<String>,
 }
 
@@ -201,10 +202,10 @@ impl Network {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Cache {
-    /// Files, folders or globs of the commit whose content identifies the cache, such as lock
-    /// files.
+    /// Files, directories or globs in the commit, such as lock files. Their content forms the
+    /// cache's key.
     pub key: Vec<String>,
-    /// Files and folders that are kept, relative to the workspace.
+    /// Files and directories to keep, relative to the workspace.
     pub paths: Vec<String>,
 }
 
@@ -226,7 +227,7 @@ impl Cache {
                 if allows_globs { glob(path).is_ok() } else { !path.contains(['*', '~', '$']) }
             };
             if let Some(path) = paths.iter().find(|path| path.is_empty() || !is_usable(path)) {
-                let help = "name files or folders below the workspace; `~` and variables are not expanded, and globs only in `key`";
+                let help = "name files or directories below the workspace; `~` and variables are not expanded, and globs only in `key`";
                 value.report(
                     "bad_value",
                     format!("`./{path}` cannot stand in `{}`", value.path),
@@ -247,19 +248,19 @@ impl Cache {
     }
 }
 
-/// `[test]`: the second phase. The build fails with it.
+/// `[test]`: the second phase of a build. If its script fails, the build fails.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Test {
-    /// The shell script of the phase.
+    /// The shell script of the test phase.
     pub run: String,
-    /// Globs of JUnit files, relative to the workspace.
+    /// Globs that match the JUnit report files, relative to the workspace.
     #[serde(default)]
     pub reports: Vec<String>,
-    /// Environment variables besides those of `[build]`.
+    /// Environment variables for this phase, in addition to those of `[build]`.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Names of secrets given to this phase as read-only files under /run/secrets.
+    /// Names of the secrets that this phase gets, as read-only files under /run/secrets.
     #[serde(default)]
     pub secrets: Vec<String>,
 }
@@ -279,16 +280,17 @@ impl Test {
     }
 }
 
-/// `[package]`: the third phase. The files that it leaves in `$OUT` are the artifact.
+/// `[package]`: the third phase of a build. The files that its script leaves in `$OUT` become the
+/// artifact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Package {
-    /// The shell script of the phase.
+    /// The shell script of the package phase.
     pub run: String,
-    /// Environment variables besides those of `[build]`.
+    /// Environment variables for this phase, in addition to those of `[build]`.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Names of secrets given to this phase as read-only files under /run/secrets.
+    /// Names of the secrets that this phase gets, as read-only files under /run/secrets.
     #[serde(default)]
     pub secrets: Vec<String>,
 }

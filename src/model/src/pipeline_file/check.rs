@@ -1,5 +1,5 @@
-//! Checks that the parts of a pipeline file fit together. Knows nothing of TOML; a single value is
-//! checked where it is read.
+//! Checks that the parts of a pipeline file are consistent with each other. Individual values are
+//! checked where they are read.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +19,11 @@ use crate::{
     units::{Amount, BasisPoints, Millis},
 };
 
-/// The way out for a setting that needs a service that speaks HTTP.
+/// The hint for a setting that needs a service that speaks HTTP.
 const GIVE_HTTP: &str = "give a service `health = { port = \"http\", http = \"/\" }`";
 
-/// Adds the contradictions of `file` to `found`. Skips sections that have problems already, since a
-/// part of a section would lead to misleading messages.
+/// Adds the contradictions in `file` to `found`. Sections that already have problems are skipped,
+/// because checking a partly read section would give misleading messages.
 pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
     let broken = found.iter().map(|diagnostic| section_of(&diagnostic.path).to_owned()).collect();
     let mut checker = Checker { file, broken, found };
@@ -64,7 +64,8 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// `service.api` of `service.api.health.port`; a whole path that is shorter.
+/// The section that a key path belongs to, such as `service.api` for `service.api.health.port`. A
+/// shorter path is returned whole.
 fn section_of(path: &str) -> &str {
     let mut dots = path.match_indices('.').map(|(at, _)| at);
     dots.nth(1).map_or(path, |at| &path[..at])
@@ -251,7 +252,8 @@ impl Checker<'_> {
             self.add(&format!("{path}.waves"), "contradiction", "only a canary has waves", help);
         }
         self.traffic(path, deploy);
-        // The cause may be a problem in a service, which is reported already.
+        // Skip these checks if a service has a problem. That problem is already reported, and could
+        // make them fail too.
         if !self.broken.iter().any(|broken| broken.starts_with("service")) {
             self.gates(path, deploy);
             self.split(path, deploy);
@@ -262,7 +264,7 @@ impl Checker<'_> {
         self.add(path, "contradiction", message, Some(help.into()));
     }
 
-    /// Checks that the steps of traffic fit the strategy and the waves.
+    /// Checks that the traffic steps fit the strategy and the waves.
     fn traffic(&mut self, path: &str, deploy: &Deploy) {
         let (at, steps) = (format!("{path}.traffic"), deploy.traffic.len());
         if steps > 0 && deploy.strategy != Strategy::Canary {
@@ -291,7 +293,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that each HTTP gate has a service, and each comparison enough values.
+    /// Checks that each HTTP gate has a service, and that the bake is long enough for each
+    /// comparison to collect its values.
     fn gates(&mut self, path: &str, deploy: &Deploy) {
         for (place, gate) in deploy.gates.iter().enumerate() {
             let at = format!("{path}.gates[{place}]");
@@ -335,8 +338,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks the settings that need both releases at once behind a gateway. Reports the first of
-    /// them, since they share their cause.
+    /// Checks the settings that need both releases to run at once behind a gateway. Reports only
+    /// the first such setting, because all of them would fail for the same reason.
     fn split(&mut self, path: &str, deploy: &Deploy) {
         let needs = [
             ("strategy", deploy.strategy == Strategy::BlueGreen, "blue-green"),

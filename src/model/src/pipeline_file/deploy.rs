@@ -1,5 +1,5 @@
-//! `[deploy.NAME]`: settings of rollouts to an environment. Knows nothing of targets;
-//! `model::rollout::plan` applies it to them.
+//! The section `[deploy.NAME]`, which configures rollouts to an environment. `model::rollout::plan`
+//! applies these settings to targets.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,88 +17,90 @@ use crate::{
     units::{Amount, BasisPoints, Millis},
 };
 
-/// The most waves of a rollout in one region.
+/// Maximum number of waves of a rollout in one region.
 pub const WAVES_MAX: usize = 32;
-/// The most patterns of branches that are deployed automatically.
+/// Maximum number of branch patterns in `auto`.
 const BRANCHES_MAX: usize = 64;
-/// The most names in an order of regions.
+/// Maximum number of region names in `order`.
 const REGIONS_MAX: usize = 64;
-/// The most custom gates.
+/// Maximum number of custom gates.
 const GATES_MAX: usize = 16;
 
-/// Settings of rollouts to an environment. An environment without such a section has the defaults.
+/// Settings for rollouts to an environment. An environment without this section uses the defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Deploy {
-    /// Branches whose releases are deployed automatically; `*` stands for a part of a name, as in
+    /// Branches whose releases are deployed automatically. `*` matches part of a name, as in
     /// "release/*".
     pub auto: Vec<String>,
-    /// Another environment. Each release that is deployed there is then deployed here
-    /// automatically.
+    /// The name of another environment. Each release that is deployed there is then deployed to
+    /// this environment automatically.
     #[schemars(with = "String")]
     pub follows: Option<EnvironmentName>,
-    /// Strategy by which targets are changed.
+    /// The strategy for moving targets to the new release.
     pub strategy: Strategy,
-    /// Number or share of the targets that are changed when each wave has passed, ending with
-    /// "100%". Only a canary has more than one wave; by default [1, "10%", "50%", "100%"].
+    /// How many targets run the new release after each wave, as a cumulative count or share. The
+    /// list must end with "100%". Only a canary has more than one wave. Its default is [1, "10%",
+    /// "50%", "100%"].
     #[schemars(with = "Vec<schema::AmountText>")]
     pub waves: Vec<Amount>,
-    /// Share of traffic that the new release gets during the bake of each wave, and never more than
-    /// the share of changed targets. Default: half the share of changed targets, and at most 5% in
-    /// the first wave.
+    /// The share of traffic that the new release gets during each wave's bake. The new release
+    /// never gets more than the share of targets that run it. Default: half the share of changed
+    /// targets, and at most 5% in the first wave.
     #[schemars(with = "Vec<schema::ShareText>")]
     pub traffic: Vec<BasisPoints>,
-    /// Order in which regions are changed: "any", "region", or their names such as ["eu-west",
-    /// "us-*"].
+    /// The order in which regions are changed: "any", "region", or a list of names such as
+    /// ["eu-west", "us-*"].
     pub order: Order,
-    /// Targets that may be unavailable at once: of any zones, or of one only.
+    /// Whether the targets that are unavailable at the same time may be in different zones.
     pub spread: Spread,
-    /// The most targets that the rollout may make unavailable at once. A share is rounded down, to
-    /// at least one.
+    /// Maximum number or share of targets that the rollout may make unavailable at once. A share is
+    /// rounded down, but to no less than one target.
     #[schemars(with = "schema::AmountText")]
     pub max_unavailable: Amount,
-    /// The most targets that may fail for a wave to pass. A share is of the targets changed so far,
-    /// rounded down.
+    /// Maximum number or share of targets that may fail without failing the wave. A share refers to
+    /// the targets changed so far, and is rounded down.
     #[schemars(with = "schema::AmountText")]
     pub max_failures: Amount,
-    /// Time for which each wave is watched after its targets are healthy (0s to 7d). The last wave
-    /// bakes only if its traffic is split or there are `gates`. Default: 5m, or 0s for "rolling".
+    /// How long each wave is watched after its targets are healthy (0s to 7d). The last wave bakes
+    /// only if its traffic is split or there are `gates`. Default: 5m, or 0s for "rolling".
     #[schemars(with = "schema::DurationText")]
     pub bake: Millis,
-    /// Time within which each batch of targets must be healthy (1s to 1d). Default: one minute to
-    /// fetch the release, and for the slowest service its
-    /// `stop.drain + stop.timeout + health.start_timeout + health.min_healthy`.
+    /// Time within which each batch of targets must become healthy (1s to 1d). Default: one minute
+    /// to fetch the release, plus
+    /// `stop.drain + stop.timeout + health.start_timeout + health.min_healthy` of the slowest
+    /// service.
     #[schemars(with = "schema::DurationText")]
     pub deadline: Option<Millis>,
-    /// How the release is judged by its users' requests. A release whose traffic is split is judged
-    /// without this key too.
+    /// How the release is judged from its users' requests. A release whose traffic is split is
+    /// judged even without this key.
     #[schemars(with = "Analysis")]
     pub analysis: Option<Analysis>,
-    /// What identifies a user, so that a user stays on one release. Default: a cookie that the
+    /// How a user is identified, so that each user stays on one release. Default: a cookie that the
     /// gateway sets during a rollout.
     #[schemars(with = "Sticky")]
     pub sticky: Option<Sticky>,
-    /// Time for which the old release keeps running after the rollout, so that a rollback is
-    /// instant (0s to 7d). Default: 10m.
+    /// How long the old release keeps running after the rollout, so that a rollback is instant (0s
+    /// to 7d). Default: 10m.
     #[schemars(with = "schema::DurationText")]
     pub keep_warm: Millis,
-    /// Further checks that must pass during each bake.
+    /// Additional checks that must pass during each bake.
     pub gates: Vec<Gate>,
     /// Name of the task that runs before the first target is changed, such as a migration. It runs
     /// once for each build.
     #[schemars(with = "String")]
     pub before: Option<String>,
-    /// Name of the task that runs after the last wave, such as a smoke test. If it fails, the
-    /// rollout goes back.
+    /// Name of the task that runs after the last wave, such as a smoke test. If the task fails, the
+    /// rollout rolls back.
     #[schemars(with = "String")]
     pub after: Option<String>,
-    /// Whether the release cannot be rolled back automatically, such as after a migration. A
-    /// failing verdict then pauses the rollout.
+    /// Set this if the release must not be rolled back automatically, such as after a migration. A
+    /// failing verdict then pauses the rollout instead.
     pub irreversible: bool,
     /// Whether a person must approve the rollout before it begins.
     pub approval: bool,
-    /// Settings of rollbacks.
+    /// Settings for rollbacks.
     pub rollback: Rollback,
 }
 
@@ -198,16 +200,17 @@ impl Deploy {
     }
 }
 
-/// Strategy by which targets are changed.
+/// The strategy for moving targets to the new release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
-    /// In waves: a few targets first, which are judged before the others follow.
+    /// Changes targets in waves. A few targets get the release first, and are judged before the
+    /// others follow.
     Canary,
-    /// All new instances start beside the old ones, then all traffic switches to them.
+    /// Starts all new instances beside the old ones, then switches all traffic to them.
     BlueGreen,
-    /// In one wave, in batches of `max_unavailable` targets. Needs no spare capacity, and splits no
-    /// traffic.
+    /// Changes all targets in one wave, in batches of `max_unavailable`. Needs no spare capacity,
+    /// and does not split traffic.
     Rolling,
 }
 
@@ -215,18 +218,18 @@ pub enum Strategy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Order {
-    /// All regions together.
+    /// Changes all regions together.
     Any,
-    /// One region after the other, each with waves of its own.
+    /// Changes one region after another, each with its own waves.
     Region,
-    /// The same in the order of these names, in which a final `*` matches any rest. Regions that no
-    /// name matches come last.
+    /// Changes one region after another, in the order of these names. A name that ends in `*`
+    /// matches every region with that prefix. Regions that no name matches come last.
     #[serde(untagged)]
     Named(Vec<String>),
 }
 
 impl Order {
-    /// The names of regions in their order. Empty unless the file has some.
+    /// The region names in rollout order. Empty unless the file lists names.
     pub fn names(&self) -> &[String] {
         if let Order::Named(names) = self { names } else { &[] }
     }
@@ -249,24 +252,24 @@ impl Order {
     }
 }
 
-/// Targets that may be unavailable at once.
+/// Whether the targets that are unavailable at the same time may be in different zones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Spread {
-    /// Targets of any zones.
+    /// Unavailable targets may be in any zones.
     None,
-    /// Never targets of two zones.
+    /// Only one zone at a time has unavailable targets.
     Zone,
 }
 
-/// `rollback = { … }`: settings of rollbacks.
+/// `rollback = { … }`: settings for rollbacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Rollback {
-    /// The most targets that a rollback may make unavailable at once, for services that start in
-    /// place. A share is rounded down, to at least one. Other services are rolled back on all
-    /// targets at once.
+    /// Maximum number or share of targets that a rollback may make unavailable at once. A share is
+    /// rounded down, but to no less than one target. The limit applies to services that start in
+    /// place. Other services are rolled back on all targets at once.
     #[schemars(with = "schema::AmountText")]
     pub max_unavailable: Amount,
 }
@@ -308,8 +311,8 @@ fn read_positive(value: &Value<'_>) -> Option<Amount> {
     Some(amount)
 }
 
-/// Reads the waves, of which counts and shares must each grow. How a count compares to a share
-/// depends on the number of targets.
+/// Reads the waves. Counts must increase, and so must shares. A count is not compared with a share,
+/// because their order depends on the number of targets.
 fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
     let items =
         value.items(r#"a list of counts and shares such as [1, "10%", "100%"]"#, WAVES_MAX)?;

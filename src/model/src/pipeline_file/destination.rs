@@ -1,17 +1,18 @@
-//! One entry of a build's network allow list. Knows nothing of whether a runner permits it.
+//! One entry of a build's network allow list. The runner's own settings decide whether the entry is
+//! permitted.
 
 use std::{fmt, net::Ipv4Addr, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// The most entries of a network allow list.
+/// Maximum number of entries in a network allow list.
 pub const DESTINATIONS_MAX: usize = 64;
 
 /// The longest host name that DNS allows.
 pub const HOST_BYTES_MAX: usize = 253;
 
-/// A host and a TCP port, written `host:port`, or `host` for port 443. There are no wildcards: a
-/// build that could make up names could send data in their look-ups.
+/// A host and a TCP port, written as `host:port`, or as `host` for port 443. Wildcards are not
+/// supported, because a build that could invent host names could leak data through DNS lookups.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Destination {
@@ -27,8 +28,8 @@ impl Destination {
     }
 }
 
-/// Whether `text` is a host name, and nothing that a resolver would read as an address, such as
-/// `0x7f.1`.
+/// Whether `text` is a host name. Text that a resolver would read as an IP address, such as
+/// `0x7f.1`, is not.
 pub fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())

@@ -1,4 +1,4 @@
-//! Problems of a pipeline file, rendered with their lines. Knows nothing of the rules.
+//! Describes the problems found in a pipeline file, and renders them with their source lines.
 
 use std::fmt::Write as _;
 
@@ -7,17 +7,18 @@ use serde::Serialize;
 /// One problem in a pipeline file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Diagnostic {
-    /// The line, from 1; 0 when it is not known (a file read back from state has no lines).
+    /// The line number, starting at 1. It is 0 when unknown, such as for a file that was read back
+    /// from state.
     pub line: u32,
-    /// The first column, from 1, in characters.
+    /// The first column, counted in characters and starting at 1.
     pub column: u32,
-    /// The column after the last one; on the same line, greater than `column`.
+    /// The exclusive end column. It is on the same line, and greater than `column`.
     pub end_column: u32,
     /// Path of the key, such as `service.api.health.port`. Empty for the file as a whole.
     pub path: String,
-    /// The problem, in lower case and without a full stop.
+    /// The problem, in lowercase and without a final period.
     pub message: String,
-    /// The way out of it.
+    /// A hint on how to fix the problem.
     pub help: Option<String>,
     /// Stable code, for programs.
     pub code: &'static str,
@@ -71,12 +72,11 @@ impl Diagnostic {
     }
 }
 
-/// The most columns of a line that are shown. Longer lines are cut around the problem.
+/// Maximum number of columns shown of a line. A longer line is cut to the part around the problem.
 const SHOWN_COLUMNS_MAX: usize = 160;
 
-/// Returns the part of the line to show, and white space up to the column. Keeps tabs, so that the
-/// caret is at the right place whatever the terminal's tab stops are, and replaces other control
-/// characters.
+/// Returns the part of the line to show, and the padding that leads up to the column. Tabs are
+/// kept, so that the caret lines up with any tab width. Other control characters are replaced.
 fn clip(line: &str, column: u32) -> (String, String) {
     let column = (column.max(1) - 1) as usize;
     let skipped =
@@ -88,7 +88,7 @@ fn clip(line: &str, column: u32) -> (String, String) {
     (shown, pad)
 }
 
-/// Renders all problems, with their number at the end.
+/// Renders all problems, followed by their count.
 pub fn render_all(diagnostics: &[Diagnostic], file_name: &str, text: &str) -> String {
     let mut out: String =
         diagnostics.iter().map(|diagnostic| diagnostic.render(file_name, text) + "\n").collect();

@@ -1,4 +1,5 @@
-//! The pipeline file as a whole: its sections, parsing and encoding. Knows nothing of single keys.
+//! The pipeline file as a whole: its sections, parsing and encoding. Each section's own module
+//! reads its keys.
 
 use std::collections::BTreeMap;
 
@@ -22,49 +23,50 @@ use crate::pipeline_file::{
 
 /// The largest file that is read, in bytes.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
-/// The most services of one pipeline.
+/// Maximum number of services in a pipeline file.
 const SERVICES_MAX: usize = 64;
-/// The most tasks.
+/// Maximum number of tasks in a pipeline file.
 const TASKS_MAX: usize = 64;
-/// The most environments.
+/// Maximum number of environments in a pipeline file.
 pub(super) const ENVIRONMENTS_MAX: usize = 64;
-/// The most caches.
+/// Maximum number of caches in a pipeline file.
 pub(crate) const CACHES_MAX: usize = 16;
 
 /// A parsed `swell.toml`: how a repository is built, run and rolled out.
 ///
-/// In JSON it has the structure of the file. In MessagePack it is one binary value with named
-/// fields, whatever the encoding around it, so that older and newer versions can read it.
+/// The JSON form has the same structure as the file. The MessagePack form is a single binary value
+/// that always uses named fields, regardless of how the enclosing message is encoded. That lets
+/// older and newer versions read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default, remote = "Self")]
 #[schemars(deny_unknown_fields)]
 pub struct PipelineFile {
-    /// Globs of the files whose change starts a build. Default: every file.
+    /// Globs of the files that start a build when they change. Default: every file.
     pub paths: Vec<String>,
-    /// Globs of files whose change alone does not start a build.
+    /// Globs of files to ignore. A push that changes only these files does not start a build.
     pub paths_ignore: Vec<String>,
-    /// Paths of other pipeline files in the repository. A push that concerns one of them also
-    /// starts a build.
+    /// Paths of other pipeline files in the repository. A push that affects one of those files'
+    /// pipelines also starts a build of this one.
     pub depends_on: Vec<String>,
-    /// The first phase, and settings of all phases.
+    /// The first phase of a build, and the settings that apply to all phases.
     pub build: Build,
     /// Files that are kept from one build to the next.
     pub cache: Vec<Cache>,
-    /// The second phase. Skipped without this section.
+    /// The second phase of a build. Without this section, the phase is skipped.
     #[schemars(with = "Test")]
     pub test: Option<Test>,
-    /// The third phase. Skipped without this section.
+    /// The third phase of a build. Without this section, the phase is skipped.
     #[schemars(with = "Package")]
     pub package: Option<Package>,
-    /// Services, by name.
+    /// The long-running programs of the release, by name.
     #[schemars(with = "BTreeMap<String, Service>")]
     pub service: BTreeMap<ServiceName, Service>,
-    /// Commands that run once: before or after a rollout, on a schedule, or by hand.
+    /// Commands that run to completion: before or after a rollout, on a schedule, or on request.
     pub task: BTreeMap<String, Task>,
-    /// Differences of an environment, by its name.
+    /// Settings that differ between environments, by environment name.
     #[schemars(with = "BTreeMap<String, EnvironmentSettings>")]
     pub environment: BTreeMap<EnvironmentName, EnvironmentSettings>,
-    /// Settings of rollouts, by environment.
+    /// Settings for rollouts, by environment name.
     #[schemars(with = "BTreeMap<String, Deploy>")]
     pub deploy: BTreeMap<EnvironmentName, Deploy>,
     #[serde(skip)]
@@ -75,7 +77,7 @@ impl PipelineFile {
     /// Parses a file.
     ///
     /// # Errors
-    /// All problems in the order of their lines, at most 100. If the text is not TOML, only that.
+    /// Up to 100 problems, in line order. If the text is not valid TOML, only the syntax errors.
     pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
         if text.len() > FILE_BYTES_MAX {
             let message =
@@ -141,8 +143,8 @@ impl PipelineFile {
         self.deploy.get(environment).cloned().unwrap_or_default()
     }
 
-    /// The service that the HTTP gate `gate` checks: the one that it names, else the only one that
-    /// speaks HTTP.
+    /// The service that the HTTP gate `gate` checks. This is the service that the gate names, or
+    /// else the only service that speaks HTTP.
     pub fn service_of(&self, gate: &super::Gate) -> Option<&ServiceName> {
         let is_meant = |name: &ServiceName| gate.service.as_ref().is_none_or(|named| named == name);
         let mut speaking =
@@ -150,16 +152,17 @@ impl PipelineFile {
         speaking.next().filter(|_| speaking.next().is_none()).map(|(name, _)| name)
     }
 
-    /// The service whose settings `task` gets: the one that it names, else the first that speaks
-    /// HTTP, else the first.
+    /// The service whose settings `task` inherits. This is the service that the task names, or else
+    /// the first service that speaks HTTP, or else the first service.
     pub fn service_of_task<'f>(&'f self, task: &'f Task) -> Option<&'f ServiceName> {
         let speaking =
             self.service.iter().find(|(_, service)| service.speaks_http()).map(|(name, _)| name);
         task.service.as_ref().or(speaking).or(self.service.keys().next())
     }
 
-    /// How `task` runs in `environment`: as its service does, with its own command, variables and
-    /// secrets, and without ports. Variables that need a port are left out.
+    /// Describes how `task` runs in `environment`, in the form of a service. The task inherits its
+    /// service's settings except the ports, and adds its own command, variables and secrets.
+    /// Variables that refer to a port are left out.
     pub fn task_as_service(&self, task: &Task, environment: &EnvironmentName) -> Service {
         let mut service = self
             .service_of_task(task)
@@ -185,15 +188,15 @@ impl PipelineFile {
         }
     }
 
-    /// Whether a build of the file gives something to deploy: it packages files, or every service
-    /// has an image.
+    /// Whether a build of the file produces something to deploy. That is so if the file packages
+    /// files, or if every service has an image.
     pub fn can_be_built(&self) -> bool {
         self.package.is_some()
             || !self.service.is_empty()
                 && self.service.values().all(|service| service.image.is_some())
     }
 
-    /// The layers of all pinned images. One that several services have comes several times.
+    /// The layers of all pinned images. A layer that several services share appears several times.
     pub fn layers(&self) -> impl Iterator<Item = &Layer> {
         self.service
             .values()
@@ -201,7 +204,7 @@ impl PipelineFile {
             .flat_map(|image| &image.layers)
     }
 
-    /// Whether the old instance of a service stops before the new one starts.
+    /// Whether any service stops its old instance before the new one starts.
     pub fn starts_in_place(&self) -> bool {
         self.service.values().any(|service| service.start == Start::InPlace)
     }

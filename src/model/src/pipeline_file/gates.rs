@@ -1,5 +1,5 @@
-//! `gates` of `[deploy.NAME]`: HTTP checks, Prometheus queries and commands that a release must
-//! pass. Knows nothing of how they are run.
+//! The key `gates` of `[deploy.NAME]`: HTTP checks, Prometheus queries and commands that a release
+//! must pass.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,56 +16,57 @@ use crate::{
     units::{BasisPoints, Millis},
 };
 
-/// The longest query, in bytes. Verdicts quote it.
+/// Maximum length of a query, in bytes. The limit exists because verdicts quote the query.
 const QUERY_BYTES_MAX: usize = 2000;
 
-/// The most values of each release that a comparison reads.
+/// Maximum number of values that a comparison reads for each release.
 const POINTS_MAX: u64 = 20;
 
-/// A check that runs during every bake: one of `http`, `prometheus` and `command`.
+/// A check that runs during every bake. A gate has exactly one of `http`, `prometheus` and
+/// `command`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Gate {
-    /// Path that the leading server requests from the new instances, ten times a second. A status
-    /// from 200 to 399 is a success.
+    /// A path that the leader requests from the new instances, ten times a second. A status from
+    /// 200 to 399 counts as a success.
     #[schemars(with = "String")]
     pub http: Option<String>,
-    /// The service whose instances get these requests, or whose settings `command` gets. Default:
-    /// the service that speaks HTTP.
+    /// The service whose instances get the `http` requests, or whose settings `command` runs with.
+    /// Default: the service that speaks HTTP.
     #[schemars(with = "String")]
     pub service: Option<ServiceName>,
-    /// Share of these requests that must succeed. Default: 100%.
+    /// The share of the `http` requests that must succeed. Default: 100%.
     #[schemars(with = "schema::ShareText")]
     pub success: Option<BasisPoints>,
-    /// PromQL query that gives one number. `${release}`, `${pipeline}` and `${environment}` are
-    /// replaced.
+    /// A PromQL query that returns one number. `${release}`, `${pipeline}` and `${environment}` are
+    /// expanded.
     #[schemars(with = "String")]
     pub prometheus: Option<String>,
-    /// Upper bound of the query's value, exclusive.
+    /// The query's value must be less than this number.
     #[schemars(with = "schema::Number")]
     pub below: Option<Thousandths>,
-    /// Lower bound of the query's value, exclusive.
+    /// The query's value must be greater than this number.
     #[schemars(with = "schema::Number")]
     pub above: Option<Thousandths>,
     /// Runs the query for both releases, and compares their values over the bake.
     #[schemars(with = "Compare")]
     pub compare: Option<Compare>,
-    /// A command of the release that runs once in each bake, as an idempotent task, and must exit
-    /// with status 0.
+    /// A command from the release that must exit with status 0. It runs once in each bake, as an
+    /// idempotent task.
     pub command: Vec<String>,
-    /// What happens when the gate fails. Default: "pause" with `compare`, else "rollback".
+    /// What happens when the gate fails. Default: "pause" with `compare`, otherwise "rollback".
     #[schemars(with = "OnFailure")]
     pub on_failure: Option<OnFailure>,
 }
 
-/// What the new release's values must be, beside those of the old release.
+/// How the new release's values must compare with those of the old release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Compare {
-    /// The gate fails when they are clearly higher, by a factor of 1.2 or more.
+    /// The gate fails when the new release's values are clearly higher, by a factor of 1.2 or more.
     NotHigher,
-    /// The gate fails when they are clearly lower, by a factor of 1.2 or more.
+    /// The gate fails when the new release's values are clearly lower, by a factor of 1.2 or more.
     NotLower,
 }
 
@@ -75,13 +76,13 @@ pub enum Compare {
 pub enum OnFailure {
     /// The rollout rolls back.
     Rollback,
-    /// Traffic returns to the old release, and the rollout waits for a person.
+    /// Traffic returns to the old release, and the rollout pauses until a person decides.
     Pause,
 }
 
 impl Gate {
-    /// The effect of a failure, with its default. A comparison of correlated samples can fail a
-    /// good release, so it only pauses.
+    /// The effect of a failure, with the default applied. A comparison only pauses by default,
+    /// because correlated samples can make it fail a good release.
     pub fn on_failure(&self) -> OnFailure {
         self.on_failure.unwrap_or(if self.compare.is_some() {
             OnFailure::Pause
@@ -105,8 +106,8 @@ impl Gate {
             && self.above.is_none_or(|bound| value > bound.as_f64())
     }
 
-    /// Time between two values of a comparison over `bake`: at least the longest range in the
-    /// query, so that no two windows overlap.
+    /// The time between two values of a comparison during `bake`. It is at least the longest range
+    /// in the query, so that the windows of two values never overlap.
     pub fn window(&self, bake: Millis) -> Millis {
         let ranges = self.prometheus.iter().flat_map(|query| query.split('[').skip(1));
         let longest = ranges
@@ -137,8 +138,8 @@ impl Gate {
         Some(gate)
     }
 
-    /// Goes by the keys that are written, so that a key with a bad value is not reported as missing
-    /// too.
+    /// Reports keys that contradict each other. It checks which keys are present rather than their
+    /// parsed values, so that a key with a bad value is not also reported as missing.
     fn report_contradiction(&self, section: &Section<'_>) {
         let has = |key: &str| section.get(key).is_some();
         let has_bound = has("below") || has("above");
@@ -190,7 +191,7 @@ impl Gate {
 
 fn read_query(value: Value<'_>) -> Option<String> {
     let query = value.text(r#""max(queue_depth)""#)?;
-    // `${1}` is a group of `label_replace`.
+    // `${1}` refers to a capture group of `label_replace`.
     let mut names = query.split("${").skip(1).filter_map(|rest| rest.split('}').next());
     let is_known = |name: &str| {
         ["release", "pipeline", "environment"].contains(&name) || name.parse::<u8>().is_ok()

@@ -1,4 +1,4 @@
-//! `health = { … }`: the probe of a service. Knows nothing of how agents probe.
+//! The table `health = { … }`, which configures the probe of a service.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,41 +11,42 @@ use crate::pipeline_file::{
 };
 use crate::{ids::PortName, routing::table::ServiceKey, units::Millis};
 
-/// Health checks of a service. It is healthy when its probe has passed for `min_healthy` without a
-/// restart, and must first pass within `start_timeout`. A service without a probe is healthy while
-/// it runs.
+/// The health check of a service. An instance is healthy once its probe has passed for
+/// `min_healthy` without a restart. The probe must pass for the first time within `start_timeout`.
+/// A service without a probe is healthy while it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Health {
-    /// Name of the port to probe: by a TCP connection, or by an HTTP request with `http`. Default
-    /// with `http`: the only port of the service.
+    /// Name of the port to probe. The probe is an HTTP request if `http` is set, and a TCP
+    /// connection otherwise. With `http`, you can omit `port` if the service has only one port.
     #[schemars(with = "String")]
     pub port: Option<PortName>,
-    /// Path of an HTTP probe: a GET request must be answered with a status from 200 to 299.
-    /// Redirects within the host are followed.
+    /// The path of an HTTP probe. A GET request for it must return a status from 200 to 299.
+    /// Redirects within the same host are followed.
     #[schemars(with = "String")]
     pub http: Option<String>,
-    /// The `Host` of HTTP probes and gates. It may contain `${service}`, `${pipeline}` and
-    /// `${environment}`. Default: those three, joined by dots.
+    /// The `Host` header that HTTP probes and gates send. It may contain `${service}`,
+    /// `${pipeline}` and `${environment}`. Default: `${service}.${pipeline}.${environment}`.
     #[schemars(with = "String")]
     pub host: Option<String>,
-    /// Command that must exit with 0, run with the user, limits and variables of the service.
+    /// A command to use as the probe. It must exit with status 0, and runs with the service's user,
+    /// limits and variables.
     pub command: Vec<String>,
     /// Time between the starts of two probes, such as "2s" (50ms to 10m).
     #[schemars(with = "schema::DurationText")]
     pub interval: Millis,
-    /// Time after which a probe fails, such as "1s" (50ms to 10m).
+    /// Time after which a probe that has not finished fails, such as "1s" (50ms to 10m).
     #[schemars(with = "schema::DurationText")]
     pub timeout: Millis,
-    /// Time within which the first probe must pass, such as "90s" (100ms to 1h).
+    /// Time within which the probe must pass for the first time, such as "90s" (100ms to 1h).
     #[schemars(with = "schema::DurationText")]
     pub start_timeout: Millis,
-    /// Time for which probes must pass before the service is healthy, such as "10s" (0s to 1h).
+    /// How long probes must keep passing before the service is healthy, such as "10s" (0s to 1h).
     #[schemars(with = "schema::DurationText")]
     pub min_healthy: Millis,
-    /// Time for which an instance may stay unhealthy before it is replaced, such as "30s" (0s to
-    /// 1d). With "0s" it never is.
+    /// How long an instance may stay unhealthy before it is replaced, such as "30s" (0s to 1d).
+    /// With "0s", an unhealthy instance is never replaced.
     #[schemars(with = "schema::DurationText")]
     pub restart_after: Millis,
 }
@@ -94,7 +95,7 @@ impl Health {
         }
     }
 
-    /// The host name under which probes and gates ask `service`.
+    /// The `Host` that probes and gates send to `service`.
     pub fn host_of(&self, service: &ServiceKey) -> String {
         let names =
             [service.service.as_str(), service.pipeline.as_str(), service.environment.as_str()];

@@ -1,4 +1,5 @@
-//! Variables, written `${…}`, in commands and environment variables. Knows nothing of their values.
+//! Parses and expands `${…}` variables in commands and environment variables. The caller supplies
+//! the values.
 
 use std::fmt;
 
@@ -26,9 +27,10 @@ pub enum Variable {
     Region,
     /// `${zone}`: the target's zone.
     Zone,
-    /// `${instance}`: the instance's id on its target, another one after each restart.
+    /// `${instance}`: the instance's id on its target. The id changes with each restart.
     Instance,
-    /// `${data}`: the pipeline's folder on the target, below which relative `data` folders lie.
+    /// `${data}`: the pipeline's directory on the target, which contains the relative `data`
+    /// directories.
     Data,
 }
 
@@ -99,7 +101,8 @@ enum Piece<'t> {
     Variable(Variable),
 }
 
-/// Splits a text. `$${` is a literal `${`, and a `$` without `{` is literal too.
+/// Splits a text into literal parts and variables. `$${` is a literal `${`, and a `$` without `{`
+/// is literal too.
 fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationError>> {
     let mut rest = text;
     std::iter::from_fn(move || {

@@ -1,8 +1,9 @@
 //! `swell.toml`: how a repository is built, run and rolled out.
 //!
-//! [`PipelineFile::parse`] reports all problems of a text at once; [`PathFilter`] decides whether a
-//! push is built; [`expand`] replaces `${…}` on a target; [`json_schema`] is the published schema.
-//! Knows nothing of files, servers or builds.
+//! - [`PipelineFile::parse`] parses a text and reports all of its problems at once.
+//! - [`PathFilter`] decides whether a push is built.
+//! - [`expand`] replaces `${…}` on a target.
+//! - [`json_schema`] returns the published schema.
 
 mod analysis;
 mod build;

@@ -1,37 +1,37 @@
-//! `paths` and `paths_ignore`: the files whose change concerns a pipeline. Knows nothing of git.
+//! The keys `paths` and `paths_ignore`, which say which changed files affect a pipeline.
 
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 
 use crate::pipeline_file::read::Value;
 
-/// The longest glob, and the most braces in it. Its compiler recurses into each, and a stack that
-/// overflows ends the process.
+/// Maximum length of a glob, and maximum number of braces in it. The glob compiler recurses into
+/// each brace, and a stack overflow would abort the process.
 const GLOB_BYTES_MAX: usize = 500;
 const BRACES_MAX: usize = 32;
 
-/// Decides by the names of the changed files whether a push concerns a pipeline.
+/// Decides from the names of the changed files whether a push affects a pipeline.
 ///
-/// Globs are those of the globset crate, where `*` and `?` stay within a folder and `**` crosses
-/// folders. A push concerns the pipeline when some changed file matches one of `paths` (every file
-/// does if there are none) and none of `paths_ignore`. In doubt a push concerns it, since an
-/// unneeded build harms less than a missing one.
+/// Globs follow the globset crate: `*` and `?` stay within a directory, and `**` crosses
+/// directories. A push affects the pipeline if some changed file matches one of `paths` and none of
+/// `paths_ignore`. If `paths` is empty, every file matches it. When in doubt, the push affects the
+/// pipeline, because an unneeded build does less harm than a missing one.
 #[derive(Debug, Clone)]
 pub struct PathFilter {
-    /// None: every file.
+    /// The compiled `paths`. None matches every file.
     wanted: Option<GlobSet>,
-    /// None: no file.
+    /// The compiled `paths_ignore`. None matches no file.
     ignored: Option<GlobSet>,
     is_broken: bool,
-    /// Bytes of all globs from their first wildcard on.
+    /// Total length of all globs in bytes, counted from each glob's first wildcard.
     wild_bytes: u64,
 }
 
 impl PathFilter {
-    /// The most [`Self::steps`] that are worth taking: milliseconds for ordinary globs, seconds for
-    /// those that are made to be slow.
+    /// Maximum number of [`Self::steps`] to spend on matching. This takes milliseconds for ordinary
+    /// globs, and seconds for globs crafted to be slow.
     pub(crate) const STEPS_MAX: u64 = 1 << 30;
 
-    /// A filter from globs. With an invalid glob, every push concerns the pipeline.
+    /// Creates a filter from globs. If any glob is invalid, every push affects the pipeline.
     pub fn new(paths: &[String], paths_ignore: &[String]) -> Self {
         let (wanted, ignored) = (glob_set(paths), glob_set(paths_ignore));
         let is_broken = wanted.is_err() || ignored.is_err();
@@ -47,15 +47,17 @@ impl PathFilter {
         }
     }
 
-    /// The work of matching `paths` at worst. The author of a commit chooses both them and the
+    /// The worst-case cost of matching `paths`. A commit's author controls both the paths and the
     /// globs.
     pub(crate) fn steps<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> u64 {
         self.wild_bytes.saturating_mul(paths.into_iter().map(|path| path.len() as u64).sum())
     }
 
-    /// Whether a push that changed these files (relative to the repository, with `/`) concerns the
-    /// pipeline. An empty list always does: it is of a first push, or of an empty commit that is
-    /// meant to start a build.
+    /// Whether a push that changed these files affects the pipeline. Paths are relative to the
+    /// repository and use `/`.
+    ///
+    /// An empty list always affects the pipeline. It comes from a first push, or from an empty
+    /// commit that is meant to start a build.
     pub fn concerns(&self, changed: &[String]) -> bool {
         if self.is_broken || changed.is_empty() {
             return true;
@@ -71,7 +73,7 @@ impl PathFilter {
     }
 }
 
-/// Reason for which a pattern is no glob.
+/// Reason why a pattern is not a valid glob.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GlobError {
     #[error("it has more than {GLOB_BYTES_MAX} bytes or {BRACES_MAX} pairs of braces")]
@@ -87,7 +89,8 @@ pub(super) fn glob(pattern: &str) -> Result<globset::Glob, GlobError> {
     Ok(GlobBuilder::new(pattern).literal_separator(true).backslash_escape(true).build()?)
 }
 
-/// Compiles globs. Unlike `Glob::compile_matcher` it does not panic at one that is too complex.
+/// Compiles globs. Unlike `Glob::compile_matcher`, this does not panic on a glob that is too
+/// complex.
 pub(super) fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, GlobError> {
     if patterns.is_empty() {
         return Ok(None);
@@ -99,7 +102,7 @@ pub(super) fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, GlobError
     Ok(Some(set.build()?))
 }
 
-/// A list of globs, refusing those that no file of a repository can match.
+/// Reads a list of globs, and refuses globs that could never match a file in a repository.
 pub(super) fn read_globs(value: &Value<'_>, most: usize) -> Option<Vec<String>> {
     let mut globs = Vec::new();
     for item in value.items(r#"a list of globs such as ["services/shop/**"]"#, most)? {
@@ -122,15 +125,15 @@ pub(super) fn read_globs(value: &Value<'_>, most: usize) -> Option<Vec<String>> 
     Some(globs)
 }
 
-/// Whether `path` names a file within a repository in the one way in which git lists it.
+/// Whether `path` names a file within a repository, in the canonical form that git lists.
 pub(crate) fn is_repository_path(path: &str) -> bool {
-    // To git, a colon in front begins options.
+    // Git reads a leading colon as the start of pathspec options.
     let inside =
         !path.starts_with(':') && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
     inside && path.len() <= 500 && !path.chars().any(char::is_control)
 }
 
-/// A list of the paths of pipeline files.
+/// Reads a list of paths of pipeline files.
 pub(super) fn read_dependencies(value: &Value<'_>, most: usize) -> Option<Vec<String>> {
     let example = r#""libs/money/swell.toml""#;
     let mut paths = Vec::new();
@@ -173,7 +176,7 @@ mod tests {
     fn ignored_files_alone_do_not_build() {
         assert!(!concerns(&[], &["docs/**", "*.md"], &["docs/a/b.txt", "README.md"]));
         assert!(concerns(&[], &["docs/**", "*.md"], &["docs/a.txt", "main.c"]));
-        assert!(concerns(&[], &["*.md"], &["src/NOTES.md"]), "`*` stays within a folder");
+        assert!(concerns(&[], &["*.md"], &["src/NOTES.md"]), "`*` stays within a directory");
         assert!(!concerns(&["src/**"], &["**/*.md"], &["src/NOTES.md"]));
     }
 

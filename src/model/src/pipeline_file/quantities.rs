@@ -1,4 +1,4 @@
-//! Numbers that a pipeline file and state both keep exactly. Knows nothing of what they count.
+//! Number types that are represented exactly, both in a pipeline file and in state.
 
 use std::{fmt, str::FromStr};
 
@@ -6,12 +6,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::units::ByteSize;
 
-/// A number of at least zero with three decimals: CPUs, ratios, thresholds. 1,500 is 1.5. Written
-/// as a number in TOML and JSON, kept as a whole number in state.
+/// A non-negative fixed-point number with three decimals, used for CPUs, ratios and thresholds. The
+/// value 1,500 means 1.5. TOML and JSON write it as a decimal number; state stores the integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Thousandths(pub u64);
 
-/// The greatest number. Up to there a double represents every thousandth.
+/// The largest value. Up to this value, a double can distinguish every thousandth.
 const THOUSANDTHS_MAX: u64 = 1_000_000_000_000_000;
 
 impl Thousandths {
@@ -27,8 +27,8 @@ impl Thousandths {
 
     fn from_f64(number: f64) -> Option<Self> {
         let nearest = Self((number * 1000.0).round() as u64);
-        // Up to the maximum the division rounds as the parser does, so only a number with more
-        // decimals differs.
+        // Up to the maximum, the division rounds the same way as the parser. So the two differ only
+        // if the number has more than three decimals.
         (nearest.0 <= THOUSANDTHS_MAX && nearest.as_f64() == number).then_some(nearest)
     }
 }
@@ -72,7 +72,7 @@ impl<'de> Deserialize<'de> for Thousandths {
     }
 }
 
-/// Serializes sizes as exact text, while [`ByteSize`] rounds for people.
+/// Serializes sizes as exact text. [`ByteSize`] itself rounds for display.
 pub(super) mod exact_size {
     use super::*;
 
@@ -96,7 +96,7 @@ pub(super) mod exact_size {
     }
 }
 
-/// As [`exact_size`], for a size that may be absent.
+/// Like [`exact_size`], but for an optional size.
 pub(super) mod exact_size_if_any {
     use super::*;
 

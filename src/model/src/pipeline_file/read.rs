@@ -1,8 +1,9 @@
-//! Reads a TOML tree value by value and collects every problem on the way, instead of stopping at
-//! the first. Knows TOML, positions and units; knows nothing of what the keys mean.
+//! Reads a TOML tree value by value and collects every problem, instead of stopping at the first.
+//! This module handles TOML, source positions and units. The meaning of keys is left to its
+//! callers.
 //!
 //! The code that reads a section asks for each possible key, and [`Section::finish`] reports all
-//! others as unknown. So each key is written down once, where it is used.
+//! other keys as unknown. Each key is therefore listed only once, where it is used.
 
 use std::{
     cell::RefCell,
@@ -17,7 +18,7 @@ use toml::de::{DeTable, DeValue};
 use crate::pipeline_file::{diagnostic::Diagnostic, quantities::Thousandths};
 use crate::units::{Amount, BasisPoints, ByteSize, Millis};
 
-/// The most problems that are reported at once.
+/// Maximum number of problems that are reported at once.
 pub(super) const DIAGNOSTICS_MAX: usize = 100;
 
 /// The longest text value, in bytes.
@@ -31,8 +32,8 @@ pub(super) struct Place {
     pub end_column: u32,
 }
 
-/// The place of each key path in the source. All marks are equal, so that two files with the same
-/// values are.
+/// The source position of each key path. All `Marks` compare as equal, so that two files with the
+/// same values are equal regardless of their layout.
 #[derive(Clone, Default)]
 pub(super) struct Marks(pub BTreeMap<String, Place>);
 
@@ -51,7 +52,7 @@ impl PartialEq for Marks {
 impl Eq for Marks {}
 
 impl Marks {
-    /// The place of `path`, or of the nearest part of it that was written.
+    /// The position of `path`, or of its nearest parent that appears in the source.
     pub fn place(&self, path: &str) -> Place {
         let mut path = path;
         loop {
@@ -91,7 +92,8 @@ impl<'t> Source<'t> {
         Self { text, line_starts: std::iter::once(0).chain(breaks).collect() }
     }
 
-    /// The place of a span of bytes; one that runs over several lines ends with its first.
+    /// The position of a span of bytes. A span that covers several lines is cut at the end of its
+    /// first line.
     pub fn place(&self, span: Range<usize>) -> Place {
         let (start, end) =
             (self.text.floor_char_boundary(span.start), self.text.floor_char_boundary(span.end));
@@ -117,7 +119,7 @@ impl<'t> Reader<'t> {
         Self { source: Source::new(text), found: RefCell::default(), marks: RefCell::default() }
     }
 
-    /// Adds a problem with a stretch of the source.
+    /// Reports a problem at a span of the source.
     pub fn report(
         &self,
         span: Range<usize>,
@@ -141,13 +143,13 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Returns the problems, and the place of each key.
+    /// Returns the problems, and the position of each key.
     pub fn into_parts(self) -> (Vec<Diagnostic>, Marks) {
         (self.found.into_inner(), Marks(self.marks.into_inner()))
     }
 }
 
-/// A value with its place.
+/// A TOML value with its position in the source.
 #[derive(Clone)]
 pub(super) struct Value<'r> {
     reader: &'r Reader<'r>,
@@ -158,7 +160,7 @@ pub(super) struct Value<'r> {
 }
 
 impl<'r> Value<'r> {
-    /// Adds a problem with this value.
+    /// Reports a problem with this value.
     pub fn report(&self, code: &'static str, message: String, help: Option<String>) {
         self.reader.report(self.span.clone(), &self.path, code, message, help);
     }
@@ -227,7 +229,7 @@ impl<'r> Value<'r> {
         Some(text.to_owned())
     }
 
-    /// Text that is parsed as `T`, whose error becomes the message.
+    /// Reads text and parses it as `T`. A parse error becomes the problem's message.
     pub fn parsed<T: FromStr<Err: fmt::Display>>(&self, example: &str) -> Option<T> {
         match self.value.as_str() {
             None => self.wrong(format_args!("a text such as {example}")),
@@ -308,7 +310,7 @@ impl<'r> Value<'r> {
         None
     }
 
-    /// The items of a list, at most `most`.
+    /// Reads the items of a list that may have at most `most` items.
     pub fn items(&self, expected: &str, most: usize) -> Option<Vec<Value<'r>>> {
         let Some(list) = self.value.as_array() else { return self.wrong(expected) };
         if list.len() > most {
@@ -358,8 +360,8 @@ impl<'r> Value<'r> {
         })
     }
 
-    /// The entries, at most `most`, of a table whose keys are names of type `K`. Reports keys that
-    /// are not.
+    /// Reads a table with at most `most` entries, whose keys are names of type `K`. Reports each
+    /// key that is not a valid name.
     pub fn entries<K: FromStr<Err: fmt::Display> + Ord>(
         &self,
         most: usize,
@@ -411,12 +413,12 @@ impl<'r> Section<'r> {
         Self { reader, path: String::new(), span: 0..0, table, known: RefCell::default() }
     }
 
-    /// The value of a key that may stand here.
+    /// Returns the value of `key`, and marks the key as known in this section.
     pub fn get(&self, key: &str) -> Option<Value<'r>> {
         self.known.borrow_mut().insert(key.to_owned());
         let (name, value) = self.table.iter().find(|(name, _)| name.get_ref() == key)?;
         let path = join(&self.path, key);
-        // The place of a table is that of its name.
+        // A table's position is the position of its name.
         let span = if value.get_ref().is_table() { name.span() } else { value.span() };
         self.reader.marks.borrow_mut().insert(path.clone(), self.reader.source.place(span.clone()));
         Some(Value {
@@ -428,7 +430,8 @@ impl<'r> Section<'r> {
         })
     }
 
-    /// Reads the value of a key, or returns `default` if there is none or `read` reported it.
+    /// Reads the value of a key. Returns `default` if the key is missing or `read` reported a
+    /// problem.
     pub fn or<T>(&self, key: &str, default: T, read: impl FnOnce(Value<'r>) -> Option<T>) -> T {
         self.get(key).and_then(read).unwrap_or(default)
     }
@@ -459,12 +462,13 @@ impl<'r> Section<'r> {
         }
     }
 
-    /// Adds a problem with this section as a whole.
+    /// Reports a problem with this section as a whole.
     pub fn report(&self, code: &'static str, message: String, help: Option<String>) {
         self.reader.report(self.span.clone(), &self.path, code, message, help);
     }
 
-    /// Reports each key that was not asked for, with the most similar known one.
+    /// Reports each key that the caller never asked for as unknown, and suggests the most similar
+    /// known key.
     pub fn finish(self) {
         self.report_unknown();
     }
@@ -503,7 +507,7 @@ fn join(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
-/// Shortens text of the file for messages.
+/// Truncates text from the file for use in a message.
 fn clip(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 200;
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
@@ -514,7 +518,7 @@ fn clip(text: &str) -> String {
 
 /// Returns the word most similar to `given`, if it is similar enough to be what was meant.
 pub(super) fn nearest<'w>(given: &str, words: impl Iterator<Item = &'w str>) -> Option<&'w str> {
-    // The distance takes quadratic time, and nothing that long is a typing error.
+    // Edit distance takes quadratic time, and a word this long is not a typo.
     if given.len() > 64 {
         return None;
     }

@@ -1,6 +1,6 @@
-//! The published JSON Schema of `swell.toml`, generated from the types and their documentation for
-//! editors and other tools. Knows nothing of how parts must fit together: only
-//! [`super::PipelineFile::parse`] checks that.
+//! The published JSON Schema of `swell.toml`, for editors and other tools. It is generated from the
+//! types and their doc comments. The schema does not check that the parts are consistent with each
+//! other; only [`super::PipelineFile::parse`] does.
 
 use std::borrow::Cow;
 
@@ -29,7 +29,7 @@ pub fn json_schema() -> Value {
     schema
 }
 
-/// Removes defaults that say nothing in TOML.
+/// Removes default values that are meaningless in TOML.
 fn tidy(value: &mut Value) {
     match value {
         Value::Object(object) => {
@@ -43,13 +43,13 @@ fn tidy(value: &mut Value) {
     }
 }
 
-/// Whether a default is null, which TOML does not have, or that of a section, which only repeats
-/// those of its keys.
+/// Whether a default value is useless. TOML has no null, and a section's default only repeats the
+/// defaults of its keys.
 fn is_no_news(value: &Value) -> bool {
     matches!(value, Value::Null | Value::Object(_))
 }
 
-/// Implements [`JsonSchema`] for types whose text differs from their fields.
+/// Implements [`JsonSchema`] for types whose written form differs from their fields.
 macro_rules! written_as {
     ($($(#[$doc:meta])* $type:ident => $schema:tt;)*) => {$(
         impl JsonSchema for $type {

@@ -1,4 +1,4 @@
-//! `[service.NAME]`: a process that a release runs. Knows nothing of how agents supervise it.
+//! The section `[service.NAME]`, which defines a long-running process of a release.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,64 +18,68 @@ use crate::{
     units::{ByteSize, Millis},
 };
 
-/// The most ports of one service.
+/// Maximum number of ports per service.
 const PORTS_MAX: usize = 32;
-/// The most labels that a service selects by.
+/// Maximum number of labels in a service's `select`.
 const LABELS_MAX: usize = 32;
 
-/// The largest `instances`. Every target is sent the names of those that were chosen.
+/// Maximum value of `instances`. The limit exists because every target is sent the names of all
+/// chosen targets.
 const INSTANCES_MAX: u64 = 1000;
 
-/// The most words of one command.
+/// Maximum number of words in one command.
 const WORDS_MAX: usize = 256;
-/// The most data folders of one service.
+/// Maximum number of data directories per service.
 const DATA_MAX: usize = 32;
-/// The longest path of one of them.
+/// Maximum length of a data directory's path, in bytes.
 const FOLDER_BYTES_MAX: usize = 512;
 
-/// A process that a release runs on the targets of an environment.
+/// A long-running process of the release, which runs on the targets of an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Service {
-    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded.
-    /// Default with `image`: the image's entry point.
+    /// The program and its arguments. The program's path is relative to the release's directory.
+    /// `${…}` is expanded. With `image`, you can omit `command` to run the image's entry point.
     pub command: Vec<String>,
-    /// An imported OCI image, by name or by `sha256:` digest, in whose root the service runs.
-    /// Default: the target's own system.
+    /// An imported OCI image, by name or by `sha256:` digest, that the service uses as its root
+    /// file system. Default: the target's own system.
     #[schemars(with = "String")]
     pub image: Option<ImageName>,
-    /// The image that `image` named when the release was made. No file can set it.
+    /// The image that `image` referred to when the release was created. A pipeline file cannot set
+    /// this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub pinned: Option<Arc<Image>>,
     /// Labels that a target must have to run the service. Default: every target of the environment
     /// runs it.
     pub select: BTreeMap<String, String>,
-    /// Number of targets that run the service (1 to 1000). Default: all that `select` allows.
+    /// Number of targets that run the service (1 to 1000). Default: all targets that match
+    /// `select`.
     #[schemars(with = "u32")]
     pub instances: Option<u32>,
-    /// The ports it listens on, by name.
+    /// The ports that the service listens on, by name.
     #[schemars(with = "BTreeMap<String, Port>")]
     pub ports: BTreeMap<PortName, Port>,
     /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a
-    /// service with a fixed port, else "beside". A fixed port with "beside" needs a program that
-    /// shares it (SO_REUSEPORT).
+    /// service with a fixed port, otherwise "beside". To use "beside" with a fixed port, the
+    /// program must share the port (SO_REUSEPORT).
     pub start: Start,
     /// Environment variables. `${…}` is expanded.
     pub env: BTreeMap<String, String>,
-    /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path
-    /// of a file that has it.
+    /// Environment variables that are set from secrets. Give a secret's name to get its value, or
+    /// `{ file = … }` to get the path of a file that contains the value.
     pub secrets: BTreeMap<String, SecretUse>,
-    /// The user that runs the service, if the target grants it. Default: one of the pipeline's own.
+    /// The user that runs the service. The target must grant this user to the pipeline. Default: a
+    /// dedicated user of the pipeline.
     #[schemars(with = "String")]
     pub user: Option<String>,
-    /// Folders that the service can write to, kept across releases: relative to `${data}`, or
-    /// absolute if the target grants them.
+    /// Directories that the service can write to, and that are kept across releases. A relative
+    /// path is below `${data}`. An absolute path needs a grant on the target.
     pub data: Vec<String>,
     /// Limits on memory, CPU, files and processes.
     pub limits: Limits,
-    /// Health checks. Without a probe the service is healthy while it runs.
+    /// The service's health check. Without a probe, the service is healthy while it runs.
     pub health: Health,
     /// Settings for stopping an instance.
     pub stop: Stop,
@@ -103,8 +107,8 @@ impl Default for Service {
 }
 
 impl Service {
-    /// Port on which the service takes traffic: the one named `http`, else that of its health
-    /// probe, else its only one.
+    /// The port on which the service takes traffic. This is the port named `http`, or else the
+    /// health probe's port, or else the service's only port.
     pub fn traffic_port(&self) -> Option<&PortName> {
         let http = self.ports.keys().find(|port| port.as_str() == "http");
         http.or(self.health.port.as_ref())
@@ -117,8 +121,8 @@ impl Service {
             || self.ports.keys().any(|port| port.as_str() == "http")
     }
 
-    /// Whether a gateway can split its traffic: it speaks HTTP, and two of its instances can run on
-    /// one target, each on ports of its own.
+    /// Whether a gateway can split the service's traffic. The service must speak HTTP, and two of
+    /// its instances must be able to run on one target, each with its own ports.
     pub fn can_be_split(&self) -> bool {
         self.speaks_http()
             && self.start == Start::Beside
@@ -185,7 +189,7 @@ pub enum Port {
     /// One of two ports that each target leases to the service, so that a new instance can start
     /// beside the old one.
     Auto,
-    /// The port of this number, 1 to 65535.
+    /// A fixed port number, from 1 to 65535.
     Fixed(u16),
 }
 
@@ -237,13 +241,13 @@ pub enum Start {
     InPlace,
 }
 
-/// Secret of a service, given by an environment variable.
+/// How a service receives a secret through an environment variable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SecretAsWritten", into = "SecretAsWritten")]
 pub enum SecretUse {
-    /// The variable has the value of the secret with this name.
+    /// The variable holds the value of the secret with this name.
     Value(String),
-    /// The variable has the path of a file with the secret of this name.
+    /// The variable holds the path of a file that contains the secret with this name.
     File(String),
 }
 
@@ -291,22 +295,23 @@ impl SecretUse {
     }
 }
 
-/// Limits of a service. Without one, it can use what the target has.
+/// Resource limits of a service. If a limit is not set, the service can use as much of that
+/// resource as the target has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Limits {
-    /// Memory, such as "2GiB" (4MiB to 16TiB).
+    /// Maximum memory, such as "2GiB" (4MiB to 16TiB).
     #[serde(with = "exact_size_if_any")]
     #[schemars(with = "schema::SizeText")]
     pub memory: Option<ByteSize>,
-    /// CPUs, such as 2.0 (0.01 to 1024).
+    /// Maximum number of CPUs, such as 2.0 (0.01 to 1024).
     #[schemars(with = "schema::Number")]
     pub cpu: Option<Thousandths>,
-    /// Open files (16 to 1048576).
+    /// Maximum number of open files (16 to 1048576).
     #[schemars(with = "u64")]
     pub nofile: Option<u64>,
-    /// Processes and threads (1 to 1048576).
+    /// Maximum number of processes and threads (1 to 1048576).
     #[schemars(with = "u64")]
     pub pids: Option<u64>,
 }
@@ -327,19 +332,19 @@ impl Limits {
     }
 }
 
-/// Settings for stopping an instance: it gets no new traffic for `drain`, then the signal, and
-/// SIGKILL after `timeout`.
+/// Settings for stopping an instance. The instance first runs for `drain` without getting new
+/// traffic. It then receives `signal`, and SIGKILL if it is still running after `timeout`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Stop {
-    /// Signal that asks it to end.
+    /// The signal that asks the instance to exit.
     pub signal: Signal,
-    /// Time between that signal and SIGKILL, such as "30s" (100ms to 1h).
+    /// Time between `signal` and SIGKILL, such as "30s" (100ms to 1h).
     #[schemars(with = "schema::DurationText")]
     pub timeout: Millis,
-    /// Time for which it keeps running after gateways stopped routing to it (0s to 1h). Default:
-    /// 10s, or 0s for a service without ports.
+    /// How long the instance keeps running after gateways have stopped routing to it (0s to 1h).
+    /// Default: 10s, or 0s for a service without ports.
     #[schemars(with = "schema::DurationText")]
     pub drain: Millis,
 }
@@ -366,7 +371,7 @@ impl Stop {
     }
 }
 
-/// Signal that asks a process to end.
+/// A signal that asks a process to exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 #[allow(missing_docs)] // The names are those of signal(7).
@@ -428,7 +433,7 @@ fn read_user(value: Value<'_>) -> Option<String> {
 
 fn read_folders(value: Value<'_>) -> Option<Vec<String>> {
     let mut folders = Vec::new();
-    for item in value.items(r#"a list of folders such as ["state"]"#, DATA_MAX)? {
+    for item in value.items(r#"a list of directories such as ["state"]"#, DATA_MAX)? {
         let folder = item.text(r#""state""#)?;
         if folder == "/"
             || folder.len() > FOLDER_BYTES_MAX
@@ -436,7 +441,7 @@ fn read_folders(value: Value<'_>) -> Option<Vec<String>> {
         {
             item.report(
                 "bad_value",
-                format!("`{folder}` cannot be a data folder"),
+                format!("`{folder}` cannot be a data directory"),
                 Some("write a short path such as \"state\", without `..`".to_owned()),
             );
             return None;

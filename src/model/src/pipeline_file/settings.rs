@@ -1,5 +1,5 @@
-//! Changes the run-time settings of a pipeline file: the parts on which its artifact does not
-//! depend.
+//! Changes the run-time settings of a pipeline file, which are the parts that do not affect its
+//! artifact.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +15,18 @@ use crate::{
 };
 
 impl PipelineFile {
-    /// Whether both files make the same artifact of a commit.
+    /// Whether both files produce the same artifact from a given commit.
     pub(crate) fn builds_like(&self, other: &Self) -> bool {
         (&self.build, &self.cache, &self.test, &self.package)
             == (&other.build, &other.cache, &other.test, &other.package)
     }
 
-    /// Returns the file with these variables in `[environment.NAME]`. Services get the values as
-    /// they are. None as a value removes a variable from there.
+    /// Returns the file with these variables set in `[environment.NAME]`. Services get the values
+    /// literally, without expansion. A value of None removes the variable from that section.
     ///
     /// # Errors
-    /// The first problem for which such a file would be refused, or that a variable to remove is
-    /// not there.
+    /// The first problem that makes the resulting file invalid, or that a variable to remove is not
+    /// set.
     pub fn with_variables(
         mut self,
         environment: &EnvironmentName,

@@ -1,5 +1,5 @@
-//! `[task.NAME]` and `[environment.NAME]`: commands that run once, and differences of an
-//! environment. Knows nothing of when tasks run.
+//! The sections `[task.NAME]` and `[environment.NAME]`: commands that run once, and settings that
+//! differ between environments.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +20,16 @@ use crate::{ids::ServiceName, units::Millis};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Task {
-    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded, except
-    /// for ports.
+    /// The program and its arguments. The program's path is relative to the release's directory.
+    /// `${…}` is expanded, except for ports.
     pub command: Vec<String>,
-    /// The service whose image, variables, secrets, data folders and limits it gets. Default: the
-    /// first that speaks HTTP, else the first.
+    /// The service whose image, variables, secrets, data directories and limits the task inherits.
+    /// Default: the first service that speaks HTTP, otherwise the first service.
     #[serde(default)]
     #[schemars(with = "String")]
     pub service: Option<ServiceName>,
-    /// Runs it at these times, once in each environment: the fields of a crontab's line, such as "0
-    /// 3 * * *".
+    /// A schedule for the task, written as the time fields of a crontab line, such as "0 3 * * *".
+    /// At each due time, the task runs once in each environment.
     #[serde(default)]
     #[schemars(with = "String")]
     pub cron: Option<String>,
@@ -37,18 +37,18 @@ pub struct Task {
     #[serde(default)]
     #[schemars(with = "String")]
     pub time_zone: Option<String>,
-    /// Whether it may run again if its result is not known.
+    /// Whether the task may be run again when the result of a run is unknown.
     #[serde(default)]
     pub idempotent: bool,
-    /// Time after which it fails, such as "10m" (1s to 1d).
+    /// Time after which a task that is still running fails, such as "10m" (1s to 1d).
     #[serde(default = "default_timeout")]
     #[schemars(with = "schema::DurationText")]
     pub timeout: Millis,
     /// Environment variables. `${…}` is expanded, except for ports.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path
-    /// of a file that has it.
+    /// Environment variables that are set from secrets. Give a secret's name to get its value, or
+    /// `{ file = … }` to get the path of a file that contains the value.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretUse>,
 }
@@ -73,7 +73,7 @@ impl Task {
         }
     }
 
-    /// The same for a command whose words are not expanded.
+    /// A task with the defaults, whose `command` is taken literally instead of being expanded.
     pub fn literal(command: &[String]) -> Self {
         Self::of(command.iter().map(|word| escape(word)).collect())
     }
@@ -117,13 +117,13 @@ fn read_cron(value: Value<'_>) -> Option<String> {
     Some(cron)
 }
 
-/// `[environment.NAME]`: differences of an environment.
+/// `[environment.NAME]`: settings that apply to only one environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct EnvironmentSettings {
-    /// Environment variables of every service there, which override the service's own. `${…}` is
-    /// expanded.
+    /// Environment variables for every service in this environment. They override the service's own
+    /// variables. `${…}` is expanded.
     pub env: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! The commands that protect an environment, and that let a rollout in.
+//! The commands that protect an environment, and those that admit a rollout to it.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,17 +8,18 @@ use crate::ids::{EnvironmentName, PipelineName, RolloutId};
 /// Actions on the protection of environments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ProtectionAction {
-    /// Replaces the demands of an environment: `environment.edited` for each. Proposed by
-    /// administrators. Rollouts that have not begun must meet the new ones.
+    /// Replaces the requirements of an environment. Emits `environment.edited` for each changed
+    /// requirement. Proposed by administrators. Rollouts that have not started must meet the new
+    /// requirements.
     Protect { environment: EnvironmentName, protection: Protection },
     /// Adds a freeze window, or replaces the one with its name: `environment.window-added`.
     /// Proposed by administrators.
     AddWindow { environment: EnvironmentName, window: FreezeWindow },
     /// Removes a freeze window: `environment.window-removed`. Proposed by administrators.
     RemoveWindow { environment: EnvironmentName, name: String },
-    /// Announces the beginning of a window's `period`, or at its end moves the window to `next`, or
-    /// removes it: `environment.window-opened`, `environment.window-closed`. Proposed by the
-    /// leader. Changes nothing where neither is due.
+    /// Opens a freeze window when its `period` begins: `environment.window-opened`. When the period
+    /// ends, moves the window to `next`, or removes it if there is no next period:
+    /// `environment.window-closed`. Proposed by the leader. Does nothing if neither is due.
     AdvanceWindow {
         environment: EnvironmentName,
         name: String,
@@ -28,7 +29,7 @@ pub enum ProtectionAction {
     /// Stops automatic deploys of a pipeline in an environment: `environment.deploys-suspended`.
     /// Proposed by people.
     Hold { environment: EnvironmentName, pipeline: PipelineName, why: Option<String> },
-    /// Allows them again: `environment.deploys-resumed`. Proposed by people.
+    /// Allows automatic deploys again: `environment.deploys-resumed`. Proposed by people.
     LiftHold { environment: EnvironmentName, pipeline: PipelineName },
     /// Adds an approval to a rollout that waits for one: `rollout.approved`. Proposed by people.
     Approve { rollout: RolloutId, why: Option<String> },

@@ -1,4 +1,4 @@
-//! Applies the commands that protect an environment, and that let a rollout in.
+//! Applies the commands that protect an environment, and those that admit a rollout to it.
 
 use super::{
     action::ProtectionAction,
@@ -115,8 +115,8 @@ pub(crate) fn apply<T: Tables>(
     }
 }
 
-/// Refuses a developer's change of where a pipeline's commits come from, if a protected environment
-/// relies on its branches.
+/// Rejects a developer's change of a pipeline's source if the pipeline is deployed to a protected
+/// environment, because the protection relies on the source's branches.
 pub(crate) fn check_source_change<T: Tables>(
     context: &Context<'_, T>,
     pipeline: &PipelineName,
@@ -207,7 +207,7 @@ fn protect<T: Tables>(
     Ok(subject)
 }
 
-/// The demands as events show them.
+/// The requirements, formatted for events.
 fn settings(
     Protection { branches, promotion, approvals, approvers, operators }: &Protection,
 ) -> [(&'static str, String); 5] {

@@ -1,7 +1,8 @@
-//! Protected environments: which releases may enter, who must agree, and when nothing is deployed.
+//! Protected environments: which releases may enter, who must approve, and when nothing is
+//! deployed.
 //!
-//! - `state`: an environment's demands, its freeze windows, and what a rollout has met of them
-//! - `rules`: the checks. `apply` makes them, because a push deploys without passing through HTTP
+//! - `state`: an environment's requirements and freeze windows, and which of them a rollout has met
+//! - `rules`: the checks. They run in `apply`, because a push deploys without passing through HTTP
 //! - `action`, `rejection`, `apply`: the commands
 
 mod action;

@@ -1,5 +1,5 @@
-//! Reasons for which a protected environment refuses a release or a person. Each says what is
-//! needed.
+//! The reasons for which a protected environment rejects a release or a person. Each rejection says
+//! what is needed instead.
 
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +55,7 @@ impl ProtectionRejection {
         }
     }
 
-    /// Whether another person could do the same.
+    /// Whether the rejection depends on who asked, so that another person could succeed.
     pub fn is_about_person(&self) -> bool {
         matches!(
             self,
@@ -66,7 +66,7 @@ impl ProtectionRejection {
         )
     }
 
-    /// The way out of it.
+    /// Advice on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
             Self::Branch { branches, .. } => {

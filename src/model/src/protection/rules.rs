@@ -20,7 +20,8 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Refuses a person who may not `what` in a protected environment.
+/// Rejects a person who is not an operator of a protected environment. `what` names the attempted
+/// action in the rejection.
 ///
 /// # Errors
 /// Unless `by` is an administrator or an operator, or the environment is not protected.
@@ -40,11 +41,11 @@ pub fn check_operator(
     .into())
 }
 
-/// Refuses a release that no waiting and no approval would let into `environment`. Returns what a
-/// new rollout has met already.
+/// Rejects a release that could never enter `environment`, even after waiting or with approvals.
+/// Returns the requirements that a new rollout already meets.
 ///
 /// # Errors
-/// The demand that the release does not meet.
+/// The requirement that the release does not meet.
 pub fn check_entry<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -52,7 +53,7 @@ pub fn check_entry<T: ReadTables>(
     (purpose, is_forced): (Purpose, bool),
 ) -> Result<Clearance, RuleError> {
     let (name, protection, id) = (&environment.name, &environment.policy.protection, &release.id);
-    // `planning::check_release` keeps a rollback to releases that ran here.
+    // `planning::check_release` already limits a rollback to releases that ran here.
     if purpose == Purpose::Rollback {
         return Ok(Clearance::default());
     }
@@ -96,7 +97,8 @@ pub fn check_entry<T: ReadTables>(
             .into());
         }
     }
-    // An administrator changes the settings of one environment, which no other one could try.
+    // An administrator's change of settings needs no promotion, because the settings are specific
+    // to this environment and no other environment could test them.
     let is_exempt = ran_here
         || clearance.is_unchanged
         || same_build.is_some() && release.by.role == Role::Admin;
@@ -104,11 +106,11 @@ pub fn check_entry<T: ReadTables>(
     Ok(clearance)
 }
 
-/// The checks of [`check_entry`], and those that only a new rollout needs. `by` asks for it, if
-/// that is known.
+/// Makes the checks of [`check_entry`], and those that only a new rollout needs. `by` is the
+/// requester, if known.
 ///
 /// # Errors
-/// The demand that the release does not meet.
+/// The requirement that the release does not meet.
 pub fn check_request<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -122,8 +124,8 @@ pub fn check_request<T: ReadTables>(
     if request.0 == Purpose::Rollback || !protection.is_set() {
         return Ok(clearance);
     }
-    // Any developer can create a pipeline, and then decides what its branches hold. So somebody
-    // else must let it in.
+    // Any developer can create a pipeline, and then controls the contents of its branches. An
+    // operator or an approver must therefore admit its first deploy.
     let here: Option<Deployment> =
         tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
     if let Some(by) =
@@ -139,12 +141,12 @@ pub fn check_request<T: ReadTables>(
     Ok(clearance)
 }
 
-/// The time for which `release` must still be healthy where `environment` promotes from. None while
-/// it is not healthy there.
+/// How much longer `release` must stay healthy in the environment from which `environment`
+/// promotes. None while the release is not healthy there.
 ///
 /// # Errors
-/// When it is not the stable release there. Nothing says whether one that was replaced had been
-/// healthy.
+/// When the release is not the stable release there. State does not record whether a replaced
+/// release had been healthy.
 pub fn promotion_left<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -166,7 +168,7 @@ pub fn promotion_left<T: ReadTables>(
         .ok_or_else(refusal)?;
     let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
     let since = deploys.take_while(|past| past.release == *id).last().ok_or_else(refusal)?.at;
-    // The time starts again when instances had to be replaced because they hung.
+    // The healthy time restarts when healing had to replace instances that hung.
     let since = there
         .restart
         .as_ref()
@@ -178,8 +180,8 @@ pub fn promotion_left<T: ReadTables>(
     Ok(is_healthy.then(|| Millis(healthy_for.0.saturating_sub(now.since(since).0))))
 }
 
-/// The number of people who must approve a deploy. Where the pusher is not known, two do, so that
-/// at least one of them is not the pusher.
+/// The number of people who must approve a deploy. If the pusher is unknown, one more approval is
+/// needed, because one of the approvers could be the pusher.
 pub fn approvals_needed(protection: &Protection, clearance: &Clearance) -> u32 {
     match protection.approvals.max(clearance.wants_approval.into()) {
         _ if clearance.is_unchanged => 0,
@@ -188,8 +190,8 @@ pub fn approvals_needed(protection: &Protection, clearance: &Clearance) -> u32 {
     }
 }
 
-/// The number of approvals that `rollout` lacks. One by somebody who is no longer an approver does
-/// not count.
+/// The number of approvals that `rollout` lacks. An approval does not count if its author is no
+/// longer an approver.
 pub fn approvals_missing(protection: &Protection, rollout: &RolloutHead) -> u32 {
     let counted =
         rollout.clearance.approvals.iter().filter(|given| is_approver(protection, &given.by.name));
@@ -236,7 +238,7 @@ pub fn check_approver(
     Ok(())
 }
 
-/// The demand of `environment` for which `rollout` still waits.
+/// The requirement of `environment` that `rollout` still waits for.
 pub fn unmet_demand(environment: &Environment, rollout: &RolloutHead) -> Option<BlockReason> {
     let protection = &environment.policy.protection;
     let promotion = protection
@@ -260,7 +262,7 @@ pub fn unmet_demand(environment: &Environment, rollout: &RolloutHead) -> Option<
     }
 }
 
-/// The freeze of `environment` at `now`: one that a person began, or a window.
+/// The freeze of `environment` at `now`, which is either a manual freeze or a freeze window.
 pub fn freeze(environment: &Environment, now: Timestamp) -> Option<BlockReason> {
     let open = environment.policy.freeze_windows.iter().filter(|window| window.freezes(now));
     let window = open.max_by_key(|window| window.period.until).map(|window| BlockReason::Window {
@@ -270,7 +272,8 @@ pub fn freeze(environment: &Environment, now: Timestamp) -> Option<BlockReason> 
     environment.frozen.clone().map(BlockReason::Frozen).or(window)
 }
 
-/// The time of state, where the windows of `environment` need it.
+/// The current time according to state. Returns zero without reading state if `environment` has
+/// neither freeze windows nor a promotion requirement.
 ///
 /// # Errors
 /// When state cannot be read.

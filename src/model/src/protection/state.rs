@@ -1,5 +1,4 @@
-//! The demands of a protected environment, and what a rollout has met of them. Knows nothing of how
-//! they are checked.
+//! The requirements of a protected environment, and the record of which ones a rollout has met.
 
 use std::collections::BTreeSet;
 
@@ -11,24 +10,25 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// What an environment demands of the releases that enter it. Only an administrator sets it.
+/// The requirements that a release must meet to enter an environment. Only an administrator can set
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Protection {
-    /// Branches, by short or full name, of which a release must be built; a final `*` matches any
-    /// rest. Empty: any.
+    /// The branches from which a release must be built, by short or full name. A name that ends in
+    /// `*` matches by prefix. An empty set allows any branch.
     pub branches: BTreeSet<String>,
     pub promotion: Option<Promotion>,
     /// Number of people who must approve each rollout.
     pub approvals: u32,
-    /// The people who may approve. Empty: every developer.
+    /// The people who may approve. An empty set allows every developer.
     pub approvers: BTreeSet<String>,
     /// The developers who may run commands, set flags and undeploy, as administrators may.
     pub operators: BTreeSet<String>,
 }
 
 impl Protection {
-    /// Whether it restricts anything.
+    /// Whether the protection restricts anything.
     pub fn is_set(&self) -> bool {
         *self != Self::default()
     }
@@ -40,50 +40,50 @@ impl Protection {
     }
 }
 
-/// The demand that a release was healthy in another environment first.
+/// The requirement that a release was healthy in another environment first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promotion {
     pub from: EnvironmentName,
     pub healthy_for: Millis,
 }
 
-/// A span of time. Its end is not part of it.
+/// A span of time that excludes its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
     pub from: Timestamp,
     pub until: Timestamp,
 }
 
-/// A time in which no deploy begins, once or again and again.
+/// A single or recurring period in which no deploy starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreezeWindow {
     pub name: String,
     /// A local date and time, or a cron expression.
     pub from: String,
-    /// Of the same kind as `from`.
+    /// The end of the window, in the same format as `from`.
     pub until: String,
     pub time_zone: String,
-    /// The present or next occurrence. The rules know no time zones, so the leader replaces it at
-    /// its end.
+    /// The current or next occurrence. The rules cannot compute with time zones, so the leader
+    /// supplies the next occurrence when this one ends.
     pub period: Period,
-    /// Whether the beginning of `period` was announced.
+    /// Whether the leader has announced the beginning of `period`.
     pub is_open: bool,
 }
 
 impl FreezeWindow {
-    /// Whether it freezes at `now`. It does so beyond its end, until the leader has moved it on: a
-    /// late leader never lets a deploy in.
+    /// Whether the window freezes the environment at `now`. The freeze outlasts the period until
+    /// the leader advances the window, so a late leader never lets a deploy in by mistake.
     pub fn freezes(&self, now: Timestamp) -> bool {
         self.is_open || now >= self.period.from
     }
 }
 
-/// The people who put a release's code or settings there, and so cannot approve it.
+/// The people who contributed a release's code or settings, and therefore cannot approve it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Authors {
     pub names: BTreeSet<String>,
-    /// Whether `names` has whoever pushed the commit. A forge does not say that, and neither does a
-    /// build that somebody asked for.
+    /// Whether `names` includes the person who pushed the commit. The pusher is unknown if the
+    /// commit came from a forge, or if a person requested the build.
     pub has_pusher: bool,
 }
 
@@ -95,7 +95,7 @@ impl Authors {
     }
 }
 
-/// What a person said on the record: an approval, an override or a hold.
+/// A person's recorded decision: an approval, an override or a hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
     pub by: Principal,
@@ -103,12 +103,12 @@ pub struct Statement {
     pub at: Timestamp,
 }
 
-/// What a rollout has met of its environment's demands. It belongs to one rollout of one release,
-/// so any change begins from nothing.
+/// The requirements of its environment that a rollout has met. A clearance belongs to one rollout
+/// of one release, so every change must meet the requirements again.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Clearance {
-    /// The authors of the release, and whoever asked for the rollout.
+    /// The authors of the release, and the person who requested the rollout.
     pub authors: Authors,
     /// Whether the pipeline file asks for an approval.
     pub wants_approval: bool,
@@ -116,7 +116,7 @@ pub struct Clearance {
     /// of a secret.
     pub is_unchanged: bool,
     pub approvals: Vec<Statement>,
-    /// The demand for promotion that the release was found to meet.
+    /// The promotion requirement that the release was found to meet.
     pub promotion: Option<Promotion>,
     /// Whether a person accepts that the release is quarantined in another environment.
     pub is_forced: bool,

@@ -1,4 +1,4 @@
-//! What gets into a protected environment, and what does not.
+//! Tests which releases and people a protected environment admits.
 
 use super::{FreezeWindow, Period, Promotion, Protection, ProtectionAction};
 use crate::{

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a build or rollout cannot do in its state. The serialized name is its stable code; the text
-/// completes "it cannot".
+/// A step that a build or rollout cannot take in its current state. The serialized name is the
+/// stable code, and the message completes the phrase "it cannot".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefusedStep {
@@ -16,7 +16,7 @@ pub enum RefusedStep {
     Reject,
     #[error("be paused")]
     Pause,
-    /// Targets that were touched go back first.
+    /// A rollback cannot be paused: the touched targets must be reverted first.
     #[error("be paused: what was touched goes back first")]
     PauseRollback,
     #[error("be resumed")]
@@ -29,7 +29,7 @@ pub enum RefusedStep {
     Promote,
     #[error("change targets now")]
     AssignTargets,
-    /// Some targets are of another wave, have left the environment or were changed before.
+    /// Some targets belong to another wave, have left the environment, or were already changed.
     #[error("change targets of another wave, or that left, or twice")]
     ChangeOtherTargets,
     #[error("change a cordoned target")]
@@ -38,7 +38,7 @@ pub enum RefusedStep {
     ChangeBeforeRollback,
     #[error("be watched")]
     Watch,
-    /// The time is of an earlier gate or batch, or less than was recorded.
+    /// The elapsed time belongs to an earlier gate or batch, or is less than the recorded time.
     #[error("be watched at another gate or batch, or backwards")]
     WatchAnother,
     #[error("be judged")]
@@ -57,7 +57,7 @@ pub enum RefusedStep {
     PassUnchecked,
     #[error("revert targets")]
     Revert,
-    /// The rollout goes forward, or it did not touch some of the targets.
+    /// The rollout is moving forward, or did not touch some of the targets.
     #[error("revert targets that it did not touch, or while it goes forward")]
     RevertOthers,
     #[error("finish rolling back")]
@@ -67,7 +67,7 @@ pub enum RefusedStep {
     /// The build is not queued, or has a live attempt.
     #[error("be assigned")]
     Assign,
-    /// The build has had as many attempts as it may.
+    /// The build has used all of its attempts.
     #[error("have another attempt")]
     AttemptAgain,
     #[error("report a phase before it was acknowledged")]

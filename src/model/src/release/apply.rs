@@ -1,5 +1,5 @@
-//! Applies commands on artifacts. Refuses to delete one that an environment runs or can roll back
-//! to, or that a retention keeps.
+//! Applies commands on artifacts. Refuses to delete an artifact that an environment runs or can
+//! roll back to, or that a retention policy keeps.
 
 use crate::apply::context::Context;
 use crate::check::{Check, is_enforced};
@@ -18,9 +18,10 @@ use crate::{
 /// Why artifacts are to be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DeletionCause {
-    /// They have expired, or make room at a water mark.
+    /// The artifacts have expired, or are evicted because the content store reached a water mark.
     Retention,
-    /// A restored backup left their bytes out, so no retention can keep them.
+    /// A restored backup did not include the artifacts' bytes, so no retention policy can keep
+    /// them.
     Restore,
 }
 
@@ -80,7 +81,8 @@ fn delete<T: Tables>(
         artifact.deleted_at = Some(context.at);
         match uses {
             Some(_) => context.tables.put(&artifact)?,
-            // All of its releases have left state.
+            // None of the artifact's releases is in state any more, so its record is not needed
+            // either.
             None => delete_artifact(context.tables, &artifact)?,
         }
     }

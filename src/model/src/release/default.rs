@@ -1,5 +1,5 @@
-//! The default release of a pipeline: the one that is deployed when none is named. Never one of an
-//! unmerged branch.
+//! The default release of a pipeline, which is deployed when no release is named. It never comes
+//! from an unmerged branch.
 
 use crate::{
     pipeline::{Pipeline, push::default_ref},
@@ -7,8 +7,9 @@ use crate::{
     tables::{ReadTables, Tables, TablesError},
 };
 
-/// Without a trigger, state does not know the default branch of a repository elsewhere. Where it
-/// has another name, people name the release.
+/// Branch names that are assumed to be the default branch of a remote repository. Without a
+/// trigger, state does not know the real name. If the default branch has another name, users must
+/// name the release to deploy.
 const REMOTE_DEFAULT_BRANCHES: [&str; 2] = ["main", "master"];
 
 /// Whether `branch`, a short name, is the default branch of the pipeline's repository.
@@ -23,7 +24,8 @@ pub(crate) fn is_default_branch<T: ReadTables>(
     })
 }
 
-/// Reads the default release. None if the default branch has none, or if it has left state.
+/// Reads the default release. None if the default branch has no release, or if the release has been
+/// archived.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -35,8 +37,8 @@ pub fn default_release<T: ReadTables>(
     tables.get(&release_key(&pipeline.release(number)))
 }
 
-/// Makes `release` the default, unless the default comes from a later build. Builds end in any
-/// order.
+/// Makes `release` the default, unless the current default comes from a later build. That can
+/// happen because builds finish in any order.
 pub(crate) fn offer<T: Tables>(
     tables: &mut T,
     mut pipeline: Pipeline,

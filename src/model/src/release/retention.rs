@@ -20,7 +20,8 @@ use crate::{
 
 pub use crate::rollout::FORMER_RELEASES_KEPT;
 
-/// Age below which no artifact is evicted: its bytes are still leased, so no space would be freed.
+/// Minimum age for evicting an artifact. A younger artifact's bytes are still leased, so evicting
+/// it would free no space.
 const EVICTED_AGE_MIN: Millis = LEASE;
 
 /// Returns at most `limit` artifacts that nothing needs and that have expired at `now`. Reads no
@@ -41,7 +42,7 @@ pub fn expired_artifacts<T: ReadTables>(
         .collect())
 }
 
-/// Age up to which `pipeline` keeps artifacts now. Zero for a removed pipeline.
+/// The age up to which `pipeline` currently keeps artifacts. Zero for a removed pipeline.
 pub(crate) fn age_of<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -50,25 +51,27 @@ pub(crate) fn age_of<T: ReadTables>(
     Ok(pipeline.map_or(Millis(0), |pipeline| pipeline.retention.age))
 }
 
-/// Time until which the present retention of its pipeline keeps an artifact.
+/// The time until which an artifact is kept under its pipeline's current retention.
 pub(super) fn kept_until<T: ReadTables>(
     tables: &T,
     artifact: &Artifact,
 ) -> Result<Timestamp, TablesError> {
-    // A new pipeline with the name of a removed one does not list the artifacts of that.
+    // A new pipeline that reuses the name of a removed one does not list the removed pipeline's
+    // artifacts.
     let is_listed =
         tables.get::<ArtifactByPipeline>(&ArtifactByPipeline::of(artifact).key())?.is_some();
     let age = if is_listed { age_of(tables, &artifact.pipeline)? } else { Millis(0) };
     Ok(artifact.created_at.plus(age))
 }
 
-/// Whether an artifact that nothing needs may be deleted before its time.
+/// Whether an artifact that nothing needs may be deleted before it expires.
 pub(crate) fn is_evictable(artifact: &Artifact, level: Level, now: Timestamp) -> bool {
     level > Level::Normal && now.since(artifact.created_at) >= EVICTED_AGE_MIN
 }
 
-/// Returns at most `limit` artifacts that nothing needs and that make room at a water mark, those
-/// that expire next. Passes over those of the last hour, however many they are.
+/// Returns at most `limit` unneeded artifacts to evict when the content store has reached a water
+/// mark. Artifacts that expire soonest come first. Artifacts from the last hour are skipped, no
+/// matter how many there are.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -95,7 +98,7 @@ pub fn evictable_artifacts<T: ReadTables>(
     Ok(digests)
 }
 
-/// Returns those of `artifacts` that are deleted in state.
+/// Filters `artifacts` to those that are deleted according to state.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -113,8 +116,8 @@ pub fn deleted_among<T: ReadTables>(
     Ok(deleted)
 }
 
-/// Returns those of the deleted `artifacts` whose bytes may go. A layer stays for as long as an
-/// image has it.
+/// Filters the deleted `artifacts` to those whose bytes may be removed. A layer is kept as long as
+/// an image contains it.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -130,11 +133,14 @@ pub fn without_layers<T: ReadTables>(
 
 /// Returns the members of `stored` that no record refers to, such as artifacts of canceled builds
 /// and bundles of rejected pushes. Reads most of state once, and takes 33 bytes of memory for each
-/// of `stored`.
+/// member of `stored`.
 ///
-/// `tables` must not be older than `stored`. The caller keeps content that was put or leased
-/// lately, since a command that refers to it may be on its way, the objects of caches, and archive
-/// segments that other segments list.
+/// `tables` must not be older than `stored`. The caller must still keep three kinds of content:
+///
+/// - content that was recently stored or leased, because a command that refers to it may be in
+///   flight
+/// - the objects of caches
+/// - archive segments that other segments list
 pub fn unnamed_content<T: ReadReports>(
     tables: &T,
     mut stored: Vec<Digest>,

@@ -15,11 +15,12 @@ use crate::{
     units::{ByteSize, Timestamp},
 };
 
-/// The reason in the event `release.deploy-skipped` where the branch was at a later commit when a
-/// build that a person requested ended.
+/// The reason given in a `release.deploy-skipped` event when the branch pointed to another commit
+/// by the time the build ended.
 pub const REF_MOVED: &str = "ref-moved";
 
-/// An archive in the content store. Its manifest, another object there, lists the pieces.
+/// An archive in the content store. The artifact's manifest is a separate object there, and lists
+/// the archive's pieces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Artifact {
     /// SHA-256 of the compressed archive.
@@ -32,12 +33,14 @@ pub struct Artifact {
     pub manifest: Digest,
     pub pipeline: PipelineName,
     pub commit: CommitId,
-    /// Time at which it was first stored.
+    /// Time at which the artifact was first stored.
     pub created_at: Timestamp,
-    /// Time until which it is kept: the longest retention of the pipelines that built it. Moves
-    /// when it is reached, if the retention of `pipeline` has become longer.
+    /// Time until which the artifact is kept, following the longest retention among the pipelines
+    /// that built it. When this time is reached, it is extended if the retention of `pipeline` has
+    /// grown in the meantime.
     pub expires_at: Timestamp,
-    /// Time at which its bytes were deleted. The record stays as long as its releases do.
+    /// Time at which the artifact's bytes were deleted. The record is kept as long as the
+    /// artifact's releases are.
     pub deleted_at: Option<Timestamp>,
 }
 
@@ -75,7 +78,7 @@ impl Record for ArtifactByPipeline {
     }
 }
 
-/// Writes an artifact and its index. `before` is the artifact as state has it.
+/// Writes an artifact and its index entry. `before` is the artifact's current record in state.
 pub(crate) fn put_artifact<T: Tables>(
     tables: &mut T,
     before: Option<&Artifact>,
@@ -101,8 +104,8 @@ pub(crate) fn delete_artifact<T: Tables>(
     tables.delete::<Artifact>(&artifact.key())
 }
 
-/// An artifact with the settings by which it runs and is rolled out, under one number. Never
-/// changes.
+/// An artifact together with the settings for running it and rolling it out, identified by one
+/// number. A release never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub id: ReleaseId,
@@ -110,24 +113,25 @@ pub struct Release {
     pub artifact: Digest,
     /// Manifest of the artifact.
     pub manifest: Digest,
-    /// Signed provenance of the artifact, in the content store. None where it was built elsewhere.
+    /// Signed provenance of the artifact, in the content store. None if the artifact was built
+    /// elsewhere.
     pub provenance: Option<Digest>,
-    /// The build that made it.
+    /// The build that created the release.
     pub build: BuildId,
     pub commit: CommitId,
-    /// The ref that led to it.
+    /// The ref for which the release was built.
     pub git_ref: String,
     /// The pipeline file of the commit.
     pub file: PipelineFile,
     /// The person or program that requested the build.
     pub by: Principal,
-    /// The people who cannot approve it.
+    /// The release's authors, who may not approve it.
     pub authors: Authors,
     pub created_at: Timestamp,
 }
 
 impl Release {
-    /// Its own artifact, and the layers of its images.
+    /// The release's own artifact, and the layers of its images.
     pub fn artifacts(&self) -> BTreeSet<Digest> {
         self.file.layers().map(|layer| layer.digest).chain([self.artifact]).collect()
     }

@@ -11,9 +11,11 @@ use crate::{
     tables::{Record, Tables, key},
 };
 
-/// Records the artifact and returns its manifest. An artifact that is stored already keeps its
-/// first manifest, which targets may be using, unless that is lost, and the longest retention of
-/// all pipelines that built it.
+/// Records the artifact and returns its manifest.
+///
+/// An artifact that is already stored keeps its first manifest, because targets may be using it,
+/// unless that manifest is lost. The artifact gets the longest retention among all pipelines that
+/// built it.
 pub(crate) fn store_artifact<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,

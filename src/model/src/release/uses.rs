@@ -1,5 +1,6 @@
-//! Counts the uses of releases and artifacts, from which follows when an artifact expires. Updated
-//! once for each command from the records that it wrote, so that no rule can forget to count.
+//! Reference counts for releases and artifacts, which determine when an artifact can expire. The
+//! counts are updated once per command, from the records that the command wrote, so that no rule
+//! can forget to update them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,25 +17,25 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The releases that a record uses, and its own end.
+/// The releases that a record uses, and whether the record has ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Uses {
-    /// Releases whose artifacts must stay.
+    /// Releases whose artifacts must be kept.
     pub needed: BTreeSet<ReleaseId>,
-    /// Further releases, of which only the records must stay.
+    /// Further releases whose records must be kept, but not their artifacts.
     pub named: BTreeSet<ReleaseId>,
-    /// The record itself, once it has ended and can be archived, with its pipeline and the time of
-    /// its end.
+    /// Set once the record has ended and can be archived. Holds the record's identity, its pipeline
+    /// and its end time.
     pub ended: Option<(Archivable, PipelineName, Timestamp)>,
 }
 
-/// Number of records that use a release. There is no record for zero.
+/// Number of records that use a release. There is no record when the count is zero.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseUse {
     pub release: ReleaseId,
-    /// Records that need its artifact.
+    /// Number of records that need the release's artifact.
     pub needed: u32,
-    /// Records that refer to it, including those that need its artifact.
+    /// Number of records that refer to the release, including those that need its artifact.
     pub named: u32,
 }
 
@@ -46,13 +47,14 @@ impl Record for ReleaseUse {
     }
 }
 
-/// Number of releases that have an artifact. There is no record for zero.
+/// Number of releases that contain an artifact. There is no record when the count is zero.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArtifactUse {
     pub digest: Digest,
-    /// Releases in state.
+    /// Number of releases in state that contain the artifact.
     pub releases: u32,
-    /// Releases that some record needs. While there is one, the artifact is not deleted.
+    /// Number of those releases that some record needs. The artifact is not deleted while this is
+    /// above zero.
     pub needed: u32,
 }
 
@@ -79,8 +81,8 @@ impl Record for ArtifactExpiry {
     }
 }
 
-/// Time for which the records of `pipeline` stay in state after their end. The default for a
-/// removed pipeline.
+/// How long the records of `pipeline` stay in state after they end. A removed pipeline gets the
+/// default.
 pub(crate) fn history_of<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -141,8 +143,8 @@ fn count_release<T: Tables>(
     }
     let Some(release) = tables.get::<Release>(&release_key(&after.release))? else { return Ok(()) };
     if after.named == 0 {
-        // What named it stayed for that long after its own end: the release need not stay as long
-        // again.
+        // The records that referred to the release have already stayed for the history period. So
+        // count the release's period from its creation, not from now.
         let due_at = at.max(release.created_at.plus(history_of(tables, &release.id.pipeline)?));
         tables.put(&ArchiveEntry { due_at, what: Archivable::Release(release.id.clone()) })?;
     }
@@ -183,7 +185,7 @@ pub(super) fn count_artifact<T: Tables>(
     }
 }
 
-/// Counts a new release for each of its artifacts.
+/// Increments the release count of each artifact of a new release.
 pub(crate) fn add_release<T: Tables>(tables: &mut T, release: &Release) -> Result<(), TablesError> {
     release
         .artifacts()
@@ -191,8 +193,8 @@ pub(crate) fn add_release<T: Tables>(tables: &mut T, release: &Release) -> Resul
         .try_for_each(|digest| count_artifact(tables, digest, |artifact| artifact.releases += 1))
 }
 
-/// Counts a release less, after it left state. With the last one the record of a deleted artifact
-/// is removed.
+/// Decrements an artifact's release count after a release has left state. If that was the last
+/// release and the artifact is deleted, the artifact's record is removed too.
 pub(crate) fn remove_release<T: Tables>(tables: &mut T, digest: Digest) -> Result<(), TablesError> {
     count_artifact(tables, digest, |artifact| {
         artifact.releases = artifact.releases.saturating_sub(1)

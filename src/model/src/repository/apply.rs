@@ -18,13 +18,13 @@ use crate::{
     units::ByteSize,
 };
 
-/// The most refs that one push moves.
+/// Maximum number of refs that one push can update.
 pub const REF_UPDATES_MAX: usize = 1000;
 
-/// The most refs that a repository has.
+/// Maximum number of refs in a repository.
 pub(crate) const REFS_MAX: u32 = 20_000;
 
-/// The longest name of a ref, in bytes. Followed by `.lock`, it must fit the name of a file.
+/// Maximum length of a ref name, in bytes. The name plus `.lock` must fit in a file name.
 pub const REF_NAME_BYTES_MAX: usize = 250;
 
 pub(crate) fn apply<T: Tables>(
@@ -61,14 +61,15 @@ pub(crate) fn apply<T: Tables>(
             }
             kept.revision = context.index;
             context.tables.put(&kept)?;
-            // Deletions come first, since their names may be folders of new refs.
+            // Deletions come first, because a new ref may use a deleted ref's name as a directory.
             for update in updates.iter().filter(|update| update.new.is_none()) {
                 move_ref(context, repository, update)?;
             }
             for update in updates.iter().filter(|update| update.new.is_some()) {
                 move_ref(context, repository, update)?;
             }
-            // After the refs were compared: whoever is only behind hears that.
+            // Protection is checked after the refs were compared, so that a pusher who is merely
+            // out of date gets that error instead.
             updates.iter().try_for_each(|update| protection::check(&kept, update))?;
             Ok(subject)
         }
@@ -98,7 +99,8 @@ fn merge_bundles<T: Tables>(
     }
     let mut merged: Vec<Bundle> = context.tables.scan(&scan, MERGED_MAX)?;
     merged.retain(|bundle| bundle.number <= replaced.last);
-    // The new one has the objects of exactly these: any other would be lost.
+    // The new bundle holds the objects of exactly the merged bundles. Replacing any other bundle
+    // would lose its objects.
     if merged.len() < 2 || BundleRange::of(&merged) != Some(replaced) {
         let BundleRange { first, last, .. } = replaced;
         return Err(invalid(
@@ -205,10 +207,11 @@ fn move_ref<T: Tables>(
 }
 
 /// Returns the number of refs after `updates`. Refuses a push that creates refs beyond
-/// [`REFS_MAX`], since a server reads all refs to update its cache, and a rename moves them in one
-/// command.
+/// [`REFS_MAX`]. The limit exists because a server reads all refs to update its cache, and a rename
+/// moves all refs in one command.
 fn count_refs(repository: &Repository, updates: &[RefUpdate]) -> Result<u32, RuleError> {
-    // Each update is compared with its ref, so these are the refs that are created and deleted.
+    // Each update's `old` is later checked against the stored ref, so these counts are the refs
+    // that are really created and deleted.
     let count =
         |is: fn(&RefUpdate) -> bool| updates.iter().filter(|update| is(update)).count() as u32;
     let new = count(|update| update.old.is_none() && update.new.is_some());
@@ -224,8 +227,8 @@ fn count_refs(repository: &Repository, updates: &[RefUpdate]) -> Result<u32, Rul
     Ok((there + new).saturating_sub(gone))
 }
 
-/// Refuses a ref that has the name of a folder of refs, or whose folder has the name of a ref: git
-/// keeps refs as files.
+/// Refuses a ref whose name is a directory of other refs, or that lies in a directory named like an
+/// existing ref. Git stores refs as files, so the two cannot coexist.
 fn check_no_folder<T: Tables>(
     context: &Context<'_, T>,
     repository: &RepositoryName,
@@ -258,7 +261,7 @@ pub(crate) fn is_harmless_ref(name: &str) -> bool {
     (1..=REF_NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(harmless)
 }
 
-/// Refuses what would protect no branch, such as a ref's full name.
+/// Refuses a pattern that could not match any branch, such as a ref's full name.
 pub(crate) fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     let example =
         pattern.strip_suffix('*').map_or_else(|| pattern.to_owned(), |start| format!("{start}x"));
@@ -271,7 +274,8 @@ pub(crate) fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Refuses names by the rules of `git check-ref-format` that matter for keys and command lines.
+/// Validates a ref name against those rules of `git check-ref-format` that matter for keys and
+/// command lines.
 fn check_ref_name(name: &str) -> Result<(), RuleError> {
     let parts_are_good = name
         .split('/')

@@ -1,31 +1,31 @@
-//! Which bundles of a repository become one: a server that lost its copy takes in all of them, and
-//! each costs it a run of git.
+//! Decides which bundles of a repository to merge into one. A server that lost its copy must import
+//! all bundles, and each bundle costs one run of git.
 
 use serde::{Deserialize, Serialize};
 
 use super::state::Bundle;
 use crate::digest::Digest;
 
-/// Bundles beyond which small ones are merged.
+/// Small bundles are merged once there are more than this many.
 const MERGE_BEYOND: usize = 64;
 
-/// The most bundles that one command replaces.
+/// Maximum number of bundles that one command replaces.
 pub(crate) const MERGED_MAX: usize = 4096;
 
-/// Names some bundles of a repository that follow each other. Names nothing any more once one of
-/// them was merged with others.
+/// Identifies a run of consecutive bundles of a repository. The range stops matching once any of
+/// its bundles has been merged with others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleRange {
-    /// Number of the first one.
+    /// Number of the first bundle.
     pub first: u64,
-    /// Number of the last one.
+    /// Number of the last bundle.
     pub last: u64,
-    /// Hash of their digests, in their order.
+    /// Hash of the bundles' digests, in order.
     pub digests: Digest,
 }
 
 impl BundleRange {
-    /// The range of `bundles`, which are in their order; `None` where there are none.
+    /// The range that covers `bundles`, which must be in order. `None` if the slice is empty.
     pub fn of(bundles: &[Bundle]) -> Option<Self> {
         let digests: Vec<u8> = bundles.iter().flat_map(|bundle| bundle.digest.0).collect();
         Some(Self {
@@ -36,10 +36,12 @@ impl BundleRange {
     }
 }
 
-/// Returns the bundles that one in their place should replace; `None` while that is not worth it.
-/// `bundles` are all of a repository, in order. A bundle is written anew only with later ones that
-/// have at least half its size, so the bytes written stay in proportion to the bytes pushed, and
-/// those that are left alone are few: each is more than twice as large as all after it.
+/// Returns the bundles that should be merged into one, or `None` while merging is not worthwhile.
+/// `bundles` must be all bundles of a repository, in order.
+///
+/// A bundle is rewritten only if the later bundles add up to at least half its size. This keeps the
+/// bytes written proportional to the bytes pushed. Few bundles are left unmerged, because each of
+/// them is more than twice as large as all later ones together.
 pub fn bundles_to_merge(bundles: &[Bundle]) -> Option<&[Bundle]> {
     let (mut first, mut later_bytes) = (bundles.len(), 0);
     for (at, bundle) in bundles.iter().enumerate().rev() {
@@ -89,7 +91,7 @@ mod tests {
         assert_eq!(merged(9_000, 10), Some((0, 4_095)), "the others next time");
     }
 
-    /// A repository of 5 GB with a push a minute, looked at each hour for a year.
+    /// Simulates a year of a 5 GB repository with one push per minute and a merge check every hour.
     #[test]
     fn merging_writes_a_few_times_what_is_pushed_and_leaves_few_bundles() {
         let (large, small) = (5 << 30, 10 << 10);

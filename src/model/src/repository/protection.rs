@@ -1,5 +1,6 @@
-//! Protected branches: a push may create them and add commits, and neither rewrite nor delete them.
-//! Knows nothing of commits' ancestry.
+//! Protected branches. A push may create a protected branch and add commits to it, but may not
+//! rewrite or delete it. This module does not inspect ancestry; each update says whether it is
+//! forced.
 
 use crate::{
     apply::context::{Context, invalid},
@@ -11,7 +12,7 @@ use crate::{
     tables::Tables,
 };
 
-/// The most names and patterns that a repository protects.
+/// Maximum number of protected names and patterns per repository.
 const PROTECTED_MAX: usize = 100;
 
 /// Refuses an update that rewrites or deletes a protected branch.
@@ -30,7 +31,7 @@ pub(super) fn check(repository: &Repository, update: &RefUpdate) -> Result<(), R
     })
 }
 
-/// Protects the branches of a pattern. Protecting them again changes nothing.
+/// Protects the branches that match a pattern. Protecting the same pattern again changes nothing.
 pub(super) fn protect<T: Tables>(
     context: &mut Context<'_, T>,
     name: &RepositoryName,
@@ -55,8 +56,8 @@ pub(super) fn protect<T: Tables>(
     Ok(subject)
 }
 
-/// Removes a pattern. One that is not there is refused: another may protect the same branch, and
-/// would go on doing so.
+/// Removes a protected pattern. An unknown pattern is an error, because a different pattern may
+/// match the same branch and would keep protecting it.
 pub(super) fn unprotect<T: Tables>(
     context: &mut Context<'_, T>,
     name: &RepositoryName,

@@ -1,5 +1,5 @@
-//! Renames and removes hosted repositories, each in one command: their refs are limited, and their
-//! bundles are merged.
+//! Renames and removes hosted repositories. One command is enough for either, because the number of
+//! refs is limited and bundles are merged regularly.
 
 use crate::{
     apply::context::Context,
@@ -12,7 +12,8 @@ use crate::{
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// Rejects a name that a repository has, or whose cache may still have the objects of a former one.
+/// Rejects a name that is in use, or whose cache on the servers may still hold the objects of a
+/// former repository.
 pub(super) fn check_free<T: ReadTables>(
     tables: &T,
     name: &RepositoryName,
@@ -59,7 +60,8 @@ pub(super) fn remove<T: Tables>(
     Ok(subject)
 }
 
-/// Deletes the records of a repository and returns them. Its cache is left to a cleanup.
+/// Deletes the records of a repository and returns them. A cleanup removes the repository's cache
+/// later.
 fn take<T: Tables>(
     context: &mut Context<'_, T>,
     name: &RepositoryName,

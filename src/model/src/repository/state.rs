@@ -21,7 +21,7 @@ use crate::{
 pub struct CommitId(String);
 
 impl CommitId {
-    /// The whole name.
+    /// The full commit id.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -66,15 +66,16 @@ pub struct Repository {
     pub name: RepositoryName,
     /// The branch that `HEAD` names.
     pub default_branch: String,
-    /// Branches that no push may rewrite or delete: short names, or beginnings of names followed by
-    /// `*`.
+    /// Branches that no push may rewrite or delete. Each entry is a short branch name, or a prefix
+    /// followed by `*`.
     pub protected: BTreeSet<String>,
     /// The number of the next bundle.
     pub next_bundle: u64,
-    /// How many refs it has.
+    /// Number of refs in the repository.
     pub ref_count: u32,
     pub created_at: Timestamp,
-    /// The log index of its last push or other change: while it stands, no ref has moved.
+    /// The Raft log index of the repository's last push or other change. As long as it is
+    /// unchanged, no ref has moved.
     pub revision: u64,
 }
 
@@ -120,7 +121,7 @@ impl Record for Ref {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bundle {
     pub repository: RepositoryName,
-    /// Position in the order, from 0.
+    /// Position among the repository's bundles, starting at 0.
     pub number: u64,
     pub digest: Digest,
     pub size: ByteSize,
@@ -148,8 +149,8 @@ pub struct RefUpdate {
     pub old: Option<CommitId>,
     /// Commit to which the ref moves. None deletes it.
     pub new: Option<CommitId>,
-    /// Whether a branch moves to a commit that does not descend from `old`, as the server that has
-    /// the objects found.
+    /// Whether a branch moves to a commit that does not descend from `old`. The server that has the
+    /// objects determines this.
     pub is_forced: bool,
 }
 

@@ -1,4 +1,5 @@
-//! A rollout, assembled from its records. Storing it writes its head and the records that changed.
+//! Assembles a rollout from its records, and stores it again. Storing writes the head and only
+//! those other records that changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,14 +22,14 @@ use crate::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// A rollout with its plan, targets and verdicts, as the rules use it and the archive keeps it.
-/// State keeps it in several records.
+/// A complete rollout with its plan, targets and verdicts. The rules and the archive use this form,
+/// while state splits it into several records.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
     pub head: RolloutHead,
-    /// Empty before it begins.
+    /// Empty until the rollout starts.
     pub plan: Plan,
-    /// Assignments from before it began, where they were not the stable release.
+    /// The targets that were assigned a release other than the stable one when the rollout started.
     pub before: PreviousAssignments,
     pub sets: TargetSets,
     pub verdicts: Vec<VerdictRecord>,
@@ -63,9 +64,9 @@ impl Rollout {
         }
     }
 
-    /// The targets of the present wave among the environment's `members`: those planned for it, and
-    /// those that earlier waves left out. Were these left to the end, they would all change at
-    /// once, and unjudged.
+    /// The targets of the current wave among the environment's `members`: those planned for the
+    /// wave, and those that earlier waves left out. If left-out targets waited until the end of the
+    /// rollout, they would all change at once without being judged.
     pub fn wave_targets(&self, members: &RoaringBitmap) -> RoaringBitmap {
         let (passed, left) =
             self.plan.waves.split_at(self.plan.waves.len().min(self.wave as usize));
@@ -78,27 +79,27 @@ impl Rollout {
         targets & members
     }
 
-    /// The most failed targets, of this wave and the earlier ones, with which the present wave
-    /// passes.
+    /// The maximum number of failed targets with which the current wave can pass. Failures in
+    /// earlier waves count too.
     pub fn max_failures(&self) -> u64 {
         self.plan.waves.get(self.wave as usize).map_or(0, |wave| u64::from(wave.max_failures))
     }
 
-    /// The targets to revert when it goes back: those that it changed, those that the rollout which
-    /// it preempted had changed, and those that were at risk when it began.
+    /// The targets that a rollback must revert: those that this rollout changed, those that the
+    /// preempted rollout had changed, and those that were at risk when this rollout started.
     pub fn touched(&self) -> RoaringBitmap {
         self.before
             .iter()
             .fold(&self.sets.changed | &self.sets.disturbed, |all, (_, targets)| all | targets)
     }
 
-    /// Whether it, or the rollout that it preempted, changed a target.
+    /// Whether this rollout, or the rollout that it preempted, changed a target.
     pub fn has_moved_targets(&self) -> bool {
         !self.sets.changed.is_empty() || self.before.iter().any(|(_, targets)| !targets.is_empty())
     }
 
-    /// `targets` without those that were down before, whose failures are not the release's. On a
-    /// first deploy every target was down before, so all of them count.
+    /// Removes the targets that were already down before the rollout, because the release did not
+    /// cause their failures. On a first deploy every target was down before, so none is removed.
     pub fn without_down_before(&self, targets: RoaringBitmap) -> RoaringBitmap {
         if self.stable.is_some() { targets - &self.sets.down_before } else { targets }
     }
@@ -113,14 +114,14 @@ impl Rollout {
         given_up - &self.sets.restored
     }
 
-    /// Whether it rolls back, and its last step has missed its deadline by the time that state
-    /// records.
+    /// Whether the rollout is rolling back and its latest batch has missed the deadline, according
+    /// to the elapsed time recorded in state.
     pub(crate) fn is_rollback_late(&self) -> bool {
         self.state == RolloutState::RollingBack && self.elapsed > self.settings.rollback_deadline
     }
 
-    /// Whether a failing verdict is the reason why it goes back or has ended. One that a person
-    /// overrode is not.
+    /// Whether the rollout is rolling back, or has ended, because of a failing verdict. A verdict
+    /// that a person overrode does not count.
     pub fn has_failed_a_gate(&self) -> bool {
         matches!(self.rollback_reason, Some(RollbackReason::Verdict { .. }))
             || matches!(self.end_reason, Some(EndReason::Verdict { .. }))
@@ -129,8 +130,8 @@ impl Rollout {
     /// Progress of the wave `number`, counted from 0.
     pub fn wave_status(&self, number: u32) -> WaveStatus {
         let last = self.verdicts.iter().rfind(|record| record.wave == number);
-        // An irreversible release goes on after a failing verdict once a person ends the pause that
-        // it was in since.
+        // The rollout of an irreversible release continues after a failing verdict, once a person
+        // ends the pause that followed the verdict.
         let has_stopped = |record: &VerdictRecord| {
             !self.state.is_forward()
                 || self.paused.as_ref().is_some_and(|pause| pause.at <= record.at)
@@ -146,19 +147,19 @@ impl Rollout {
         }
     }
 
-    /// The present step of the present wave. None before the rollout is planned.
+    /// The current step of the current wave. None before the rollout is planned.
     pub fn present_step(&self) -> Option<&Step> {
         self.plan.waves.get(self.wave as usize)?.steps.get(self.step as usize)
     }
 
-    /// Whether the present wave is the last.
+    /// Whether the current wave is the last.
     pub fn is_last_wave(&self) -> bool {
         self.wave as usize + 1 >= self.plan.waves.len()
     }
 }
 
 impl Rollout {
-    /// Reads the rollout `id` with a record for each chunk of its targets.
+    /// Reads the rollout `id`. This reads records for every chunk of its targets.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -183,8 +184,9 @@ impl Rollout {
         ))
     }
 
-    /// The same with only the targets of `chunks` in its plan and sets. Until it is stored, only
-    /// the sets of these chunks may change: not its plan, nor `before`.
+    /// Reads a rollout, but fills its plan and sets only with the targets of `chunks`. Before
+    /// storing it, the caller may change only the sets of these chunks, and must not change the
+    /// plan or `before`.
     pub(crate) fn with_chunks<T: ReadTables>(
         tables: &T,
         head: RolloutHead,
@@ -228,8 +230,8 @@ impl Rollout {
         self
     }
 
-    /// Like [`Self::with_head`], with empty waves and sets, for lists: three records, however many
-    /// targets it has.
+    /// Like [`Self::with_head`], but leaves the waves and sets empty. Meant for lists, because it
+    /// needs only three records however many targets the rollout has.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -251,8 +253,8 @@ impl Rollout {
         Ok(rollout)
     }
 
-    /// Writes the head, and the records that differ from `stored`, the rollout as it was read. None
-    /// for a new one.
+    /// Writes the head, and the records that differ from `stored`. `stored` is the rollout as it
+    /// was read, or None for a new rollout.
     ///
     /// # Errors
     /// When state cannot be written.

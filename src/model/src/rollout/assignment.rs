@@ -1,4 +1,5 @@
-//! The desired state of a target, derived from replicated state: the same on every server.
+//! Derives the desired state of a target from replicated state, so every server computes the same
+//! result.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -25,7 +26,8 @@ use crate::{
     units::ByteSize,
 };
 
-/// Age of a desired state. An agent refuses one that is older than what it follows.
+/// The version of a desired state. An agent rejects a desired state that is older than its current
+/// one.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -49,8 +51,8 @@ pub struct DesiredTarget {
     pub target: TargetName,
     /// The release of each pipeline. Pipelines that are not listed should not run.
     pub deployments: BTreeMap<PipelineName, DesiredRelease>,
-    /// The steps of open rollouts that assigned the releases, also where nothing should run.
-    /// Reports of the agent name them.
+    /// For each pipeline, the step of an open rollout or restart that made the assignment, even if
+    /// nothing should run. The agent repeats the step in its reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
 }
@@ -67,20 +69,21 @@ impl DesiredTarget {
     }
 }
 
-/// A desired state for an agent that was sent most of it before.
+/// An update of the desired state that omits the releases that the agent already has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredChange {
-    /// Without the releases of `unchanged`.
+    /// The desired state without the releases of the `unchanged` pipelines.
     pub desired: DesiredTarget,
-    /// Pipelines whose releases are as in the session's message before, or as in the state that the
-    /// agent followed when the session began.
+    /// Pipelines whose release is the same as in the session's previous message, or in the desired
+    /// state that the agent had when the session began.
     pub unchanged: BTreeSet<PipelineName>,
-    /// [`DesiredTarget::hash`] of the whole.
+    /// The [`DesiredTarget::hash`] of the complete desired state.
     pub hash: Digest,
 }
 
 impl DesiredChange {
-    /// The whole desired state; `None` when `before` is not what it changes.
+    /// Rebuilds the complete desired state from `before`. Returns `None` if the update is not based
+    /// on `before`.
     pub fn complete(self, before: &DesiredTarget) -> Option<DesiredTarget> {
         let Self { mut desired, unchanged, hash } = self;
         for pipeline in unchanged {
@@ -96,14 +99,14 @@ impl DesiredChange {
 pub struct DesiredHasher(Vec<u8>);
 
 impl DesiredHasher {
-    /// A hasher with room for so many pipelines of the usual size.
+    /// A hasher with capacity for `count` pipelines of typical size.
     pub fn for_pipelines(count: usize) -> Self {
         Self(Vec::with_capacity(count.saturating_mul(96)))
     }
 
-    /// Adds the next pipeline, in the pipelines' order: its release's
-    /// [`DesiredRelease::shared_hash`] and its ports on the target. Returns the bytes that stand
-    /// for it.
+    /// Adds the next pipeline, given its release's [`DesiredRelease::shared_hash`] and its ports on
+    /// the target. Pipelines must be added in sorted order. Returns the bytes that encode this
+    /// pipeline.
     pub fn add<'p>(
         &mut self,
         pipeline: &PipelineName,
@@ -121,7 +124,7 @@ impl DesiredHasher {
             self.0.push(numbers.len() as u8);
             self.0.extend(numbers.flat_map(u16::to_be_bytes));
         }
-        // No name is empty: the next pipeline begins.
+        // A zero length marks the end of the pipeline, because no name is empty.
         self.0.push(0);
         &self.0[start..]
     }
@@ -156,7 +159,7 @@ pub struct DesiredRelease {
     /// between the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
-    /// The targets of the services that have a number of `instances`.
+    /// The targets chosen for each service that sets `instances`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub chosen: Vec<ChosenTargets>,
     /// Whether a restart that is assigned now replaces only the instances that do not serve.
@@ -187,7 +190,7 @@ impl DesiredRelease {
         }
     }
 
-    /// The release with what `deployment` adds to it.
+    /// Adds the fields that depend on `deployment`.
     pub fn as_in(self, deployment: &Deployment) -> Self {
         Self {
             beside: deployment.beside(&self.release),
@@ -197,8 +200,8 @@ impl DesiredRelease {
         }
     }
 
-    /// The release with only those services that `target` runs, and without what [`Self::as_in`]
-    /// says of other targets.
+    /// The release with only the services that `target` runs. The information about other targets
+    /// that [`Self::as_in`] adds is removed.
     pub fn for_target(&self, target: &TargetInfo) -> Self {
         let runs = |name: &ServiceName, service: &Service| match service.instances {
             Some(_) => self.chosen.iter().any(|chosen| {
@@ -278,13 +281,13 @@ impl DesiredRelease {
 pub struct DesiredService {
     /// Settings of the service. Variables of the environment override its own.
     pub settings: Service,
-    /// Numbers of each port: one for a fixed port, two for an `auto` port, of which an instance
-    /// takes the free one.
+    /// The numbers of each port. A fixed port has one number. An `auto` port has two, and a new
+    /// instance takes the one that is free.
     pub ports: BTreeMap<PortName, Vec<u16>>,
 }
 
-/// The release of `deployment` that `target` should run, given the rollout at work there. None
-/// where nothing should run.
+/// The release of `deployment` that `target` should run, given the deployment's running rollout.
+/// None if nothing should run.
 pub fn assigned_release(
     deployment: &Deployment,
     rollout: Option<&Rollout>,
@@ -312,9 +315,12 @@ pub fn assigned_release(
     retained.or_else(before).unwrap_or(&deployment.stable).clone()
 }
 
-/// The release that `target` is assigned, and those that it is to follow: the stable one, and that
-/// of a rollout that goes forward, even if its plan does not have the target. A rollout goes
-/// without a target that is cordoned or left out, which may be for lack of ports.
+/// The releases that `target` may have to run: its assigned release, and the releases that it will
+/// move to. Those are the stable release and the release of a rollout that is moving forward, even
+/// if the target is not in that rollout's plan.
+///
+/// The rollout's release is omitted for a target that is cordoned or left out, because the target
+/// may have been left out for lack of ports.
 pub(crate) fn possible_releases(
     deployment: &Deployment,
     rollout: Option<&Rollout>,
@@ -334,8 +340,8 @@ pub(crate) fn possible_releases(
     [assigned_release(deployment, rollout, index), stable, next].into_iter().flatten().collect()
 }
 
-/// The step of the open `rollout` that assigned `target` its release, or without one the restart
-/// that has reached it. None where neither has touched it.
+/// The step of the open `rollout` that assigned `target` its release. Without a rollout, the
+/// restart whose current batch includes the target. None if neither has touched the target.
 pub fn assigned_by(
     deployment: &Deployment,
     rollout: Option<&Rollout>,
@@ -392,7 +398,7 @@ pub fn desired<T: ReadTables>(
     DesiredReader::new(tables, applied)?.of(target)
 }
 
-/// Reads the desired state of many targets, and what they share only once.
+/// Reads the desired states of many targets. Records that the targets share are read only once.
 pub struct DesiredReader<'t, T> {
     tables: &'t T,
     state_version: StateVersion,
@@ -404,7 +410,8 @@ pub struct DesiredReader<'t, T> {
 struct InEnvironment {
     environment: EnvironmentName,
     members: RoaringBitmap,
-    /// Deployments with the rollouts at work there. None until a target needs them.
+    /// The environment's deployments, each with its running rollout. None until a target needs
+    /// them.
     deployments: Option<Vec<(Deployment, Option<Rollout>)>>,
 }
 

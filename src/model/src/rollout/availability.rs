@@ -1,13 +1,14 @@
-//! The limit on targets that a rollout makes unavailable at once: invariant 4. `decide` and `apply`
-//! share this computation; the simulation has its own.
+//! Limits how many targets a rollout makes unavailable at once (invariant 4). `decide` and `apply`
+//! share this computation, and the simulation has its own.
 //!
-//! A target is *at risk* when it has no healthy instance because of a rollout, or when its healthy
-//! instance may stop at any moment. It stays so when another rollout takes the place of that one,
-//! or when it goes back. A target that did not serve before it was touched is at risk only after it
-//! has once been healthy.
+//! A target is *at risk* if a rollout has left it without a healthy instance, or if its healthy
+//! instance may stop at any moment. The target stays at risk when another rollout preempts the
+//! first one, or when the rollout starts rolling back. A target that was not serving before it was
+//! touched can be at risk only after it has been healthy once.
 //!
-//! Changing a target that does not serve, or that is at risk already, needs no budget, since that
-//! takes nothing away. While it is at risk it uses up budget: fewer of the others may stop.
+//! Changing a target that is not serving or is already at risk needs no budget, because the change
+//! takes no capacity away. While a target is at risk it does use up budget, so fewer other targets
+//! may stop.
 
 use roaring::RoaringBitmap;
 
@@ -31,18 +32,19 @@ pub fn at_risk(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitmap)
     all_at_risk(rollout, members) - excused
 }
 
-/// The `members` that are at risk, with those that this rollout could not change.
+/// The `members` that are at risk, including those that this rollout could not change.
 fn all_at_risk(rollout: &Rollout, members: &RoaringBitmap) -> RoaringBitmap {
     let touched = rollout.touched();
     (&(&touched & members) - &answering(rollout, &touched))
         - &(&rollout.sets.down_before | &rollout.given_up())
 }
 
-/// The `members` that stay disturbed when `next` takes the place of `open`. Where `next` stops
-/// instances, those are the targets at risk, which may all be changed at once; those that missed
-/// the deadline of a rollback count again, since they may still stop. Otherwise they are all that
-/// have not been healthy since they were changed, so that a later failure does not count as an
-/// earlier one.
+/// The `members` that stay disturbed when `next` preempts `open`.
+///
+/// If `next` stops instances in batches, the result is the targets at risk, which `next` may change
+/// all at once. Targets that missed a rollback's deadline count again, because they may still stop.
+/// Otherwise the result is every target that has not been healthy since it was changed, so that a
+/// new failure is not mistaken for an earlier one.
 pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> RoaringBitmap {
     let touched = open.touched();
     let settled = match (is_stepwise(next), open.settings.in_place) {
@@ -54,8 +56,8 @@ pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> R
     (&(&touched & members) - &settled) - &(&open.sets.down_before | &given_up)
 }
 
-/// The `members` at risk that this rollout left out and that can be changed again. They count as
-/// the others do.
+/// The `members` at risk that this rollout left out but that can now be changed again. They use up
+/// budget like any other target at risk.
 pub fn returned<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
@@ -74,7 +76,7 @@ pub fn returned<T: ReadTables>(
     Ok(returned)
 }
 
-/// The targets of `touched` whose healthy instance stays.
+/// The targets of `touched` that have a healthy instance which is not about to stop.
 fn answering(rollout: &Rollout, touched: &RoaringBitmap) -> RoaringBitmap {
     let sets = &rollout.sets;
     let serving = touched - &sets.not_serving;
@@ -91,8 +93,8 @@ fn healthy(rollout: &Rollout) -> RoaringBitmap {
     &(&sets.healthy - &sets.reverted) | &sets.restored
 }
 
-/// Whether targets are changed in batches. A rollback does so where an instance stops before its
-/// successor starts, and there is a release to go back to.
+/// Whether targets are changed in batches. While rolling back, that is the case if instances are
+/// replaced in place and there is a release to go back to.
 pub fn is_stepwise(rollout: &Rollout) -> bool {
     match rollout.state {
         RolloutState::RollingBack => rollout.settings.in_place && rollout.stable.is_some(),
@@ -100,7 +102,8 @@ pub fn is_stepwise(rollout: &Rollout) -> bool {
     }
 }
 
-/// The most targets that may be at risk at once, in the present direction of the rollout.
+/// The maximum number of targets at risk at once. The limit depends on whether the rollout is
+/// moving forward or rolling back.
 pub fn max_unavailable(rollout: &Rollout) -> u32 {
     match rollout.state {
         RolloutState::RollingBack => rollout.settings.rollback_max_unavailable,
@@ -116,16 +119,16 @@ pub fn zones_of(rollout: &Rollout, targets: &RoaringBitmap) -> Vec<RoaringBitmap
     zones.chain([unknown]).filter(|zone| !zone.is_empty()).collect()
 }
 
-/// The limit that is exceeded once `at_risk` are at risk, if any. `stopping` are the targets of the
-/// batch that served and were not at risk before it.
+/// The limit, if any, that is exceeded when the targets `at_risk` are all at risk. `stopping` holds
+/// the targets of the batch that were serving and not at risk before the batch.
 pub fn violation(
     rollout: &Rollout,
     at_risk: &RoaringBitmap,
     stopping: &RoaringBitmap,
 ) -> Option<AvailabilityViolation> {
     if !is_stepwise(rollout) || stopping.is_disjoint(at_risk) {
-        // None of these targets adds to it: repairing goes on even where more is unavailable than
-        // allowed.
+        // The batch puts no further target at risk. Repairs continue even if more targets are
+        // unavailable than allowed.
         return None;
     }
     let max = u64::from(max_unavailable(rollout));
@@ -145,7 +148,7 @@ mod tests {
         rollout::{Purpose, TargetSets},
     };
 
-    /// A rollout that changes six targets, which run a stable release, in place.
+    /// A rollout that replaces a stable release in place on six targets.
     fn in_place(state: RolloutState, sets: TargetSets) -> (Rollout, RoaringBitmap) {
         let (mut world, file) = World::with_fleet(6, FILE);
         world.deployed(1, &file);

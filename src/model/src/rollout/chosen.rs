@@ -9,19 +9,20 @@ use crate::{
     pipeline_file::Service,
 };
 
-/// The targets that were chosen for a service with these settings. Two releases that differ in them
-/// have one each, so that the old instances run until their targets change.
+/// The targets that were chosen for a service with these settings. Two releases with different
+/// settings have one record each, so that old instances keep running until their targets get the
+/// new release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChosenTargets {
     pub service: ServiceName,
     pub select: BTreeMap<String, String>,
     pub instances: u32,
-    /// Fewer than `instances` where there are not enough.
+    /// Has fewer than `instances` entries if too few targets are eligible.
     pub targets: BTreeSet<TargetName>,
 }
 
 impl ChosenTargets {
-    /// Whether it is the choice for `settings` of the service `name`.
+    /// Whether this record belongs to the service `name` with these `settings`.
     pub fn is_for(&self, name: &ServiceName, settings: &Service) -> bool {
         (&self.service, &self.select, Some(self.instances))
             == (name, &settings.select, settings.instances)

@@ -1,4 +1,4 @@
-//! Finds the deployments of a pipeline or an environment. Knows nothing of how they change.
+//! Reads the deployments of a pipeline or an environment.
 
 use roaring::RoaringBitmap;
 

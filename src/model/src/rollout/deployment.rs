@@ -20,7 +20,7 @@ use crate::{
     units::Timestamp,
 };
 
-/// The most ended rollouts that a deployment remembers.
+/// The maximum number of ended rollouts in a deployment's history.
 pub const HISTORY_MAX: usize = 50;
 
 /// An ended rollout in the history of its deployment.
@@ -38,7 +38,7 @@ pub struct PastRollout {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quarantined {
     pub release: ReleaseId,
-    /// The rollout that went back from it.
+    /// The rollout in which the release was rolled back.
     pub rollout: RolloutId,
     pub reason: RollbackReason,
     pub at: Timestamp,
@@ -49,34 +49,37 @@ pub struct Quarantined {
 pub struct Deployment {
     pub environment: EnvironmentName,
     pub pipeline: PipelineName,
-    /// The release of all targets but those that an open rollout has changed and the retained ones.
+    /// The release that every target runs, except retained targets and targets that an open rollout
+    /// has changed.
     pub stable: Option<ReleaseId>,
-    /// The rollout at work, which changes targets now.
+    /// The running rollout, which is changing targets now.
     pub rollout: Option<RolloutId>,
-    /// The rollout that follows it.
+    /// The deploy that waits to start next.
     pub next: Option<RolloutId>,
-    /// The rollback that waits for its plan. The rollout at work does not go on meanwhile, and ends
-    /// when the rollback begins.
+    /// The rollback that waits for its plan. Meanwhile the running rollout does not advance, and it
+    /// ends when the rollback starts.
     #[serde(default)]
     pub rollback: Option<RolloutId>,
     /// Ended rollouts, newest first.
     pub history: Vec<PastRollout>,
     pub quarantined: Vec<Quarantined>,
-    /// Targets that do not follow the stable release: cordoned ones until they are uncordoned, and
-    /// those that a failed rollback had changed until a later rollout is deployed.
+    /// Targets that do not follow the stable release. Cordoned targets stay here until they are
+    /// uncordoned. Targets that a failed rollback had changed stay until a later rollout is
+    /// deployed.
     #[serde(default)]
     pub retained: PreviousAssignments,
-    /// Of `retained`: follow the stable release in steps. See [`crate::rollout::stragglers`].
+    /// The `retained` targets that move to the stable release in steps. See
+    /// [`crate::rollout::stragglers`].
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub stragglers: RoaringBitmap,
     /// Stragglers that were assigned the stable release and were not healthy on it at the last
     /// step.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub catching_up: RoaringBitmap,
-    /// The restart that is under way, or else the last one.
+    /// The running restart, or else the most recent one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
-    /// The targets of the services that have a number of `instances`.
+    /// The targets chosen for each service that sets `instances`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub chosen: Vec<ChosenTargets>,
     /// How traffic is divided while two releases run side by side. Without it, every serving
@@ -95,8 +98,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// The release to go back to from `from`: the last one deployed that is neither `from` nor
-    /// quarantined.
+    /// The release to roll back to from `from`: the most recently deployed release that is neither
+    /// `from` nor quarantined.
     pub fn former(&self, from: Option<&ReleaseId>) -> Option<&ReleaseId> {
         let is_good = |past: &&PastRollout| {
             past.end == RolloutState::Deployed
@@ -106,7 +109,7 @@ impl Deployment {
         self.history.iter().find(is_good).map(|past| &past.release)
     }
 
-    /// Whether `release` is the stable one, or was by the history.
+    /// Whether `release` is the stable release, or the history shows that it once was.
     pub fn has_run(&self, release: &ReleaseId) -> bool {
         self.stable.as_ref() == Some(release)
             || self
@@ -120,8 +123,8 @@ impl Deployment {
         self.quarantined.iter().any(|quarantined| quarantined.release == *release)
     }
 
-    /// The quarantine of the stable release, which a rollback is leaving or has failed to leave.
-    /// Stragglers do not follow that release.
+    /// The quarantine of the stable release, if a rollback is leaving that release or has failed to
+    /// leave it. Stragglers do not move to a quarantined release.
     pub fn quarantine_of_stable(&self) -> Option<&Quarantined> {
         self.quarantined
             .iter()
@@ -129,7 +132,8 @@ impl Deployment {
     }
 }
 
-/// The rollback of `deployment` that waits for its plan or moves targets. None once it was aborted.
+/// The rollback of `deployment` that is waiting for its plan or is changing targets. None if that
+/// rollback was aborted.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -144,9 +148,9 @@ pub fn running_rollback<T: ReadTables>(
     }))
 }
 
-/// The release that a rollback leads to where nobody names one: the last good one before the
-/// present. While a rollback is under way it is that one's, so that two people who ask for the same
-/// do not go back twice.
+/// The release that a rollback returns to by default: the last good release before the current one.
+/// While a rollback is running, the default is that rollback's release, so that two people who
+/// request a rollback do not go back twice.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -159,7 +163,7 @@ pub fn default_goal<T: ReadTables>(
     }
     let at_work: Option<RolloutHead> =
         deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
-    // An aborted rollback goes back to the stable release.
+    // Ignore an aborted rollback, because it is returning to the stable release.
     let deployed =
         at_work.filter(|rollout| rollout.purpose == Purpose::Deploy).map(|rollout| rollout.release);
     Ok(deployment.former(deployed.as_ref().or(deployment.stable.as_ref())).cloned())
@@ -215,25 +219,24 @@ impl Deployment {
         }
     }
 
-    /// The rollouts that have not ended: the one at work, and those that wait.
+    /// The rollouts that have not ended: the running one and the waiting ones.
     pub fn open_rollouts(&self) -> impl Iterator<Item = RolloutId> {
         [self.rollout, self.next, self.rollback].into_iter().flatten()
     }
 
-    /// The rollout at work, else the rollback that waits to begin. Stragglers take no step
-    /// meanwhile.
+    /// The running rollout, or else the rollback that waits to start. Stragglers take no step while
+    /// there is one.
     pub fn running_rollout(&self) -> Option<RolloutId> {
         self.rollout.or(self.rollback)
     }
 
-    /// Whether stragglers must stay as they are: a rollout takes them along, or the release that
-    /// they would follow is quarantined.
+    /// Whether stragglers must not take a step, because a rollout will change them or because the
+    /// stable release is quarantined.
     pub fn holds_stragglers(&self) -> bool {
         self.running_rollout().is_some() || self.quarantine_of_stable().is_some()
     }
 
-    /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at
-    /// once.
+    /// The running restart. Deploys wait for its current batch, while a rollback ends it at once.
     pub fn open_restart(&self) -> Option<&Restart> {
         self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
     }
@@ -243,19 +246,20 @@ impl Deployment {
         self.open_restart().is_some() && self.requested_restart().is_none()
     }
 
-    /// The open restart, if a person asked for it. Healing gives way to whatever a person asks for.
+    /// The open restart, if a person requested it. Rounds of healing are excluded because they
+    /// yield to any request of a person.
     pub fn requested_restart(&self) -> Option<&Restart> {
         self.open_restart().filter(|restart| restart.healing_round == 0)
     }
 
-    /// What a target that is assigned `release` keeps running beside it.
+    /// The old release that a target keeps running beside its assigned `release`, if any.
     pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
         self.split.as_ref()?.beside(release)
     }
 
-    /// The split, if both of its releases still matter. One that was withdrawn before a rollback to
-    /// a still older release only holds traffic back from its new release, and its old one no
-    /// longer runs.
+    /// The split, if both of its releases are still relevant. A split that was withdrawn before a
+    /// rollback to an even older release is omitted. Its old release no longer runs, and it only
+    /// keeps traffic away from its new release.
     pub fn present_split(&self) -> Option<&Split> {
         let is_past = |split: &Split| {
             split.phase == SplitPhase::Withdrawn
@@ -270,7 +274,7 @@ impl Deployment {
         self.split.as_ref()?.warm_until()
     }
 
-    /// Whether it assigns a release to targets.
+    /// Whether the deployment assigns a release to any targets.
     pub fn is_in_use(&self) -> bool {
         self.stable.is_some() || self.rollout.is_some()
     }
@@ -291,8 +295,8 @@ impl Deployment {
         kept
     }
 
-    /// Adds an ended rollout to the history. Drops the oldest one that no rollback needs where
-    /// there are more than [`HISTORY_MAX`].
+    /// Adds an ended rollout to the history. If the history then exceeds [`HISTORY_MAX`], drops the
+    /// oldest entry that no rollback needs.
     pub fn remember(&mut self, past: PastRollout) {
         self.history.insert(0, past);
         if self.history.len() <= HISTORY_MAX {
@@ -311,13 +315,12 @@ impl Deployment {
         }
     }
 
-    /// Whether targets that missed a rollout are still to follow it, or those that follow are still
-    /// to become healthy.
+    /// Whether any stragglers have yet to move to the stable release, or to become healthy on it.
     pub fn is_catching_up(&self) -> bool {
         !self.stragglers.is_empty() || !self.catching_up.is_empty()
     }
 
-    /// Lets `target` follow the stable release again, and returns whether it did not before.
+    /// Lets `target` follow the stable release again. Returns whether the target was retained.
     pub fn stop_retaining(&mut self, target: u32) -> bool {
         let was_retained = self
             .retained
@@ -384,7 +387,7 @@ pub fn deployment_key(environment: &EnvironmentName, pipeline: &PipelineName) ->
     key(environment.as_str()).then(pipeline.as_str())
 }
 
-/// The requests of a deployment in the minute in which it began to fail its users.
+/// The request counts of a deployment for the minute in which its requests began to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailingRequests {
     pub requests: u64,

@@ -1,7 +1,7 @@
-//! Decides which unhealthy instances are replaced without a person, and when. The replacing itself
-//! is a restart.
+//! Decides which unhealthy instances are replaced automatically, and when. A restart does the
+//! replacing.
 //!
-//! Servers decide this, and not each agent, because an outage of a database makes all instances
+//! The servers decide this rather than each agent, because a database outage makes all instances
 //! fail their probes at once.
 
 use std::collections::BTreeMap;
@@ -19,17 +19,19 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The pause after a round of healing doubles from the first to the longest.
+/// The pause after the first round of healing. It doubles with each further round, up to
+/// `PAUSE_MAX`.
 const PAUSE_FIRST: Millis = Millis::from_secs(30);
 const PAUSE_MAX: Millis = Millis::from_secs(600);
 
-/// After this long without a round, the pauses are short again.
+/// After this long without a round of healing, the pause returns to its initial length.
 const CALM_AFTER: Millis = Millis::from_secs(1800);
 
 /// The most reports of one deployment that are read at a time.
 const READ_MAX: usize = 500;
 
-/// The number of the round of healing that may begin at `now`, from 1. None while it must wait.
+/// The number of the round of healing that may begin at `now`, counted from 1. None if no round may
+/// begin yet.
 pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
     if deployment.open_rollouts().next().is_some() || deployment.open_restart().is_some() {
         return None;
@@ -47,16 +49,16 @@ pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
     }
 }
 
-/// Chooses among the `overdue` targets: at most half of them and a tenth of the `members`, but at
-/// least one. They take turns from round to round, so that one which fails again and again keeps no
-/// other waiting.
+/// Chooses the targets of a round among the `overdue` ones: at most half of them and at most a
+/// tenth of the `members`, but at least one. The choice rotates from round to round, so that a
+/// target that keeps failing does not starve the others.
 pub(crate) fn targets_of_round(round: u32, overdue: &RoaringBitmap, members: u64) -> RoaringBitmap {
     let size = (members / 10).min(overdue.len() / 2).max(1);
     let first = (u64::from(round - 1) * size).checked_rem(overdue.len()).unwrap_or(0);
     overdue.iter().chain(overdue).skip(first as usize).take(size as usize).collect()
 }
 
-/// Remembers since when the targets of one deployment have been unhealthy.
+/// Tracks the time at which each target of one deployment became unhealthy.
 #[derive(Debug, Default)]
 pub struct UnhealthySince(BTreeMap<u32, Timestamp>);
 

@@ -1,5 +1,5 @@
-//! The addresses at which instances answer, by their targets' last reports: for HTTP gates and for
-//! service discovery. Knows nothing of routes.
+//! Finds the addresses of healthy instances from their targets' last reports, for HTTP gates and
+//! service discovery. Gateways' routes are derived elsewhere.
 
 use std::net::SocketAddr;
 
@@ -38,8 +38,8 @@ pub fn answering_on<T: ReadTables>(
     Ok(tables.get::<Target>(&key(index))?.map(|target| (target, report.instances)))
 }
 
-/// The new instances of `service` that an HTTP gate checks: some of those of the present wave.
-/// `release` is the rollout's.
+/// The addresses of the new instances of `service` that an HTTP gate checks, which are a sample
+/// from the current wave. `release` must be the rollout's release.
 ///
 /// # Errors
 /// When state cannot be read.

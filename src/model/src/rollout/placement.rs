@@ -1,6 +1,5 @@
-//! The release that an environment ran at a past time, derived from the records of its rollouts.
-//! Exact between rollouts; during one it gives the wave. Knows nothing of where the records are
-//! stored.
+//! Finds the release that an environment ran at a past time, from the records of its rollouts. The
+//! answer is exact between rollouts. For a time during a rollout, the answer names the wave.
 
 use super::{Rollout, RolloutState};
 use crate::{
@@ -35,10 +34,11 @@ pub enum PlacementPhase {
     UndeployedLater,
 }
 
-/// Finds the placement at `at`. None if no rollout had begun by then.
+/// Finds the placement at the time `at`. None if no rollout had begun by then.
 ///
-/// `rollouts` are of one pipeline and environment, in any order. They must include all that began
-/// after `at`, and the last one before. `present` is the stable release of today.
+/// `rollouts` must belong to one pipeline and environment, and may be in any order. They must
+/// include every rollout that began after `at`, and the last one that began before. `present` is
+/// the current stable release.
 pub fn placement_at(
     rollouts: &[Rollout],
     present: Option<&ReleaseId>,

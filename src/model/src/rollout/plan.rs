@@ -1,5 +1,5 @@
-//! Plans a rollout: its waves, how many targets may fail or be unavailable, and its least duration.
-//! The same input gives the same plan. Knows nothing of releases, agents or the present time.
+//! Plans a rollout: its waves, how many targets may fail or be unavailable, and its minimum
+//! duration. The plan depends only on its input, and not on releases, agents or the current time.
 
 pub mod allowed;
 mod batch;
@@ -23,19 +23,19 @@ use crate::{
 };
 use order::Candidate;
 
-/// The most targets of one plan.
+/// The maximum number of targets in one plan.
 pub const TARGETS_MAX: usize = 1 << 20;
 
 /// A target that a rollout may change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanTarget {
-    /// Number of the target. Numbers are dense, so that sets of them are small.
+    /// Number of the target. Numbers are dense, which keeps sets of targets small.
     pub index: u32,
     pub region: String,
-    /// Zone within the region: the same name in two regions stands for two zones.
+    /// Zone within the region. The same name in two regions means two different zones.
     pub zone: String,
-    /// Whether it runs the services that a canary is judged by, and all of its services have a
-    /// healthy instance now.
+    /// Whether the target runs the services by which a canary is judged, and all of its services
+    /// currently have a healthy instance.
     pub serves_healthy: bool,
     /// Whether its agent is connected now.
     pub connected: bool,
@@ -44,8 +44,8 @@ pub struct PlanTarget {
 /// Targets and settings from which a plan is made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanInput {
-    /// Seed of the random order in which targets are taken. The release's number: each plan for a
-    /// rollout has the same waves, also one that is made before the rollout has a number, and the
+    /// Seed for the random order of targets, which is the release's number. Every plan for a
+    /// rollout therefore has the same waves, even a plan made before the rollout has an id. The
     /// next release begins on other targets.
     pub rollout_seed: u64,
     /// All targets of the environment, in any order.
@@ -53,26 +53,27 @@ pub struct PlanInput {
     /// Strategy of the rollout. Only a canary has several waves; the others change all targets in
     /// one.
     pub strategy: Strategy,
-    /// A wave that the environment's policy puts before `waves`. It does not count towards
-    /// [`WAVES_MAX`], which bounds the pipeline file.
+    /// A wave that the environment's policy puts before `waves`. It does not count toward
+    /// [`WAVES_MAX`], which limits only the pipeline file.
     pub policy_wave: Option<Amount>,
-    /// Number or share of the targets that are changed when each wave has passed. The last is 100%.
+    /// The cumulative number or share of targets that are changed by the end of each wave. The last
+    /// entry is 100%.
     pub waves: Vec<Amount>,
     /// How many targets may be unavailable at once because of the rollout.
     pub max_unavailable: Amount,
-    /// The most targets that may fail, of those changed when a wave has passed.
+    /// The maximum number of failed targets, relative to all targets changed by the end of a wave.
     pub max_failures: Amount,
-    /// Whether targets of two zones may never be unavailable at once.
+    /// Whether the unavailable targets must all be in one zone.
     pub spread_zone: bool,
     /// Whether one region goes through all its waves before the next begins.
     pub by_region: bool,
-    /// With `by_region`: names of regions in their order, in which a final `*` matches any rest.
-    /// Other regions come last.
+    /// The order of regions if `by_region` is set. A name that ends in `*` matches by prefix.
+    /// Regions that match no name come last.
     pub region_order: Vec<String>,
 }
 
 impl PlanInput {
-    /// The place of the first name in `region_order` that matches `region`.
+    /// The index of the first name in `region_order` that matches `region`.
     fn rank(&self, region: Option<&str>) -> usize {
         let matches = |name: &String| {
             region.is_some_and(|region| {
@@ -96,7 +97,7 @@ pub enum PlanError {
         "{0} targets are more than the {TARGETS_MAX} that one rollout can change: split the environment"
     )]
     TooManyTargets(usize),
-    /// Two targets have one number.
+    /// Two targets have the same number.
     #[error("two targets have the number {0}: each needs its own")]
     DuplicateTarget(u32),
     /// The waves would leave targets unchanged.
@@ -117,10 +118,10 @@ pub struct Plan {
     pub max_unavailable: u32,
     /// Number of targets in all waves.
     pub total: u32,
-    /// Whether targets of two zones may never be unavailable at once.
+    /// Whether the unavailable targets must all be in one zone.
     pub spread_zone: bool,
-    /// With `spread_zone`, the targets of each zone, in the order of regions and names. Each target
-    /// is in exactly one. Empty without it, since nothing depends on the zones then.
+    /// The targets of each zone, sorted by region and zone name. Each target is in exactly one
+    /// zone. Empty without `spread_zone`, because nothing else depends on zones.
     pub zones: Vec<RoaringBitmap>,
 }
 
@@ -131,7 +132,8 @@ pub struct PlannedWave {
     pub targets: RoaringBitmap,
     /// The region of its targets, where regions are changed one after the other.
     pub region: Option<String>,
-    /// The most targets of this wave and the earlier ones that may have failed for it to pass.
+    /// The maximum number of failed targets with which this wave can pass. Failures in earlier
+    /// waves count too.
     pub max_failures: u32,
     /// What the wave must pass, in order. Empty until [`Plan::set_steps`].
     pub steps: Vec<Step>,
@@ -139,19 +141,21 @@ pub struct PlannedWave {
 
 /// Plans a rollout.
 ///
-/// Waves are cumulative. Their shares are rounded up, so that each has a target; a wave that would
-/// add none is dropped. `max_unavailable` is a share of all targets, rounded down to at least one.
-/// `max_failures` is a share of the targets that are changed when the wave has passed, rounded
-/// down: a share of all targets would let a whole canary fail. Where regions are changed one after
-/// the other, waves are shares of the region, and smaller regions come first, so that a bad release
-/// reaches fewer users. Those without a connected target come last.
+/// Waves are cumulative. Their shares are rounded up, so that each wave has a target, and a wave
+/// that would add no target is dropped. `max_unavailable` is a share of all targets, rounded down
+/// but at least one. `max_failures` is a share of the targets changed by the end of the wave,
+/// rounded down. If it were a share of all targets, a whole canary could fail without failing the
+/// wave.
 ///
-/// The first wave has targets of as many zones as possible, preferably connected ones that serve,
-/// since only those tell whether the release works. Later waves have targets of each zone in
-/// proportion. Within a zone the order is random, by the seed.
+/// If regions are changed one after the other, waves are shares of the region. Smaller regions come
+/// first, so that a bad release reaches fewer users. Regions without a connected target come last.
 ///
-/// Sorts the targets: takes a quarter of a second for 50,000 of them in a build without
-/// optimization.
+/// The first wave covers as many zones as possible. It prefers targets that are connected and
+/// serving, because only those show whether the release works. Later waves take targets from each
+/// zone in proportion. Within a zone, the seed determines a random order.
+///
+/// This function sorts the targets, which takes a quarter of a second for 50,000 targets in an
+/// unoptimized build.
 pub fn plan(input: &PlanInput) -> Result<Plan, PlanError> {
     let total = check(input)?;
     let zones = order::zones(&input.targets);
@@ -196,7 +200,8 @@ fn check(input: &PlanInput) -> Result<u32, PlanError> {
     Ok(count as u32)
 }
 
-/// The number of targets, of a region with `count`, that are changed when each wave has passed.
+/// The cumulative number of targets changed by the end of each wave, in a region of `count`
+/// targets.
 fn bounds(input: &PlanInput, count: u32) -> Vec<u32> {
     match input.strategy {
         Strategy::Canary => input
@@ -242,11 +247,12 @@ fn split(
     }
 }
 
-/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is
-/// out of date. Once the environment has, it is unless the plan still fits its members.
+/// Revisions of the records that a plan is made from. Any change of the deployment makes the plan
+/// out of date. A change of the environment does so only if the plan no longer fits the
+/// environment's members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanBasis {
-    /// Revision of the environment, which changes with its members too.
+    /// Revision of the environment, which also changes when its members change.
     pub environment: u64,
     /// Revision of the pipeline's deployment there; 0 before its first rollout.
     pub deployment: u64,

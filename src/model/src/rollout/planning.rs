@@ -1,5 +1,5 @@
-//! Plans a rollout of a release to an environment from state, for `swell plan` and for the leader
-//! that begins the rollout.
+//! Reads state to plan the rollout of a release to an environment. Both `swell plan` and the leader
+//! that starts the rollout use this module.
 
 use roaring::RoaringBitmap;
 
@@ -56,8 +56,8 @@ impl PlanBasis {
         }
     }
 
-    /// Whether `plan`, which was made from this, may be begun. That is not so either once another
-    /// environment runs the pipeline on one of the `members`.
+    /// Whether `plan`, which was made from this basis, may still be started. The plan is also out
+    /// of date if another environment now runs the pipeline on one of the `members`.
     pub(crate) fn is_current<T: ReadTables>(
         &self,
         tables: &T,
@@ -79,11 +79,13 @@ impl PlanBasis {
     }
 }
 
-/// Whether `plan`, which was made before the environment changed, would keep the invariants: its
-/// targets are members that can be changed, in the zones and regions by which it orders them.
-/// Targets that have joined since do not matter: they follow as those do that join while the
-/// rollout is at work. In a fleet where somebody always joins no plan would be up to date
-/// otherwise, and no rollback could begin.
+/// Whether `plan` still keeps the invariants although the environment has changed since it was
+/// made. Its targets must be members that can be changed, and must still be in the zones and
+/// regions by which the plan orders them.
+///
+/// Targets that have joined since do not matter. They follow later, like targets that join while
+/// the rollout is running. Otherwise no plan would ever be up to date in a fleet where targets join
+/// all the time, and no rollback could start.
 fn still_holds<T: ReadTables>(
     tables: &T,
     plan: &Plan,
@@ -102,8 +104,8 @@ fn still_holds<T: ReadTables>(
 }
 
 impl PlannedRollout {
-    /// Digest for `swell deploy --if-plan`: of the plan, the release that the environment runs, and
-    /// the one to deploy.
+    /// The digest for `swell deploy --if-plan`. It covers the plan, the release that the
+    /// environment runs, and the release to deploy.
     pub fn digest(&self, release: &ReleaseId) -> Digest {
         plan_digest(&self.plan, self.stable.as_ref(), release)
     }
@@ -115,7 +117,7 @@ pub(crate) fn plan_digest(plan: &Plan, stable: Option<&ReleaseId>, release: &Rel
     Digest::of(format!("{} {stable} {release}", plan.digest()).as_bytes())
 }
 
-/// Input of a plan that passed the checks which need no plan.
+/// The input for a plan, after it has passed the checks that do not need the plan.
 struct Plannable {
     environment: Environment,
     release: Release,
@@ -144,7 +146,8 @@ impl Plannable {
         check_not_shared(tables, &environment, &members, &release.id.pipeline)?;
         let targets = &members - cordoned_of(tables, &members)?;
         let place = Deployment::new(environment.name.clone(), release.id.pipeline.clone());
-        // A rollback is worth more with a service missing than not at all.
+        // Rollbacks skip this check, because a rollback with a missing service is better than no
+        // rollback.
         for (name, service) in release
             .file
             .service
@@ -219,8 +222,8 @@ pub fn planned<T: ReadTables>(
     Ok(PlannedRollout { plan, settings, stable, blocked, connected, basis })
 }
 
-/// Refuses a release that cannot be deployed to the environment, whatever its targets: quarantined,
-/// deleted, or not one to go back to.
+/// Rejects a release that cannot be deployed to the environment, regardless of its targets. Such a
+/// release is quarantined, has lost its artifact, or is not a valid destination for a rollback.
 pub(crate) fn check_release<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -254,8 +257,9 @@ pub(crate) fn check_release<T: ReadTables>(
     versions::decide(tables, release, &environment.name, deployment).map(drop)
 }
 
-/// A rollback skips the gates that guard a deploy. Therefore it leads only to a release that ran
-/// there before, or to an older one if the environment has neither a protection nor a freeze.
+/// Checks the destination of a rollback. A rollback skips the gates that guard a deploy, so it may
+/// lead only to a release that ran in the environment before. If the environment has neither a
+/// protection nor a freeze, any older release is allowed too.
 fn check_goes_back(
     environment: &Environment,
     release: &Release,
@@ -278,8 +282,8 @@ fn check_goes_back(
     Err(Rejection::NeverRan { environment, release: id })
 }
 
-/// Refuses an environment that shares a target of `own` with another one that runs the pipeline:
-/// only one of them can assign the target a release.
+/// Rejects an environment if one of its targets `own` also belongs to another environment that runs
+/// the pipeline. Only one environment can assign a release of the pipeline to a target.
 pub(crate) fn check_not_shared<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -310,8 +314,8 @@ pub(crate) fn check_not_shared<T: ReadTables>(
     Ok(())
 }
 
-/// The `targets` on which a canary of `release` shows something: those that run a service with
-/// users, or without one any service.
+/// The `targets` on which a canary of `release` is informative: those that run an HTTP service, or
+/// those that run any service if the release has no HTTP service.
 fn telling<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -375,7 +379,8 @@ pub(crate) fn plan_shape(
         let first = waves.first().filter(|_| strategy == Strategy::Canary).copied().unwrap_or(all);
         if first.rounded_up(total) > most.rounded_up(total) {
             policy_wave = Some(most);
-            // Whatever the strategy, its first wave is judged before the others.
+            // The strategy becomes a canary, so that the policy's first wave is judged before the
+            // other targets change.
             strategy = Strategy::Canary;
         }
     }
@@ -397,7 +402,8 @@ pub(crate) fn plan_shape(
     }
 }
 
-/// The releases that targets may run now: the stable one and that of the rollout at work.
+/// The releases that targets may be running now: the stable release and the release of the running
+/// rollout.
 fn releases_there<T: ReadTables>(
     tables: &T,
     deployment: Option<&Deployment>,
@@ -412,8 +418,8 @@ fn releases_there<T: ReadTables>(
     Ok(releases)
 }
 
-/// The settings of a rollout by `plan`: those of [`settings`], with time to deliver the artifact
-/// where the pipeline file sets no deadline.
+/// The settings of a rollout with `plan`. They equal [`settings`], plus time to deliver the
+/// artifact if the pipeline file sets no deadline.
 pub(crate) fn planned_settings<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -477,8 +483,8 @@ pub(crate) fn settings<T: ReadTables>(
         in_place,
         batched: in_place || rolling,
         bake,
-        // Without a deadline in the file, there is time for the old release to stop and the new one
-        // to start, whichever is slower.
+        // If the file sets no deadline, use the default deadline of the slowest release involved,
+        // so that the old release has time to stop and the new one to start.
         batch_deadline: deploy.deadline.unwrap_or(slowest),
         rollback_deadline: slowest,
         rollback_max_unavailable,
@@ -489,8 +495,8 @@ pub(crate) fn settings<T: ReadTables>(
     })
 }
 
-/// Returns the reason that blocks a rollout, if any. None blocks a rollback: it ignores freezes and
-/// takes the place of the rollout at work.
+/// Returns the reason that blocks a rollout, if any. Nothing blocks a rollback, because it ignores
+/// freezes and preempts the running rollout.
 pub fn blocked(
     environment: &Environment,
     deployment: Option<&Deployment>,
@@ -504,10 +510,10 @@ pub fn blocked(
     unmet_demand(environment, rollout).or(frozen).or_else(|| other_work(deployment))
 }
 
-/// The rollout or restart whose end a deploy waits for.
+/// The rollout or restart that must end before a deploy can start.
 fn other_work(deployment: Option<&Deployment>) -> Option<BlockReason> {
-    // A rollback that waits for its plan will take the place of the rollout at work: this one
-    // follows it.
+    // A rollback that waits for its plan will preempt the running rollout, so the deploy waits for
+    // that rollback.
     let holder = deployment.and_then(|deployment| deployment.rollback.or(deployment.rollout));
     let restart = deployment.and_then(Deployment::requested_restart).map(|_| BlockReason::Restart);
     holder.map(BlockReason::Rollout).or(restart)

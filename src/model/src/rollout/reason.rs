@@ -1,6 +1,7 @@
-//! Reasons why a rollout waits, goes back or ended, and the evidence of its gates: values that
-//! rules, simulation and tests compare. The API and the CLI render them as sentences; text in here
-//! was written by a person or an agent.
+//! The reasons why a rollout is waiting, is rolling back or has ended, and the evidence of its
+//! gates. They are structured values, so that the rules, the simulation and tests can compare them.
+//! The API and the CLI render them as sentences. Any free text in them comes from a person or an
+//! agent.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -24,14 +25,14 @@ use crate::{
 /// The most targets that a sample names.
 pub const SAMPLE_NAMES_MAX: usize = 5;
 
-/// The longest text of a person or an agent that a reason keeps, in bytes.
+/// The maximum length, in bytes, of text from a person or an agent that a reason stores.
 pub const REASON_TEXT_BYTES_MAX: usize = 2000;
 
-/// Some targets of a set, and how many it has.
+/// The names of some targets of a set, and the size of the set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetSample {
-    /// The names of the lowest numbers, at most [`SAMPLE_NAMES_MAX`]. A target that was removed
-    /// since has none.
+    /// The names of the targets with the lowest numbers, at most [`SAMPLE_NAMES_MAX`]. Targets that
+    /// have been removed are omitted.
     pub names: Vec<TargetName>,
     /// The size of the set.
     pub count: u64,
@@ -68,11 +69,11 @@ pub enum BlockReason {
     /// People have to approve the rollout.
     Approval {
         missing: u32,
-        /// The named approvers who still can. None where every developer may approve.
+        /// The named approvers who can still approve. None if every developer may approve.
         approvers: Option<Vec<String>>,
         is_pusher_known: bool,
     },
-    /// It has no plan yet, which the leader makes.
+    /// The leader has not planned the rollout yet.
     Planning,
 }
 
@@ -84,7 +85,8 @@ pub enum StartReason {
     Requested(Option<String>),
     /// The pipeline file deploys this branch automatically.
     Branch(String),
-    /// The release was deployed to this environment, which the pipeline file follows.
+    /// The release was deployed to the named environment, which the rollout's environment follows
+    /// according to the pipeline file.
     Follows(EnvironmentName),
 }
 
@@ -104,9 +106,11 @@ impl StartReason {
 pub enum PauseReason {
     /// Requested by a person, with the text that the person gave.
     Requested(Option<String>),
-    /// A gate failed, and the release is irreversible: a person promotes or aborts the rollout.
+    /// A gate failed and the release is irreversible, so a person must promote or abort the
+    /// rollout.
     Irreversible(Evidence),
-    /// A check found the release suspect, and it has no traffic. Resuming repeats the step.
+    /// A check found the release suspect, so the release gets no traffic. Resuming repeats the
+    /// step.
     Suspect(Evidence),
     /// A check lacks data. Resuming repeats the step.
     Inconclusive(Evidence),
@@ -129,7 +133,7 @@ pub enum RollbackReason {
     Requested { by: Principal, why: Option<String> },
 }
 
-/// Why a rollout ended in another state than Deployed.
+/// Why a rollout ended in a state other than Deployed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndReason {
@@ -137,25 +141,25 @@ pub enum EndReason {
     Aborted { by: Principal, why: Option<String> },
     /// A later rollout took its place in the queue.
     Superseded { by: RolloutId },
-    /// It could not begin: the rules refuse any plan for it, or the one that was asked for is out
-    /// of date.
+    /// The rollout could not start, because the rules reject every plan for it or the requested
+    /// plan is out of date.
     Rejected(Box<Rejection>),
     /// A rollback took its place.
     Preempted { by: RolloutId, why: Option<String> },
-    /// It was to go back before it had changed a target.
+    /// The rollout had to roll back before it had changed any target.
     NothingChanged,
-    /// Every changed target is back on the stable release, or stopped where there is none, but for
-    /// those that cannot be reached.
+    /// Every reachable target that was changed is back on the stable release, or is stopped if
+    /// there is no stable release.
     Restored {
         /// Number of targets that converge when they connect again.
         unreachable: u64,
     },
-    /// Targets could not go back: a person is needed.
+    /// Some targets could not be restored, so a person must intervene.
     NotRestored {
         /// Number of targets that are connected and not back on the stable release.
         targets: u64,
     },
-    /// A gate of a rollback failed, for which there is no earlier release to go back to.
+    /// A gate of a rollback failed, and there is no earlier release to go back to.
     Verdict {
         /// Counted from 0.
         wave: u32,
@@ -172,10 +176,10 @@ pub enum Evidence {
     Converged {
         healthy: u64,
         failed: u64,
-        /// Had no healthy instance before they were changed, and have none now: not counted as
-        /// failed.
+        /// Targets that had no healthy instance before they were changed, and still have none. They
+        /// do not count as failed.
         down_before: u64,
-        /// Not connected, cordoned or without free ports; they converge later.
+        /// Targets that were disconnected, were cordoned or had no free ports. They converge later.
         left_out: u64,
     },
     /// The wave baked. The fields count all targets that were changed so far.
@@ -184,16 +188,16 @@ pub enum Evidence {
     TooManyFailures { failed: TargetSample, max_failures: u64, cause: Option<FailureCause> },
     /// No target of the wave is healthy, which fails the gate whatever `max_failures` allows.
     NoneHealthy { failed: TargetSample, cause: Option<FailureCause> },
-    /// The batch's deadline is over, and the targets that are down use up `max_unavailable`, so
-    /// that no other can be changed.
+    /// The batch's deadline has passed, and the targets that are down use up `max_unavailable`, so
+    /// no other target can be changed.
     UnavailabilityExhausted { unchanged: TargetSample, unavailable: TargetSample },
     /// A person promoted the rollout.
     Promoted { by: Principal, why: Option<String> },
     /// What the judge found in users' requests.
     Traffic(Box<TrafficEvidence>),
-    /// A gateway took all traffic from the new release, because its requests failed in a row.
+    /// A gateway took all traffic away from the new release after consecutive failed requests.
     Fuse(BlownFuse),
-    /// Gateways that serve the release send no measurements. `names` has at most
+    /// Some gateways that serve the release send no measurements. `names` lists at most
     /// [`SAMPLE_NAMES_MAX`] of them.
     GatewaysSilent { names: Vec<String>, count: u64 },
     /// The requests of an HTTP gate, of which the share `success` had to succeed.
@@ -204,9 +208,10 @@ pub enum Evidence {
         success: BasisPoints,
         last_failure: Option<String>,
     },
-    /// The answer to the query of a Prometheus gate, whose variables are replaced.
+    /// The answer to the query of a Prometheus gate. `query` has its variables substituted.
     Query { query: String, result: QueryResult },
-    /// The end of a task's run. Without `exit`, the build's migration had succeeded before.
+    /// The result of a task's run. `exit` is None if the build's migration had already succeeded
+    /// earlier.
     Task { run: Option<TaskId>, name: String, exit: Option<TaskExit> },
 }
 
@@ -222,7 +227,7 @@ pub struct TrafficEvidence {
     pub assessment: Assessment,
     /// Time for which gateways measured.
     pub watched: Millis,
-    /// Whether the verdict was only recorded, as `mode = "shadow"` asks.
+    /// Whether the verdict was recorded but not enforced, because of `mode = "shadow"`.
     pub is_shadow: bool,
     /// The assessments over time, as JSON in the content store. They are stored just after the
     /// verdict, and may be missing.
@@ -247,7 +252,7 @@ pub enum QueryResult {
 pub enum FailureCause {
     /// The failure that its agent reported, of at most [`REASON_TEXT_BYTES_MAX`] bytes.
     Reported(String),
-    /// The batch's deadline, within which it was not healthy.
+    /// The target did not become healthy within this batch deadline.
     Deadline(Millis),
 }
 
@@ -255,17 +260,17 @@ pub enum FailureCause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WaitReason {
-    /// The end of what keeps it from beginning.
+    /// The rollout cannot start until this reason is gone.
     Blocked(BlockReason),
-    /// The leader to carry out the next step.
+    /// Waits for the leader to carry out the next step.
     NextStep,
-    /// This rollback to begin, which then takes its place.
+    /// Waits for this rollback to start and preempt the rollout.
     Rollback(RolloutId),
-    /// A person to resume it.
+    /// Waits for a person to resume the rollout.
     Paused { by: Principal, reason: PauseReason },
-    /// Targets to become healthy.
+    /// Waits for targets to become healthy.
     Convergence { targets: TargetSample, remaining: Millis },
-    /// The run of a task. `earlier` is the migration of another rollout that must end first.
+    /// Waits for the run of a task. `earlier` is another rollout's migration that must end first.
     Task {
         run: TaskId,
         name: String,
@@ -273,42 +278,44 @@ pub enum WaitReason {
         target: Option<TargetName>,
         earlier: Option<TaskId>,
     },
-    /// A person to say how this run ended.
+    /// Waits for a person to say how this run ended.
     TaskUnknown { run: TaskId, name: String, exit: Option<TaskExit> },
-    /// A region to recover, or a person: at least half of its targets do not serve, so the rollout
-    /// does not enter it.
+    /// Waits for a region to recover, or for a person. At least half of the region's targets are
+    /// not serving, so the rollout does not enter it.
     RegionUnhealthy { region: String, targets: TargetSample },
-    /// The bake to end.
+    /// Waits for the bake to end.
     Bake { elapsed: Millis, duration: Millis },
-    /// The verdicts of these checks, after the least time of their step.
+    /// Waits for the verdicts of these checks. The step's minimum duration has passed.
     Checks { gates: Vec<Gate> },
-    /// Other targets to be available again, before these may be changed.
+    /// Waits for other targets to become available again before these targets may be changed.
     Availability { targets: TargetSample },
-    /// Targets that have not been changed to connect, or to be lost.
+    /// Waits for unchanged targets to connect or to be declared lost.
     Connection { targets: TargetSample },
-    /// Targets that were changed to connect again, or to be lost.
+    /// Waits for changed targets to reconnect or to be declared lost.
     Reconnection { targets: TargetSample },
-    /// Lost targets that were healthy to connect again, or a person: there are too many of them to
-    /// judge the wave without.
+    /// Waits for lost targets that were healthy to reconnect, or for a person. Too many are lost to
+    /// judge the wave without them.
     HealthyTargetsLost { targets: TargetSample },
-    /// A person to promote or abort: every target of the wave has left the environment.
+    /// Waits for a person to promote or abort the rollout, because every target of the wave has
+    /// left the environment.
     NoTargetsLeft {
         /// Counted from 0.
         wave: u32,
     },
-    /// A target of the wave to connect, or a person: none could be changed.
+    /// Waits for a target of the wave to connect, or for a person, because no target could be
+    /// changed.
     NoTargetsConnected {
         /// Counted from 0.
         wave: u32,
     },
-    /// A target of the wave to become healthy, or a person: all that were changed had been down
-    /// before, so that they do not tell whether the release works.
+    /// Waits for a target of the wave to become healthy, or for a person. All changed targets were
+    /// already down before, so they do not show whether the release works.
     NoTargetsHealthy {
         /// Counted from 0.
         wave: u32,
         targets: TargetSample,
     },
-    /// Targets to be back on the stable release.
+    /// Waits for targets to be back on the stable release.
     Restoration { targets: TargetSample },
 }
 
@@ -343,7 +350,7 @@ impl WaitReason {
         }
     }
 
-    /// Whether nothing but a person's decision, or a target that returns, ends the wait.
+    /// Whether only a person's decision or a returning target can end the wait.
     pub fn needs_person(&self) -> bool {
         match self {
             WaitReason::Paused { .. }
@@ -380,7 +387,7 @@ pub(crate) fn bounded(text: &str) -> String {
     cut(text, REASON_TEXT_BYTES_MAX)
 }
 
-/// Why a Prometheus query gave no number. A gate never passes on one of these.
+/// Why a Prometheus query returned no number. A gate never passes on such an error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueryError {

@@ -1,6 +1,6 @@
-//! The records that state keeps a rollout in: a small head, its plan and its sets in chunks of
-//! targets, and the evidence of its gates. A command reads and writes only those that it is about.
-//! Knows nothing of the rules.
+//! The records in which state stores a rollout: a small head, the plan and the target sets in
+//! chunks, and the evidence of its gates. A command reads and writes only the records that it
+//! needs.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -33,16 +33,16 @@ pub struct RolloutCounts {
     pub failed: u64,
     pub reverted: u64,
     pub restored: u64,
-    /// Of `changed`: are in `reverted` too.
+    /// Number of `changed` targets that are also in `reverted`.
     #[serde(default)]
     pub changed_reverted: u64,
-    /// Of `healthy`: are in `reverted` too.
+    /// Number of `healthy` targets that are also in `reverted`.
     #[serde(default)]
     pub healthy_reverted: u64,
-    /// Of `failed`: are in `reverted` too.
+    /// Number of `failed` targets that are also in `reverted`.
     #[serde(default)]
     pub failed_reverted: u64,
-    /// Of those that were left out: are not in `changed`.
+    /// Number of left-out targets that are not in `changed`.
     #[serde(default)]
     pub left_out: u64,
 }
@@ -86,44 +86,44 @@ pub struct RolloutHead {
     pub id: RolloutId,
     pub pipeline: PipelineName,
     pub environment: EnvironmentName,
-    /// The release that it moves to.
+    /// The release that is being rolled out.
     pub release: ReleaseId,
-    /// The environment's stable release when it began, to which a failure goes back. None on a
-    /// first deploy.
+    /// The environment's stable release when the rollout started. A failed rollout returns to this
+    /// release. None on a first deploy.
     pub stable: Option<ReleaseId>,
     pub purpose: Purpose,
     pub state: RolloutState,
-    /// Reason why it has not begun. None once it has.
+    /// The reason why the rollout has not started. None once it has started.
     pub blocked: Option<BlockReason>,
     pub paused: Option<Pause>,
     pub settings: Settings,
-    /// The present wave, from 0.
+    /// The current wave, counted from 0.
     pub wave: u32,
-    /// The present step of that wave, from 0.
+    /// The current step of that wave, counted from 0.
     pub step: u32,
-    /// The gate that leads the present step.
+    /// The main gate of the current step.
     pub gate: Gate,
-    /// The checks of the present step that have not passed yet.
+    /// The checks of the current step that have not passed yet.
     pub pending: Vec<Gate>,
-    /// The runs of the present step's tasks, each with its gate.
+    /// The runs of the current step's tasks, each with its gate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<(Gate, TaskId)>,
-    /// What it has met of its environment's demands.
+    /// The requirements of its environment that the rollout has met.
     pub clearance: Box<Clearance>,
-    /// Time that the leaders have watched this step, by their monotonic clocks.
+    /// How long leaders have watched this step, measured with their monotonic clocks.
     pub elapsed: Millis,
     /// The rollback that took its place.
     pub preempted_by: Option<RolloutId>,
     pub start_reason: StartReason,
-    /// The digest of the only plan by which it may begin.
+    /// If set, the rollout may start only with a plan that has this digest.
     #[serde(default)]
     pub if_plan: Option<Digest>,
-    /// Reason for going back. None unless it did.
+    /// The reason for rolling back. None unless the rollout started to roll back.
     pub rollback_reason: Option<RollbackReason>,
-    /// Reason for ending in another state than Deployed.
+    /// The reason for ending in a state other than Deployed.
     pub end_reason: Option<EndReason>,
-    /// The person or program that requested it; where the branch deploys automatically, whoever
-    /// pushed or built the release.
+    /// The person or program that requested the rollout. For an automatic deploy, this is the
+    /// principal that pushed or built the release.
     pub by: Principal,
     pub created_at: Timestamp,
     /// Time of [`RolloutAction::Start`](crate::command::RolloutAction::Start). None while it is
@@ -137,34 +137,35 @@ pub struct RolloutHead {
     /// Number of failures in its [`RolloutEvidence`].
     #[serde(default)]
     pub failures_kept: u32,
-    /// The releases that its targets were assigned before, in the order of
-    /// [`RolloutPlanTargets::before`].
+    /// The releases that the rollout's targets were assigned before it started.
+    /// [`RolloutPlanTargets::before`] refers to them by index.
     #[serde(default)]
     pub before_releases: Vec<Option<ReleaseId>>,
-    /// The chunks with a target that may be unavailable: see `ChunkSets::unsettled`. About a byte
-    /// for each. None where an earlier version wrote the head: any chunk may have one.
+    /// The chunks that have a target which may be unavailable (see `ChunkSets::unsettled`). Each
+    /// entry takes about one byte. None if an earlier version wrote the head, in which case any
+    /// chunk may have such a target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled_chunks: Option<BTreeSet<u32>>,
 }
 
 impl RolloutHead {
-    /// Number of assignments that it made, forward and back. Grows with every batch.
+    /// Number of assignments that the rollout has made, including reverts. Grows with every batch.
     pub fn targets_assigned(&self) -> u64 {
         self.counts.changed + self.counts.reverted
     }
 
-    /// The least time that the present step takes.
+    /// The minimum duration of the current step.
     pub fn step_duration(&self) -> Millis {
         if self.gate == Gate::Bake { self.settings.bake } else { Millis(0) }
     }
 
-    /// Whether it assigned its release to any target. A release that no target got is never
-    /// quarantined for it: others were unavailable.
+    /// Whether the rollout assigned its release to any target. A release that reached no target is
+    /// never quarantined, because the failure was caused by other targets being unavailable.
     pub(super) fn has_tried_release(&self) -> bool {
         self.counts.changed > 0
     }
 
-    /// Whether its plan is stored, and with it what its targets were assigned before.
+    /// Whether the rollout's plan is stored, together with the earlier assignments of its targets.
     pub(super) fn has_plan(&self) -> bool {
         self.started_at.is_some()
     }
@@ -196,7 +197,7 @@ impl Record for RolloutHead {
     }
 }
 
-/// A rollout in state, found by its pipeline.
+/// An entry in the index of rollouts by pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutByPipeline {
     pub pipeline: PipelineName,
@@ -241,7 +242,8 @@ impl Record for RolloutPlan {
     }
 }
 
-/// The members of one chunk of a set that is one of several, by the set's place among them.
+/// One chunk of each of several sets, such as the waves. Each entry pairs the index of a set with
+/// its members in the chunk.
 pub type PlacedChunks = Vec<(u32, TargetChunk)>;
 
 /// The plan's waves and zones for one chunk of targets. Written when the rollout begins.
@@ -249,18 +251,18 @@ pub type PlacedChunks = Vec<(u32, TargetChunk)>;
 pub struct RolloutPlanTargets {
     pub rollout: RolloutId,
     pub chunk: u32,
-    /// By wave, from 0.
+    /// The targets of each wave, by the wave's index from 0.
     pub waves: PlacedChunks,
-    /// By zone that is kept apart.
+    /// The targets of each zone, by the zone's index. Empty without `spread_zone`.
     pub zones: PlacedChunks,
-    /// Targets that were assigned another release than the stable one, by its place in
+    /// Targets that were assigned a release other than the stable one, by that release's index in
     /// [`RolloutHead::before_releases`].
     pub before: PlacedChunks,
 }
 
 impl RolloutPlanTargets {
-    /// Targets of the chunk that are planned for a wave, or were assigned another release than the
-    /// stable one before.
+    /// Targets of the chunk that are planned for a wave, or that were assigned a release other than
+    /// the stable one before the rollout.
     pub fn targets(&self) -> RoaringBitmap {
         let chunks = self.waves.iter().chain(&self.before);
         chunks.fold(RoaringBitmap::new(), |all, (_, chunk)| all | chunk.bitmap(self.chunk))
@@ -287,7 +289,7 @@ pub struct RolloutTargets {
     pub rollout: RolloutId,
     pub chunk: u32,
     pub sets: ChunkSets,
-    /// Targets that were assigned another release than the stable one before.
+    /// Targets that were assigned a release other than the stable one before the rollout.
     #[serde(default, skip_serializing_if = "TargetChunk::is_empty")]
     pub before: TargetChunk,
 }
@@ -320,7 +322,7 @@ pub fn targets_key(rollout: RolloutId, chunk: u32) -> Key {
     key(rollout.0).then(chunk)
 }
 
-/// A rollout that has not ended, by its pipeline.
+/// An entry in the index, by pipeline, of rollouts that have not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenRollout {
     pub pipeline: PipelineName,
@@ -371,8 +373,9 @@ impl Record for RolloutEvidence {
     }
 }
 
-/// Writes a head with the chunks whose sets changed, and deletes those in which all are empty. No
-/// other function writes a chunk, so [`RolloutHead::unsettled_chunks`] always agrees with them.
+/// Writes a head and the chunks whose sets changed, and deletes chunks whose sets are all empty. No
+/// other function writes a chunk, so [`RolloutHead::unsettled_chunks`] always agrees with the
+/// chunks.
 pub(super) fn put_head_and_chunks<T: Tables>(
     tables: &mut T,
     mut head: RolloutHead,
@@ -430,7 +433,7 @@ macro_rules! chunk_sets {
         }
 
         impl ChunkSets {
-            /// Adds its members, of the chunk `number`, to `sets`.
+            /// Adds the members of this chunk, whose number is `number`, to `sets`.
             pub(super) fn add_to(&self, number: u32, sets: &mut TargetSets) {
                 $(sets.$set |= self.$set.bitmap(number);)*
             }
@@ -471,9 +474,9 @@ chunk_sets!(
 );
 
 impl ChunkSets {
-    /// The targets that were changed, reverted or disturbed or that do not serve, and are not
-    /// healthy on what the rollout assigned them. Only these can count against `max_unavailable`,
-    /// or miss the deadline of a rollback.
+    /// The targets that are changed, reverted, disturbed or not serving, and are not healthy on the
+    /// release that the rollout assigned them. Only these targets can count against
+    /// `max_unavailable` or miss the deadline of a rollback.
     fn unsettled(&self) -> TargetChunk {
         let healthy = (self.healthy - self.reverted) | self.restored;
         (self.changed | self.reverted | self.disturbed | self.not_serving) - healthy

@@ -1,5 +1,5 @@
-//! Keeps a rollout out of a region that is unhealthy beforehand: its canary would tell nothing, and
-//! would add to the trouble.
+//! Keeps a rollout out of a region that is already unhealthy. A canary there would prove nothing
+//! and would add to the trouble.
 
 use roaring::RoaringBitmap;
 
@@ -9,8 +9,9 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The region that `rollout` is about to enter, with its targets that do not serve, if those are at
-/// least half. A first deploy enters every region, since nothing serves yet.
+/// If at least half of the targets are not serving in the region that `rollout` is about to enter,
+/// returns the region and those targets. A first deploy enters every region, because nothing is
+/// serving yet.
 pub(super) fn unhealthy_region<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,

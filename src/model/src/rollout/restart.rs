@@ -1,5 +1,5 @@
-//! A restart, which a person or healing asked for: targets replace their instances by new ones of
-//! the same release, a batch at a time. Knows nothing of how batches are chosen.
+//! The record of a restart, which a person or healing requested. In a restart, targets replace
+//! their instances with new instances of the same release, one batch at a time.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -7,17 +7,17 @@ use utoipa::ToSchema;
 
 use crate::{principal::Principal, units::Timestamp};
 
-/// State of a restart. All but the first are ends.
+/// State of a restart. Every state except `restarting` is final.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartState {
     Restarting,
     /// Every target that could be reached has new, healthy instances.
     Restarted,
-    /// A batch did not become healthy, or no target could be reached. The targets that still waited
-    /// keep their instances.
+    /// A batch did not become healthy, or no target could be reached. Targets that were still
+    /// waiting keep their instances.
     Failed,
-    /// A rollout took its place.
+    /// A rollout replaced the restart.
     Superseded,
 }
 
@@ -39,16 +39,17 @@ pub struct Restart {
     /// The log index of its request. An agent restarts once for each number.
     pub number: u64,
     pub state: RestartState,
-    /// Targets whose turn has not come. Empty after its end.
+    /// Targets whose turn has not come. Empty once the restart has ended.
     pub waiting: RoaringBitmap,
-    /// Targets that replace their instances now. After its end, those that were not healthy by
-    /// then.
+    /// Targets that are replacing their instances now. Once the restart has ended, the targets of
+    /// its last batch that were not healthy by then.
     pub batch: RoaringBitmap,
-    /// Number of targets that it was asked for.
+    /// Number of targets that the restart was requested for.
     pub total: u64,
     /// Number of targets of earlier batches that became healthy.
     pub restarted: u64,
-    /// Which round of [healing](super::healing) in a row it is. 0 if a person asked for it.
+    /// The number of this round among consecutive rounds of [healing](super::healing). 0 if a
+    /// person requested the restart.
     pub healing_round: u32,
     pub by: Principal,
     /// Time of the request.

@@ -1,4 +1,4 @@
-//! Reads how the targets of a restart's batch have answered it. Decides nothing.
+//! Reads the reports with which the targets of a batch have answered a restart.
 
 use roaring::RoaringBitmap;
 
@@ -9,8 +9,8 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The targets of a batch by their answers to a restart. Reports from before it do not count,
-/// although they name the same release.
+/// The targets of a batch, grouped by their answer to a restart. Reports from before the restart do
+/// not count, although they name the same release.
 #[derive(Default)]
 pub(crate) struct BatchAnswers {
     pub healthy: RoaringBitmap,
@@ -18,7 +18,7 @@ pub(crate) struct BatchAnswers {
 }
 
 impl Restart {
-    /// Reads how far the present batch has come.
+    /// Reads the progress of the current batch.
     pub(crate) fn answers<T: ReadTables>(
         &self,
         tables: &T,

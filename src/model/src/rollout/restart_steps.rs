@@ -1,6 +1,6 @@
-//! Decides the steps of a restart. A batch follows only when all of the one before is healthy, and
-//! is as large as `max_unavailable` and `spread` allow. Broken targets go first, so that repeating
-//! a restart which fails breaks no further ones.
+//! Decides the steps of a restart. A batch begins only when the whole previous batch is healthy,
+//! and is as large as `max_unavailable` and `spread` allow. Broken targets go first, so that
+//! repeating a failing restart breaks no further targets.
 
 use roaring::RoaringBitmap;
 
@@ -22,8 +22,8 @@ pub(crate) enum RestartStep {
     End(RestartState),
 }
 
-/// The command that the restart of `deployment` waits for, if any. `waited` is the time since its
-/// present batch began.
+/// The command that advances the restart of `deployment`, if a step is due. `waited` is the time
+/// since the current batch began.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -43,7 +43,8 @@ pub fn next<T: ReadTables>(
     }))
 }
 
-/// The step that is due. `apply` asks this too, so that no proposer chooses targets.
+/// The step that is due. `apply` calls this function too, so the proposer of a command never
+/// chooses the targets.
 pub(crate) fn due_step<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -62,9 +63,10 @@ pub(crate) fn due_step<T: ReadTables>(
             end(RestartState::Failed)
         };
     }
-    // A target that is only disconnected is waited for: it returns or is lost soon.
+    // The restart waits for a target that is merely disconnected, because it will soon return or be
+    // declared lost.
     let mut waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
-    // A single target may have been named although it is cordoned.
+    // A restart of a single target may have named a cordoned target on purpose.
     if restart.total > 1 {
         waiting -= cordoned_of(tables, &waiting)?;
     }

@@ -1,5 +1,5 @@
-//! Chooses the targets of services that have `select` or `instances`. Every target of an
-//! environment gets every release, and runs those of its services that are for it.
+//! Chooses the targets of services that set `select` or `instances`. Every target of an environment
+//! gets every release, but runs only the services for which it is selected.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,9 @@ use crate::{
     tables::{ReadTables, TablesError, key},
 };
 
-/// The targets that the services of `deployment` should have now. A target stays chosen until it is
-/// lost or leaves, and a lost one until another can take its place.
+/// The targets that the services of `deployment` should run on now. A target stays chosen until it
+/// is lost or leaves the environment. A lost target stays chosen until another target can replace
+/// it.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -96,8 +97,8 @@ fn choose_for<T: ReadTables>(
         numbers(tables, before.into_iter().flat_map(|chosen| &chosen.targets))? & &eligible;
     let fit = connected_of(tables, &eligible)? - cordoned_of(tables, &eligible)?;
     let mut order: Vec<u32> = (&before - lost_of(tables, &before)?).into_iter().collect();
-    // Each service begins at a place of its own, so that the single workers of all pipelines do not
-    // share a target.
+    // Each service starts at its own offset in the list, so that the single workers of all
+    // pipelines do not end up on the same target.
     let seed = Digest::of(format!("{} {name}", deployment.pipeline).as_bytes()).0;
     let mut others: Vec<u32> = (&fit - &before).into_iter().collect();
     let turn =

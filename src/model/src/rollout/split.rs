@@ -1,6 +1,6 @@
-//! The split of a deployment's traffic between two releases. It belongs to the deployment, because
-//! it outlives the rollout that made it. Only `apply` writes it; gateways get a copy with their
-//! routes.
+//! The split of a deployment's traffic between two releases. The split belongs to the deployment,
+//! because it outlives the rollout that created it. Only `apply` writes it, and gateways get a copy
+//! with their routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub const PREVIEW_HEADER: &str = "x-swell-preview";
 /// How the requests of a deployment are divided between two releases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Split {
-    /// The rollout that made it.
+    /// The rollout that created the split.
     pub rollout: RolloutId,
     /// The release that was stable when that rollout began. Changed targets keep it running beside
     /// the new one.
@@ -31,10 +31,10 @@ pub struct Split {
     pub services: BTreeSet<ServiceName>,
     /// Random bytes, from which the salt and the testers' token are derived. Never shown.
     pub secret: Digest,
-    /// The source of a user's id. None: a cookie that the gateway sets.
+    /// The source of a user's id. If None, the id comes from a cookie that the gateway sets.
     pub sticky: Option<Sticky>,
-    /// Whether the new release is irreversible. Its users are then never sent to the old release by
-    /// a gateway's own decision.
+    /// Whether the new release is irreversible. If it is, a gateway never decides by itself to send
+    /// the new release's users to the old release.
     pub is_irreversible: bool,
     /// Whether a gateway may take all traffic from a broken canary by itself.
     pub has_fuse: bool,
@@ -51,17 +51,18 @@ pub enum SplitPhase {
     Trial(Trial),
     /// The new release has all traffic. The old one stays warm until this time.
     Complete { until: Timestamp },
-    /// The old release has all traffic again. This lasts until the next deploy, so that no instance
-    /// of the new release that a lost target still runs gets any.
+    /// The old release has all traffic again. This phase lasts until the next deploy, so that no
+    /// traffic reaches instances of the new release that still run on lost targets.
     Withdrawn,
 }
 
 /// The shares of traffic during a rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Trial {
-    /// For gateways that are in none of `regions`.
+    /// The shares for gateways that are in none of `regions`.
     pub overall: Shares,
-    /// For the gateways of each region. Empty unless regions are changed one after the other.
+    /// The shares for the gateways of each region. Empty unless regions are changed one after the
+    /// other.
     pub regions: BTreeMap<String, Shares>,
     /// The analysis that runs now. None between two bakes.
     pub round: Option<Round>,
@@ -70,8 +71,9 @@ pub struct Trial {
 /// One round of analysis. Its number is [`Split::rounds`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Round {
-    /// Number of the first round of this bake. Gateways keep their totals, but not their marks,
-    /// while it stays the same.
+    /// Number of the first round of this bake. While this number stays the same, gateways keep
+    /// their totals from round to round and discard only their marks, which record the failures of
+    /// single users.
     pub first: u32,
     /// The region that is judged, if regions are changed one after the other.
     pub region: Option<String>,
@@ -85,8 +87,8 @@ pub struct Round {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beside {
     pub release: ReleaseId,
-    /// In both releases they speak HTTP, start beside their predecessors, and have only `auto`
-    /// ports.
+    /// The services that keep running. In both releases, each speaks HTTP, starts beside its
+    /// predecessor, and has only `auto` ports.
     pub services: BTreeSet<ServiceName>,
 }
 
@@ -94,10 +96,10 @@ pub struct Beside {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayShares<'s> {
     pub shares: Shares,
-    /// The gateway's region, if that has shares of its own.
+    /// The gateway's region, if that region has its own shares.
     pub region: Option<&'s str>,
-    /// The round for which the gateway measures. Without one, `shares.paired` means nothing: all
-    /// old instances are treated alike.
+    /// The round that the gateway measures for. Without a round, `shares.paired` has no meaning,
+    /// and all old instances are treated alike.
     pub round: Option<&'s Round>,
 }
 
@@ -107,7 +109,7 @@ impl Split {
         if let SplitPhase::Trial(trial) = &self.phase { Some(trial) } else { None }
     }
 
-    /// The shares for a gateway in `region`, which is empty if it names none.
+    /// The shares for a gateway in `region`. Pass an empty string for a gateway without a region.
     pub fn at_gateway(&self, region: &str) -> GatewayShares<'_> {
         let Some(trial) = self.trial() else {
             let weight =
@@ -154,13 +156,14 @@ impl Split {
         self.old == *release && self.services.contains(service)
     }
 
-    /// What a target that is assigned `release` keeps running beside it.
+    /// The old release that a target keeps running beside its assigned `release`, if any.
     pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
         (self.new == *release)
             .then(|| Beside { release: self.old.clone(), services: self.services.clone() })
     }
 
-    /// The key of the hash that places users, so that nobody can compute which release an id gets.
+    /// The key of the hash that assigns users to releases. It keeps outsiders from computing which
+    /// release an id gets.
     pub fn salt(&self) -> [u8; 16] {
         self.derived(b"salt")
     }
@@ -179,7 +182,7 @@ impl Split {
 /// The services whose traffic can be split between the releases with these files.
 ///
 /// # Errors
-/// The reason why there is none.
+/// The reason why no service can be split.
 pub(crate) fn splittable(
     old: &PipelineFile,
     new: &PipelineFile,

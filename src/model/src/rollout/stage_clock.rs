@@ -1,6 +1,6 @@
-//! Measures how long the present stage of a rollout has been watched: the time recorded in state,
-//! and what the present leader measured since. Uses monotonic time only, so that neither a new
-//! leader nor a jump of the wall clock ends a bake or a deadline early.
+//! Measures how long the current stage of a rollout has been watched: the time recorded in state,
+//! plus the time that the current leader has measured since. Uses only monotonic time, so that
+//! neither a new leader nor a jump of the wall clock ends a bake or a deadline early.
 
 use crate::{
     command::RolloutAction,
@@ -8,7 +8,7 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// A stage of a rollout. The watch starts anew when any field changes.
+/// A stage of a rollout. The measurement restarts when any field changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stage {
     state: RolloutState,
@@ -37,18 +37,19 @@ struct Watch {
     since: Millis,
     /// Time recorded in state when the watch began.
     before: Millis,
-    /// The last end of a bake or deadline that was waited for.
+    /// The most recent end of a bake or deadline that the leader waited for.
     due: Option<Millis>,
 }
 
-/// The clock of one rollout. The caller passes the present time of one monotonic clock.
+/// The clock of one rollout. The caller must always pass the current time of the same monotonic
+/// clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct StageClock {
     watch: Option<Watch>,
 }
 
 impl StageClock {
-    /// Time for which the present stage has been watched, without the pauses.
+    /// How long the current stage has been watched, excluding pauses.
     pub fn elapsed(&mut self, rollout: &RolloutHead, now: Millis) -> Millis {
         let stage = Stage::of(rollout);
         let watch = match self.watch {
@@ -60,9 +61,9 @@ impl StageClock {
         Millis(watch.before.0 + seen)
     }
 
-    /// The command that records `elapsed`, as [`StageClock::elapsed`] returned it, where
-    /// [`ELAPSED_EVERY`] says so. `due` is what [`next_due`](crate::rollout::decide::next_due)
-    /// returned.
+    /// The command that records `elapsed`, if [`ELAPSED_EVERY`] calls for a record. `elapsed` is
+    /// the result of [`StageClock::elapsed`], and `due` is the result of
+    /// [`next_due`](crate::rollout::decide::next_due).
     pub fn due_record(
         &mut self,
         rollout: &RolloutHead,
@@ -71,7 +72,8 @@ impl StageClock {
     ) -> Option<RolloutAction> {
         let watch = self.watch.as_mut()?;
         watch.due = due.or(watch.due);
-        // Other servers say what the rollout waits for, by the time in state.
+        // Record the end of a bake or deadline, because other servers use the time in state to
+        // report what the rollout waits for.
         let is_over = watch.due.is_some_and(|due| rollout.elapsed < due && due <= elapsed);
         let has_grown = due.is_some() && elapsed >= next_record(rollout);
         if rollout.state == RolloutState::Blocked || !(is_over || has_grown) {
@@ -80,8 +82,8 @@ impl StageClock {
         Some(rollout.watched_for(elapsed))
     }
 
-    /// How long the leader may leave the rollout alone while nothing changes. None: until something
-    /// does.
+    /// How long the leader may sleep if nothing about the rollout changes. None means that it may
+    /// sleep until something changes.
     pub fn quiet_for(
         rollout: &RolloutHead,
         elapsed: Millis,
@@ -92,14 +94,14 @@ impl StageClock {
     }
 }
 
-/// The time at which the present stage is recorded next.
+/// The elapsed time at which the current stage is next recorded in state.
 fn next_record(rollout: &RolloutHead) -> Millis {
     let recorded = rollout.elapsed.0;
     Millis(recorded.saturating_add(ELAPSED_EVERY.0.max(recorded / ELAPSED_SHARE)))
 }
 
 impl RolloutHead {
-    /// The command that records a verdict of `gate` in the present step.
+    /// The command that records a verdict of `gate` in the current step.
     pub fn verdict_of(&self, gate: Gate, verdict: Verdict, evidence: Evidence) -> RolloutAction {
         RolloutAction::RecordVerdict {
             rollout: self.id,
@@ -111,7 +113,7 @@ impl RolloutHead {
         }
     }
 
-    /// The command that records that the present step has been watched for `elapsed`.
+    /// The command that records that the current step has been watched for `elapsed`.
     pub fn watched_for(&self, elapsed: Millis) -> RolloutAction {
         let (wave, step, targets_assigned) = (self.wave, self.step, self.targets_assigned());
         RolloutAction::RecordElapsed { rollout: self.id, wave, step, targets_assigned, elapsed }
@@ -129,8 +131,8 @@ mod tests {
         units::Timestamp,
     };
 
-    /// Lets a leader watch the first gate of a rollout for a day, of which it waits for `due`.
-    /// Returns how often it looked and recorded.
+    /// Simulates a leader that watches the first gate of a rollout for a day, with a wait that ends
+    /// at `due`. Returns how often the leader woke up, and how often it recorded the time.
     fn watched(due: Millis) -> (u32, u32) {
         let (mut world, file) = World::with_fleet(6, FILE);
         let release = world.release(1, &file);
@@ -145,7 +147,7 @@ mod tests {
             if let Some(record) = clock.due_record(&rollout, elapsed, due) {
                 records += 1;
                 world.ok(record);
-                // What a leader that fails just before the next record loses.
+                // The time that is lost if the leader fails just before the next record.
                 assert!(
                     elapsed.0 - rollout.elapsed.0 <= ELAPSED_EVERY.0.max(elapsed.0 / ELAPSED_SHARE),
                     "{elapsed:?}"

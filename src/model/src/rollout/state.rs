@@ -1,5 +1,4 @@
-//! States, gates and verdicts of a rollout, and the sets of targets that it keeps. Knows nothing of
-//! how they are stored.
+//! The states, gates and verdicts of a rollout, and the sets of targets that it tracks.
 
 use std::fmt;
 
@@ -17,17 +16,21 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// How many failed targets a rollout keeps the evidence of.
+/// The maximum number of failed targets whose evidence a rollout keeps.
 pub const FAILURES_KEPT_MAX: usize = 20;
 
-/// The time that a stage has taken is recorded when it has grown by at least this and by
-/// [`ELAPSED_SHARE`], and when a deadline is over, so that a new leader goes on from there. What
-/// was not recorded then is watched again: a bake or a deadline ends later by at most so much, and
-/// never too early. While time decides nothing, such as where a person must act, none is recorded;
-/// a deadline that matters only later may then begin anew.
+/// The minimum growth of a stage's elapsed time between two records in state. The time must also
+/// have grown by the fraction that [`ELAPSED_SHARE`] sets. It is always recorded when a deadline
+/// passes.
+///
+/// A new leader continues from the recorded time and watches the unrecorded part again. A bake or
+/// deadline therefore ends late by at most that part, and never ends early.
+///
+/// Nothing is recorded while time cannot affect the decision, such as while a person must act. A
+/// deadline that matters only later may then start over.
 pub const ELAPSED_EVERY: Millis = Millis::from_secs(5);
 
-/// The part of the recorded time, as its divisor, by which it must have grown before it is recorded
+/// The elapsed time must grow by the recorded time divided by this number before it is recorded
 /// again.
 pub const ELAPSED_SHARE: u64 = 10;
 
@@ -35,26 +38,28 @@ pub const ELAPSED_SHARE: u64 = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RolloutState {
-    /// Waits for its plan, or for what [`RolloutHead::blocked`](super::RolloutHead::blocked) names.
+    /// The rollout is waiting for its plan, or for the reason in
+    /// [`RolloutHead::blocked`](super::RolloutHead::blocked).
     Blocked,
-    /// Changes the first wave, or the first batch where there is no canary.
+    /// The rollout is changing its first wave, or its first batch if there is no canary.
     Deploying,
-    /// Watches the canary, its first wave, for the time of the bake.
+    /// The rollout is watching its first wave, the canary, for the duration of the bake.
     CanaryCheck,
-    /// Changes and watches the waves and batches after the first.
+    /// The rollout is changing and watching the remaining waves and batches.
     RollingOut,
-    /// Assigns the targets that it touched the stable release again.
+    /// The rollout is reverting the targets that it touched to the stable release.
     RollingBack,
-    /// Ended: the release is the environment's stable one.
+    /// The rollout has ended, and its release is the environment's stable release.
     Deployed,
-    /// Ended: every target that it touched is back on the stable release, or follows when it
-    /// connects again.
+    /// The rollout has ended. Every target that it touched is back on the stable release, or will
+    /// return to it after reconnecting.
     RolledBack,
-    /// Ended before it changed a target.
+    /// The rollout ended before it changed a target.
     Canceled,
-    /// Ended: a rollback took its place.
+    /// The rollout ended because a rollback replaced it.
     Preempted,
-    /// Ended with targets that could not go back: a person decides what they run.
+    /// The rollout ended with targets that could not be rolled back. A person must decide what they
+    /// run.
     Failed,
 }
 
@@ -124,14 +129,14 @@ impl fmt::Display for RolloutState {
     }
 }
 
-/// Direction of a rollout, which decides what guards it.
+/// Whether a rollout is a deploy or a rollback. The purpose decides which safeguards apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Purpose {
-    /// Moves to a release wave by wave, each judged by its gates.
+    /// Moves to a release wave by wave. Each wave must pass its gates.
     Deploy,
-    /// Returns to an earlier release at a person's request: skips bakes, ignores freezes, and takes
-    /// the place of the rollout at work.
+    /// Returns to an earlier release at a person's request. A rollback skips bakes, ignores
+    /// freezes, and replaces the running rollout.
     Rollback,
 }
 
@@ -145,36 +150,37 @@ impl Purpose {
     }
 }
 
-/// Settings by which the waves are changed and judged: those of the pipeline file, within the
-/// limits of the environment's policy.
+/// The settings that control how waves are changed and judged. They come from the pipeline file,
+/// limited by the environment's policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Whether the first wave is a canary whose bake has a state of its own.
+    /// Whether the first wave is a canary. The rollout is in the state `CanaryCheck` while a canary
+    /// bakes.
     pub canary: bool,
     /// Whether an instance must stop before its successor can start, so that each change costs
     /// availability.
     pub in_place: bool,
-    /// Whether a wave is changed in batches of what may be unavailable at once, and not all at
-    /// once.
+    /// Whether a wave is changed in batches of at most `max_unavailable` targets, rather than all
+    /// at once.
     pub batched: bool,
     /// How long each bake lasts.
     pub bake: Millis,
     /// How long a batch may take to converge.
     pub batch_deadline: Millis,
-    /// How long a batch may take to go back. By the releases that it goes between, of which the
-    /// stable one may be the slower.
+    /// How long a batch may take to roll back. Derived from the slowest of the releases involved,
+    /// which may be the stable one.
     pub rollback_deadline: Millis,
     /// How many targets may be unavailable at once while rolling back.
     pub rollback_max_unavailable: u32,
     /// Whether the release cannot be rolled back automatically: a failing verdict pauses the
     /// rollout instead.
     pub irreversible: bool,
-    /// Why traffic is not split between the two releases. None where it is.
+    /// The reason why traffic is not split between the two releases. None if traffic is split.
     pub unsplit: Option<Unsplit>,
     /// How split traffic is judged.
     pub analysis: Analysis,
-    /// Whether a region that is unhealthy beforehand is not entered. That is so where the pipeline
-    /// file names the regions.
+    /// Whether the rollout waits before entering a region that is already unhealthy. True if the
+    /// pipeline file lists the regions by name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_regions: bool,
 }
@@ -193,13 +199,13 @@ pub enum Unsplit {
     Rolling,
     /// No service of the release speaks HTTP.
     NoHttp,
-    /// Its HTTP services start in place or have fixed ports.
+    /// The release's HTTP services start in place or have fixed ports.
     InPlace,
-    /// The old release has none of its HTTP services in a form that can keep running beside it.
+    /// The old release has no matching HTTP service that can keep running beside the new one.
     OldRelease,
 }
 
-/// One step of a wave. It ends when its checks have passed, and then its own gate.
+/// One step of a wave. The step ends when its checks have passed first, and then its own gate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The gate that watches the targets throughout the step.
@@ -210,8 +216,8 @@ pub struct Step {
     pub weight: Weight,
 }
 
-/// A condition that a release must meet. The first five each lead a [`Step`]; the others are checks
-/// within one.
+/// A condition that a release must meet. Each of the first five variants is the main gate of a
+/// [`Step`]. The others are checks that run within a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gate {
@@ -219,19 +225,20 @@ pub enum Gate {
     Before,
     /// The `after` task succeeds.
     After,
-    /// The wave's targets become healthy within the deadline, but for as many as may fail.
+    /// The wave's targets become healthy within the deadline, except for the allowed number of
+    /// failures.
     Convergence,
-    /// They stay healthy while HTTP gates check them, before they get more traffic.
+    /// The targets stay healthy while HTTP gates check them, before they get more traffic.
     Check,
-    /// They stay healthy for the time of the bake.
+    /// The targets stay healthy for the duration of the bake.
     Bake,
     /// The new release serves its users as well as the old one does.
     Analysis,
-    /// The HTTP gate at this place in the `gates` of the pipeline file.
+    /// The HTTP gate at this index in the `gates` of the pipeline file.
     Http(u8),
-    /// The Prometheus gate at this place in the `gates` of the pipeline file.
+    /// The Prometheus gate at this index in the `gates` of the pipeline file.
     Prometheus(u8),
-    /// The command gate at this place in the `gates` of the pipeline file.
+    /// The command gate at this index in the `gates` of the pipeline file.
     Command(u8),
 }
 
@@ -251,12 +258,13 @@ impl Gate {
         }
     }
 
-    /// Whether the run of a task decides it.
+    /// Whether the run of a task decides this gate.
     pub const fn is_task(self) -> bool {
         matches!(self, Gate::Before | Gate::After | Gate::Command(_))
     }
 
-    /// Its place in the `gates` of the pipeline file, if the leader makes its requests.
+    /// The gate's index in the `gates` of the pipeline file, for HTTP and Prometheus gates, whose
+    /// requests the leader sends.
     pub const fn place(self) -> Option<u8> {
         if let Gate::Http(place) | Gate::Prometheus(place) = self { Some(place) } else { None }
     }
@@ -266,16 +274,17 @@ impl Gate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// The rollout goes on.
+    /// The rollout continues.
     Pass,
-    /// The rollout goes back, or pauses where its release is irreversible.
+    /// The rollout rolls back, or pauses if its release is irreversible.
     Fail,
     /// The release looks worse, but that is not proven. It loses its traffic, and the rollout waits
     /// for a person.
     Suspect,
     /// Data is missing. The release keeps its traffic, and the rollout waits for a person.
     Inconclusive,
-    /// A person promoted the rollout: it goes on, whatever the gate would have concluded.
+    /// A person promoted the rollout, so it continues regardless of what the gate would have
+    /// concluded.
     Overridden,
 }
 
@@ -316,39 +325,43 @@ pub struct Pause {
     pub at: Timestamp,
 }
 
-/// Targets of a rollout by what happened to them. Each field is a set of target numbers.
+/// The targets of a rollout, grouped by what happened to them. Each field is a set of target
+/// numbers.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct TargetSets {
-    /// Assigned the release by this rollout.
+    /// Targets to which this rollout assigned its release.
     pub changed: RoaringBitmap,
-    /// Had no healthy instance before this rollout, or the one that it preempted, touched them, and
-    /// have not been healthy since.
+    /// Targets that had no healthy instance before this rollout or the preempted one touched them,
+    /// and that have not been healthy since.
     pub down_before: RoaringBitmap,
-    /// At risk when this rollout began, because of the one that it preempted or as stragglers, and
-    /// not healthy since. See [`crate::rollout::availability`].
+    /// Targets that were at risk when this rollout started, because of the preempted rollout or as
+    /// stragglers, and that have not been healthy since. See [`crate::rollout::availability`].
     pub disturbed: RoaringBitmap,
-    /// Of `changed`: run the release and are healthy.
+    /// The `changed` targets that run the release and are healthy.
     pub healthy: RoaringBitmap,
-    /// Of `changed`: reported that they could not run the release, or are no longer healthy.
+    /// The `changed` targets that reported that they could not run the release, or that are no
+    /// longer healthy.
     pub failed: RoaringBitmap,
-    /// Of `changed`: had failed when a person promoted the rollout, and have not been healthy
-    /// since. No gate fails by them.
+    /// The `changed` targets that had failed when a person promoted the rollout, and that have not
+    /// been healthy since. Their failures do not fail any gate.
     pub accepted: RoaringBitmap,
-    /// Have a service without a healthy instance.
+    /// Targets on which some service has no healthy instance.
     pub not_serving: RoaringBitmap,
-    /// Assigned the stable release again.
+    /// Targets that were assigned the stable release again.
     pub reverted: RoaringBitmap,
-    /// Of `reverted`: were not restored within the rollback's deadline. The others go back all the
-    /// same.
+    /// The `reverted` targets that were not restored within the rollback's deadline. The rollback
+    /// continues with the other targets.
     pub given_up: RoaringBitmap,
-    /// Of `reverted`: healthy on the stable release, or stopped where there is none.
+    /// The `reverted` targets that are healthy on the stable release, or stopped if there is none.
     pub restored: RoaringBitmap,
-    /// Of `reverted`: reported that they could not run the stable release.
+    /// The `reverted` targets that reported that they could not run the stable release.
     pub restore_failed: RoaringBitmap,
-    /// Of `changed`: planned for an earlier wave and changed with the present one.
+    /// The `changed` targets that were planned for an earlier wave but changed with the current
+    /// one.
     pub late: RoaringBitmap,
-    /// Left out of their wave, since they were lost, cordoned or without free ports. A later wave
-    /// changes those that can be changed by then, the others converge after the rollout.
+    /// Targets that were left out of their wave because they were lost, were cordoned or had no
+    /// free ports. A later wave changes those that can be changed by then. The others converge
+    /// after the rollout.
     pub left_out: RoaringBitmap,
 }
 
@@ -356,23 +369,23 @@ pub struct TargetSets {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedTarget {
     pub target: u32,
-    /// Whether it failed while going back.
+    /// Whether the target failed while it was being reverted.
     pub reverting: bool,
     pub failure: TargetFailure,
     pub at: Timestamp,
 }
 
-/// Targets that are assigned another release than the stable one, by release; `None` where they
-/// should run nothing.
+/// Targets that are assigned a release other than the stable one, grouped by release. `None` means
+/// that the targets should run nothing.
 pub type PreviousAssignments = Vec<(Option<ReleaseId>, RoaringBitmap)>;
 
 /// Progress of one wave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum WaveStatus {
-    /// Not begun, or not finished before the rollout ended.
+    /// The wave has not begun, or had not finished when the rollout ended.
     Waiting,
-    /// Being changed or judged.
+    /// The wave's targets are being changed or judged.
     Active,
     Passed,
     Failed,

@@ -1,8 +1,12 @@
-//! Stragglers: targets that missed a rollout in place, since they joined during it, were lost or
-//! were cordoned. They would all stop at once if they followed the new stable release when the
-//! rollout ends, or when they are uncordoned. So they keep their release and follow in steps,
-//! within the limit on unavailable targets. A rollout that begins before they have followed changes
-//! them with the others. While the stable release is quarantined, they take no step.
+//! Moves stragglers to the stable release. A straggler is a target that missed an in-place rollout,
+//! because it joined during the rollout, was lost or was cordoned.
+//!
+//! If stragglers followed the new stable release as soon as the rollout ended or they were
+//! uncordoned, they would all stop at once. Instead they keep their release and follow in steps,
+//! within the limit on unavailable targets.
+//!
+//! A rollout that starts before they have followed changes them together with the other targets.
+//! Stragglers take no step while the stable release is quarantined.
 
 use roaring::RoaringBitmap;
 
@@ -20,8 +24,8 @@ use crate::{
     units::Millis,
 };
 
-/// Whether `target` serves `release`, so that it would stop when it follows the stable release in
-/// place.
+/// Whether `target` is serving `release`, so that an in-place change to the stable release would
+/// interrupt it.
 pub(crate) fn is_straggler(
     observed: &ObservedSets,
     target: u32,
@@ -36,12 +40,14 @@ pub(crate) fn is_straggler(
     observed.serving.contains(target) && release.is_some_and(runs)
 }
 
-/// Limits on how fast the stragglers of a deployment follow its stable release, and its targets
-/// restart. The two share them.
+/// Limits on how fast a deployment's stragglers follow its stable release, and on how fast its
+/// targets restart. Stragglers and restarts share one budget.
 pub(crate) struct Pace {
-    /// Targets of earlier steps that are not healthy on the stable release yet, without lost ones.
+    /// Targets of earlier steps that are not yet healthy on the stable release, excluding lost
+    /// targets.
     pub at_risk: RoaringBitmap,
-    /// Those of them that are lost. They count again when they return, since they stop only then.
+    /// The lost targets that would otherwise be in `at_risk`. They count again when they return,
+    /// because only then do they stop their instances.
     pub lost: RoaringBitmap,
     /// The most targets that may be at risk at once.
     pub max_unavailable: u32,
@@ -74,7 +80,8 @@ impl Pace {
         let lost = lost_of(tables, &at_risk)?;
         at_risk -= &lost;
         let deploy = release.file.deploy_to(&environment.name);
-        // A restart leaves out cordoned targets, and so does traffic: its share is of the others.
+        // Restarts and traffic both skip cordoned targets, so a restart's `max_unavailable` is a
+        // share of the remaining targets.
         let total = deployment
             .open_restart()
             .map_or(u64::MAX, |restart| restart.total)
@@ -89,7 +96,7 @@ impl Pace {
         }))
     }
 
-    /// Groups `targets` by zone. Empty where targets of several zones may be at risk at once.
+    /// Groups `targets` by zone. Empty without `spread_zone`.
     pub fn zones<T: ReadTables>(
         &self,
         tables: &T,
@@ -103,7 +110,7 @@ impl Pace {
     }
 }
 
-/// Measures how long the last step of a deployment takes, by a monotonic clock of its caller.
+/// Measures how long the latest step of a deployment has taken, using the caller's monotonic clock.
 #[derive(Debug, Clone, Default)]
 pub struct StepClock {
     /// Targets of the step, and the time at which it was first seen.
@@ -111,7 +118,7 @@ pub struct StepClock {
 }
 
 impl StepClock {
-    /// Time since the step of `targets` was first seen, at `now` by the clock.
+    /// The time from when the step with these `targets` was first seen until `now`.
     pub fn elapsed(&mut self, targets: &RoaringBitmap, now: Millis) -> Millis {
         let since = match &self.step {
             Some((step, since)) if step == targets => *since,
@@ -123,9 +130,11 @@ impl StepClock {
 }
 
 /// The next step of a deployment's stragglers, if any can follow now. `waited` is the
-/// [`StepClock::elapsed`] of the last step. Where none can, since all have followed, are away or
-/// are cordoned, a step without targets forgets those that are healthy or late: they must not count
-/// against the next rollout.
+/// [`StepClock::elapsed`] of the last step.
+///
+/// When every straggler has followed, is disconnected or is cordoned, a final step without targets
+/// clears the targets that are healthy or have missed the deadline. They must not count against the
+/// next rollout.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -175,8 +184,8 @@ pub fn next<T: ReadTables>(
     }))
 }
 
-/// Whether a rollout changes the stragglers, or is about to. A rollout that is blocked by a freeze
-/// does not.
+/// Whether a rollout is changing the stragglers or is about to. A rollout that a freeze blocks does
+/// not count.
 pub(super) fn is_taken_along<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

@@ -1,37 +1,38 @@
-//! The targets that count for and against the present wave, as both the decision on a verdict and
-//! its application count them. Knows nothing of connections and deadlines; the caller says which
-//! targets are overdue.
+//! Counts the healthy and failed targets of the current wave. The code that decides a verdict and
+//! the code that applies it share this count. It ignores connections and deadlines, so the caller
+//! must say which targets are overdue.
 
 use roaring::RoaringBitmap;
 
 use crate::rollout::Rollout;
 
-/// The present wave of a rollout. Targets that left the environment are not counted.
+/// The current wave of a rollout. Targets that left the environment are not counted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WaveTally {
-    /// The present targets of the environment.
+    /// The current targets of the environment.
     pub members: RoaringBitmap,
-    /// The wave's targets, with those of earlier waves that could not be changed in their time.
+    /// The wave's targets, including those that earlier waves could not change.
     pub targets: RoaringBitmap,
-    /// Of `targets`: assigned the release.
+    /// The `targets` that were assigned the release.
     pub changed: RoaringBitmap,
-    /// Of `targets`: run the release and are healthy.
+    /// The `targets` that run the release and are healthy.
     pub healthy: RoaringBitmap,
-    /// Of `changed`: served before, so that their health tells whether the release works.
+    /// The `changed` targets that were serving before, so that their health shows whether the
+    /// release works.
     pub judged: RoaringBitmap,
     /// Targets of every wave that failed or are overdue.
     pub failed: RoaringBitmap,
-    /// Of `failed`: not healthy within the deadline.
+    /// The `failed` targets that did not become healthy within the deadline.
     pub overdue: RoaringBitmap,
-    /// Of `failed`: count against `max_failures`, since they served before and nobody promoted the
-    /// rollout past their failures.
+    /// The `failed` targets that count against `max_failures`. They were serving before, and no
+    /// promotion has accepted their failure.
     pub counted: RoaringBitmap,
     /// The most `counted` targets with which the wave can pass.
     pub max_failures: u64,
 }
 
 impl WaveTally {
-    /// Counts the present wave of `rollout`.
+    /// Counts the current wave of `rollout`.
     pub fn new(rollout: &Rollout, members: &RoaringBitmap) -> Self {
         let sets = &rollout.sets;
         let targets = rollout.wave_targets(members);

@@ -1,4 +1,4 @@
-//! Finds the next warm release to stop. Knows nothing of timers.
+//! Finds the next warm release to stop.
 
 use crate::{
     command::EnvironmentAction,
@@ -8,8 +8,8 @@ use crate::{
     units::Timestamp,
 };
 
-/// The command that stops the warm release of `pipeline` that is due first, with its time. None if
-/// no environment keeps one.
+/// The command that stops the next warm release of `pipeline`, and the time at which it is due.
+/// None if no environment has a warm release.
 ///
 /// # Errors
 /// When state cannot be read.

@@ -1,6 +1,8 @@
-//! Derives a whole route table from state, for tests and the simulation, which compare it with what
-//! servers keep up to date: the healthy instances of every service that has a port. Instances of
-//! cordoned and lost targets are left out as [`RoutedStandings`] says.
+//! Derives a whole route table from state. The table has the healthy instances of every service
+//! that has a port. [`RoutedStandings`] decides when instances on cordoned and lost targets are
+//! left out.
+//!
+//! Tests and the simulation compare this table with the one that servers update incrementally.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -52,7 +54,7 @@ fn routes_of<T: ReadTables>(
 ) -> Result<Vec<(ServiceKey, Arc<ServiceRoute>)>, TablesError> {
     let rollout: Option<RolloutHead> =
         deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
-    // The services of both releases are routed, so that one which the new release drops is served
+    // Route the services of both releases, so that a service that the new release drops is served
     // until its last instance is gone.
     let present = rollout
         .as_ref()
@@ -136,7 +138,7 @@ fn route(
     };
     let settings = release.and_then(|release| release.file.service.get(&instance.service));
     let named = settings.and_then(Service::traffic_port).and_then(|port| instance.ports.get(port));
-    // Without the release's record, the only port of the instance is the one.
+    // If the release's record is missing, fall back to the instance's first port.
     let port = named.or_else(|| instance.ports.values().next())?;
     let address = SocketAddr::new(target.info.address, *port);
     let (region, zone) = (target.info.region.clone(), target.info.zone.clone());

@@ -1,10 +1,10 @@
-//! The counters of a release that a gateway exports as metrics. What it sends to servers is in
-//! `traffic`.
+//! The counters for each release that a gateway exports as metrics. The measurements that it sends
+//! to servers are in `traffic`.
 
 use serde::{Deserialize, Serialize};
 
-/// Upper bounds of the latency buckets, in microseconds, each inclusive. One more bucket has the
-/// slower answers.
+/// Inclusive upper bounds of the latency buckets, in microseconds. One additional bucket holds the
+/// slower responses.
 pub const LATENCY_BOUNDS_US: [u64; 23] = [
     250, 500, 1_000, 2_000, 3_000, 5_000, 7_500, 10_000, 15_000, 20_000, 30_000, 50_000, 75_000,
     100_000, 150_000, 200_000, 300_000, 500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000,
@@ -24,7 +24,7 @@ pub struct Counts {
     pub unanswered: u64,
     /// Responses whose body was cut off. They also count in `responses`.
     pub broken: u64,
-    /// Sum of the latencies, from the request to the head of the answer, in microseconds.
+    /// Sum of the latencies, from the request until the response headers arrive, in microseconds.
     pub latency_us_sum: u64,
     /// Answers by latency, in the buckets of [`LATENCY_BOUNDS_US`].
     pub latency: [u64; LATENCY_BUCKETS],

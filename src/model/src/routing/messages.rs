@@ -1,5 +1,5 @@
-//! Messages between gateways and servers: MessagePack frames on a WebSocket. Knows nothing of how
-//! routes are derived or served.
+//! The messages between gateways and servers, which are sent as MessagePack frames over a
+//! WebSocket.
 
 use std::net::SocketAddr;
 
@@ -20,9 +20,9 @@ pub struct GatewayHello {
     /// [`crate::wire::PROTOCOL_VERSION`] of the gateway.
     pub version: u16,
     pub gateway: GatewayId,
-    /// Name for people. Need not be unique.
+    /// A human-readable name, which need not be unique.
     pub name: String,
-    /// Empty if it names none.
+    /// The gateway's region. Empty if it has none.
     pub region: String,
     pub zone: String,
     /// Addresses at which it listens for requests.
@@ -30,16 +30,16 @@ pub struct GatewayHello {
     pub serves: ServedServices,
     /// State version of its routes; the default if it has none.
     pub state_version: StateVersion,
-    /// Hash of its routes. A server with the same ones sends nothing.
+    /// Hash of the gateway's routes. A server that has the same routes sends nothing.
     pub hash: RoutesHash,
-    /// State version of the table on its disk, by which it routes after a restart until a server
-    /// answers. `None`: there is none.
+    /// State version of the table on the gateway's disk, which it uses after a restart until a
+    /// server answers. `None` if it has no saved table.
     #[serde(default)]
     pub saved: Option<StateVersion>,
 }
 
 impl GatewayHello {
-    /// The oldest table that it may route by, now or after a restart.
+    /// The version of the oldest table that the gateway may use, now or after a restart.
     pub fn oldest(&self) -> StateVersion {
         self.saved.map_or(self.state_version, |saved| saved.min(self.state_version))
     }
@@ -50,20 +50,21 @@ impl GatewayHello {
 pub enum GatewayToServer {
     /// The first message of a session.
     Hello(GatewayHello),
-    /// The gateway obeys the routes of this state version: it routes every request by them from now
-    /// on.
+    /// The gateway has applied the routes of this state version, and uses them for every request
+    /// from now on.
     Routed { state_version: StateVersion },
-    /// The routes of this state version are on its disk: it routes by nothing older after a
-    /// restart. Sent for the newest after a while, not for each.
+    /// The gateway has saved the routes of this state version to disk, so it uses nothing older
+    /// after a restart. Sent with a delay and only for the newest version.
     Saved { state_version: StateVersion },
-    /// An update does not fit the gateway's routes. The server sends all routes.
+    /// An update does not apply to the gateway's routes. The server responds with all routes.
     SnapshotWanted,
-    /// What it has measured of the splits that are on trial. Sent every
-    /// [`TRIALS_EVERY`](super::traffic::TRIALS_EVERY) while there are any, in as many messages as
-    /// it takes to stay within the size of a frame.
+    /// The gateway's measurements of the splits that are on trial. Sent every
+    /// [`TRIALS_EVERY`](super::traffic::TRIALS_EVERY) while there are such splits. Several messages
+    /// are used if one would exceed the size of a frame.
     Trials(Vec<TrialReport>),
-    /// The requests of its last minute. Sent every [`RECENT_EVERY`](super::traffic::RECENT_EVERY)
-    /// while there were any, in as many messages as it takes.
+    /// The gateway's requests of the last minute. Sent every
+    /// [`RECENT_EVERY`](super::traffic::RECENT_EVERY) while there are such requests, in several
+    /// messages if necessary.
     Recent(Vec<RecentTraffic>),
     /// The gateway is alive.
     Heartbeat,
@@ -77,10 +78,10 @@ pub enum ServerToGateway {
     Routes(RouteUpdate),
     /// The server is alive.
     Heartbeat,
-    /// The server refuses this gateway. Trying again without a change is of no use.
+    /// The server refuses this gateway. Retrying will not help until something is changed.
     Refused(Refusal),
-    /// The server is overloaded, about to stop, or behind the gateway's routes. The gateway tries
-    /// another one, and this one after `retry_after`.
+    /// The server is overloaded, is about to stop, or has older routes than the gateway. The
+    /// gateway tries another server, and may retry this one after `retry_after`.
     Busy { retry_after: Millis },
 }
 

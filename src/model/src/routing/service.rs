@@ -1,4 +1,4 @@
-//! The names of the services that gateways route to. Knows nothing of their instances.
+//! The names of the services that gateways route to.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -16,9 +16,8 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Host name under which the gateways of its environment serve this service, by itself or as
-    /// the beginning of a longer one: `web.shop.production`, so also
-    /// `web.shop.production.example.com`.
+    /// The host name under which the environment's gateways serve this service, such as
+    /// `web.shop.production`. It also matches as a prefix, as in `web.shop.production.example.com`.
     pub fn host_prefix(&self) -> String {
         format!("{}.{}.{}", self.service, self.pipeline, self.environment)
     }
@@ -71,7 +70,7 @@ pub enum ServedServices {
     All,
     /// Every service of these environments.
     Environments(BTreeSet<EnvironmentName>),
-    /// Only these, deployed or not.
+    /// Only these services, whether or not they are deployed.
     Only(BTreeSet<ServiceKey>),
 }
 

@@ -1,5 +1,4 @@
-//! The route table, which servers derive from state and by which gateways route requests. Knows
-//! nothing of sockets or of how requests are forwarded.
+//! The route table, which servers derive from state and which gateways use to route requests.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -12,7 +11,8 @@ use crate::{
     rollout::{Split, assignment::StateVersion},
 };
 
-/// The routes of all services of a gateway. Versions of a table share the routes that are the same.
+/// The routes of all services of a gateway. Versions of a table share their unchanged routes in
+/// memory.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "TableParts")]
 pub struct RouteTable {
@@ -71,9 +71,12 @@ impl RouteTable {
     }
 }
 
-/// Hash over the routes of a table, by which gateway and server find out whether they have the same
-/// ones: the wrapping sum of the services' hashes. Their order does not matter, and a service is
-/// replaced in constant time. Guards against loss, not against forgery.
+/// A hash of a table's routes, which the gateway and the server compare to check that they have the
+/// same routes.
+///
+/// The hash is the wrapping sum of the services' hashes. The order of services therefore does not
+/// matter, and a service can be replaced in constant time. The hash guards against loss, not
+/// against forgery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RoutesHash(u128);
@@ -97,10 +100,10 @@ pub struct ServiceHash(u128);
 /// The route to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServiceRoute {
-    /// Log index of its last change. For people only, since servers may differ in it.
+    /// Log index of the route's last change. For display only, because servers may disagree on it.
     pub version: u64,
-    /// Instances by release. A warm instance is among them, as serving, only while `split` names
-    /// its release.
+    /// Instances by release. A warm instance is listed, as serving, only while `split` names its
+    /// release.
     pub releases: BTreeMap<ReleaseId, Vec<Instance>>,
     /// How requests are divided between the new release and all others. Without it, all serving
     /// instances are treated alike.
@@ -128,12 +131,13 @@ pub struct Instance {
     pub zone: String,
     pub address: SocketAddr,
     pub state: InstanceState,
-    /// Whether its target is lost. A gateway retries a request at an instance whose target is not.
+    /// Whether the instance's target is lost. A gateway retries a request at an instance whose
+    /// target is not lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_lost: bool,
 }
 
-/// How fit a target is for traffic, the best first.
+/// How suitable a target is for traffic. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     InService,
@@ -159,10 +163,13 @@ impl Standing {
     }
 }
 
-/// The standings that a service is routed to. The best that serves it, so that cordons do not take
-/// it away. Lost targets too while they have more than half of its instances: then the network
-/// between servers and agents has likely failed, and the rest could not bear the load. Gateways
-/// eject those that are really gone. This is Envoy's panic threshold.
+/// The standings whose instances receive a service's traffic.
+///
+/// Traffic goes to the best standing that has a serving instance, so that cordons cannot take a
+/// service offline. Lost targets also get traffic while they have more than half of the service's
+/// instances. In that case the network between servers and agents has probably failed, and the
+/// remaining instances could not carry the load. Gateways eject the instances that are really gone.
+/// This rule is Envoy's panic threshold.
 #[derive(Debug, Clone, Copy)]
 pub struct RoutedStandings {
     best: Standing,
@@ -170,7 +177,8 @@ pub struct RoutedStandings {
 }
 
 impl RoutedStandings {
-    /// `serving` has the standing of each instance that serves.
+    /// Computes the routed standings from `serving`, which has the standing of each serving
+    /// instance.
     pub fn of(serving: impl IntoIterator<Item = Standing>) -> Self {
         let (mut best, mut lost, mut all) = (Standing::CordonedAndLost, 0_usize, 0_usize);
         for standing in serving {

@@ -1,6 +1,6 @@
-//! What gateways measure of users' requests, and how servers add it up. Every report is cumulative,
-//! so a lost or repeated one does no harm and a new leader needs no history. Knows nothing of
-//! verdicts.
+//! The measurements that gateways take of users' requests, and how servers add them up. Every
+//! report is cumulative, so a lost or repeated report does no harm and a new leader needs no
+//! history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,11 +35,12 @@ pub struct TrialReport {
     pub round: u32,
     /// [`GatewayShares::region`](crate::rollout::GatewayShares::region) of the gateway.
     pub region: Option<String>,
-    /// Time since the gateway applied the weight of this bake. Zero if it measures for no round.
+    /// Time since the gateway applied the weight of this bake. Zero if the gateway is not measuring
+    /// for a round.
     pub watched: Millis,
     /// Whether the gateway has taken all traffic from the new release.
     pub is_fuse_blown: bool,
-    /// Empty if it measures for no round.
+    /// Empty if the gateway is not measuring for a round.
     pub report: Report,
 }
 
@@ -61,7 +62,7 @@ pub struct TrialKey {
 }
 
 impl TrialKey {
-    /// The present round of `deployment`. None unless its split is on trial.
+    /// The current round of `deployment`. None unless its split is on trial.
     pub fn of(deployment: &Deployment) -> Option<Self> {
         let split = deployment.split.as_ref().filter(|split| split.trial().is_some())?;
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
@@ -69,7 +70,7 @@ impl TrialKey {
     }
 }
 
-/// Identifies the assessments of a rollout's present bake, for one service at the gateways of one
+/// Identifies the assessments of a rollout's current bake, for one service at the gateways of one
 /// region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesKey {
@@ -165,8 +166,8 @@ impl RecentTotals {
         self.sum(deployment, |_| true)
     }
 
-    /// The same without releases that no longer get traffic, so that a rollback shows its effect at
-    /// once.
+    /// The requests of `deployment`, excluding releases that no longer get traffic, so that a
+    /// rollback shows its effect at once.
     pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {
         let idle = deployment.split.as_ref().and_then(Split::idle_release);
         let is_left = |release: &ReleaseId| {

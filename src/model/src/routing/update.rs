@@ -1,4 +1,4 @@
-//! Updates of a route table, which servers send and gateways apply. Knows nothing of sessions.
+//! Updates of a route table, which servers send and gateways apply.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 use super::table::{RouteTable, RoutesHash, ServiceKey, ServiceRoute};
 use crate::rollout::{Split, assignment::StateVersion};
 
-/// The most frames of one update. With frames of 4 MiB this bounds a table at 1 GiB.
+/// The maximum number of frames in one update. With frames of 4 MiB, this limits a table to 1 GiB.
 pub const UPDATE_FRAMES_MAX: usize = 256;
 
-/// The most bytes that an instance takes in a frame.
+/// An upper bound on the bytes that an instance takes in a frame.
 const INSTANCE_BYTES_MAX: usize = 400;
 
-/// The most bytes that a service takes besides its instances and host names, and a release besides
-/// its instances.
+/// An upper bound on the bytes that a service or a release takes in a frame, not counting instances
+/// and host names.
 const ENTRY_BYTES_MAX: usize = 512;
 
-/// A change of a route table, or a whole one.
+/// An incremental change of a route table, or a complete table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteUpdate {
-    /// State version of the table that this changes; `None` for a whole table.
+    /// State version of the table to which this update applies. `None` for a complete table.
     pub from: Option<StateVersion>,
     /// State version of the table after the change.
     pub to: StateVersion,
@@ -43,7 +43,7 @@ pub enum UpdateError {
     /// The update is not newer than the table: the server lags behind.
     #[error("the routes of state version {offered} are not newer than the current ones, {current}")]
     Outdated { offered: StateVersion, current: StateVersion },
-    /// The update is for another state version than that of the table.
+    /// The update is based on a different state version than the table has.
     #[error("the update changes routes of state version {from}, not the current ones, {current}")]
     Gap { from: StateVersion, current: StateVersion },
     /// The updated table differs from the server's.
@@ -62,7 +62,7 @@ impl UpdateError {
 }
 
 impl RouteUpdate {
-    /// An update with all of `table`, which replaces any other one.
+    /// An update that contains all of `table` and replaces the receiver's table.
     pub fn snapshot(table: &RouteTable) -> Self {
         Self {
             from: None,
@@ -132,14 +132,15 @@ fn service_bytes_max(route: &ServiceRoute) -> usize {
 }
 
 impl RouteTable {
-    /// Applies a complete `update`, and returns the services that it is about, gone ones among
-    /// them. Costs what they do, not what the table does.
+    /// Applies a complete `update`, and returns the affected services, including removed ones. The
+    /// cost depends on the affected services, not on the size of the table.
     ///
     /// # Errors
-    /// See [`UpdateError`]. The table is as it was.
+    /// See [`UpdateError`]. The table is left unchanged.
     pub fn update(&mut self, update: RouteUpdate) -> Result<BTreeSet<ServiceKey>, UpdateError> {
         let (current, to) = (self.state_version, update.to);
-        // All routes of the same state version are for a gateway whose hash differed.
+        // A complete table with the current state version is accepted, because it repairs a gateway
+        // whose hash differed.
         if to < current || (update.from.is_some() && to == current) {
             return Err(UpdateError::Outdated { offered: to, current });
         }
@@ -159,7 +160,7 @@ impl RouteTable {
         Ok(before.into_keys().collect())
     }
 
-    /// Replaces services, or removes them, and returns what was there.
+    /// Replaces or removes services, and returns their previous routes.
     fn replace(
         &mut self,
         changes: BTreeMap<ServiceKey, Option<Arc<ServiceRoute>>>,

@@ -1,16 +1,17 @@
-//! The codes with which programs color their output. Other escape sequences count as text: one that
-//! was cut off could otherwise swallow the first letter of a secret.
+//! Recognizes the escape codes with which programs color their output. Other escape sequences count
+//! as text, because a truncated one could otherwise swallow the first letter of a secret.
 
 use std::borrow::Cow;
 
 /// The first byte of every code.
 pub(super) const ESCAPE: u8 = 0x1b;
 
-/// The most bytes between `ESC [` and the letter: enough for two true colors.
+/// Maximum number of bytes between `ESC [` and the final letter. This is enough for two 24-bit
+/// colors.
 const PARAMETER_BYTES_MAX: usize = 48;
 
-/// The length of the code with which `text` begins, or 0. None if that depends on bytes that are
-/// still to come.
+/// The length of the color code at the start of `text`, or 0 if there is none. None if more input
+/// is needed to decide.
 pub(super) fn code_len(text: &[u8], is_last: bool) -> Option<usize> {
     let undecided = is_last.then_some(0);
     match text {
@@ -30,7 +31,7 @@ pub(super) fn code_len(text: &[u8], is_last: bool) -> Option<usize> {
     }
 }
 
-/// The text as it reads on a terminal without colors.
+/// Returns the text with its color codes removed.
 pub(crate) fn without_colors(text: &str) -> Cow<'_, str> {
     let (mut plain, mut copied) = (String::new(), 0);
     for (at, _) in text.match_indices(char::from(ESCAPE)) {

@@ -1,5 +1,5 @@
-//! The forms in which programs print a value. Those that only add white space, quotes or
-//! backslashes, as most of a shell's do, are not among them: matching passes over such bytes.
+//! The encodings in which programs print a value. Encodings that only add white space, quotes or
+//! backslashes, such as most shell quoting, are not listed, because matching skips those bytes.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use base64::{
     engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD},
 };
 
-/// Punctuation that is left as it is by RFC 3986, Python's `quote`, JavaScript's
+/// The punctuation that is left unescaped by RFC 3986, Python's `quote`, JavaScript's
 /// `encodeURIComponent`, and HTML forms.
 const URL_PLAIN: [&[u8]; 4] = [b"-_.~", b"-_.~/", b"-_.~!*'()", b"-_.*"];
 
-/// The double and the single quote, as writers of XML and HTML spell them.
+/// The ways in which XML and HTML encoders write the double and the single quote.
 const XML_QUOTES: [(&str, &str); 6] = [
     ("\"", "'"),
     ("&quot;", "'"),
@@ -27,7 +27,8 @@ pub(super) fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
     let mut forms = vec![hex::encode(value), hex::encode_upper(value)];
     for before in 0..3_usize {
         let shifted = [&[0_u8; 2][..before], value].concat();
-        // The characters at both ends depend on the neighbors too.
+        // The base64 characters at both ends also depend on the neighboring bytes, so leave them
+        // out.
         let own = (before * 8).div_ceil(6)..shifted.len() * 8 / 6;
         forms.extend(
             [STANDARD_NO_PAD, URL_SAFE_NO_PAD]
@@ -40,7 +41,7 @@ pub(super) fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
     forms.push(url(value, URL_PLAIN[0], b"0123456789abcdef"));
     if let Ok(text) = str::from_utf8(value) {
         let json = serde_json::Value::from(text).to_string();
-        // As Python and Go write it.
+        // Add the JSON escapes that Python and Go produce.
         forms.extend([
             unicode_escaped(&json, |c| !c.is_ascii()),
             unicode_escaped(&json, |c| "<>&".contains(c)),

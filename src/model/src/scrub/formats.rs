@@ -1,6 +1,6 @@
-//! Masks credentials that nobody declared, by their format: a keyword, which stays, and then a word
-//! that is long and varied enough. Nothing is compiled at run time, since every container starts
-//! with this filter.
+//! Masks undeclared credentials by recognizing their format. A format is a keyword, which stays
+//! visible, followed by a word that is long and varied enough. No pattern is compiled at run time,
+//! because this filter is set up at the start of every container.
 
 use super::{
     color::{ESCAPE, code_len},
@@ -9,9 +9,10 @@ use super::{
 
 /// One kind of credential.
 struct Format {
-    /// From 3 to 15 bytes, after something that is no letter or digit.
+    /// The prefix that marks the credential, 3 to 15 bytes long. It must not directly follow a
+    /// letter or digit.
     keyword: &'static [u8],
-    /// The characters of the word besides letters and digits.
+    /// Characters that the word may contain in addition to letters and digits.
     punctuation: &'static [u8],
     word_bytes_min: usize,
     kind: &'static str,
@@ -65,8 +66,9 @@ const FORMATS: &[Format] = &[
     known(b"swell_", b"_", 68, "swell-token"),
 ];
 
-/// For the last three bytes of keywords, from the end: a bit for each format whose keyword has that
-/// byte there. The next bit stands for [`ESCAPE`] after any two bytes.
+/// Lookup tables for the last three bytes of the keywords, last byte first. Each entry has one bit
+/// for every format whose keyword has that byte at that position. The bit after those of the
+/// formats matches [`ESCAPE`] after any two bytes.
 static ENDINGS: [[u64; 256]; 3] = {
     let escape = 1 << FORMATS.len();
     let (mut endings, mut at) = ([[0; 256], [escape; 256], [escape; 256]], 0);
@@ -79,50 +81,52 @@ static ENDINGS: [[u64; 256]; 3] = {
     endings
 };
 
-/// A longer word is masked in parts.
+/// Maximum length of a word that is read at once. A longer word is masked in parts.
 const WORD_BYTES_MAX: usize = 8 << 10;
 
-/// The fewest different characters of a credential. Placeholders such as `xxxx` have fewer.
+/// Minimum number of distinct characters in a credential. Placeholders such as `xxxx` have fewer.
 const VARIETY_MIN: u32 = 7;
 
-/// The most short words in a row in a key; with more it counts as cut off. Headers and prefixes of
-/// lines have fewer.
+/// Maximum number of consecutive short words within a private key. Beyond that, the key is assumed
+/// to be truncated. PEM headers and line prefixes have fewer.
 const SHORT_WORDS_MAX: u8 = 32;
 
-/// A short word of a key is masked if it has so many bytes, or follows a whole line.
+/// A short word within a private key is masked if it has at least this many bytes, or if it follows
+/// a full line of the key.
 const KEY_WORD_BYTES_MIN: usize = 16;
 
-/// The place in a credential at which the next byte stands.
+/// The masker's state: where the next byte is, relative to a credential.
 #[derive(Clone, Copy, Default)]
 enum Place {
     #[default]
     Outside,
     AfterKeyword(&'static Format),
-    /// After a part of a credential that is longer than [`WORD_BYTES_MAX`].
+    /// Inside a credential that is longer than [`WORD_BYTES_MAX`], after one of its parts.
     InLongWord(&'static Format),
-    /// In the label of a PEM block, after so many words.
+    /// In the label of a PEM block. The value is the number of words read.
     InLabel(u8),
-    /// In a private key, after so many short words in a row.
+    /// In a private key. The value is the number of consecutive short words.
     InKey(u8),
 }
 
 /// A word at the beginning of a text.
 struct Word {
-    /// Its length in the text.
+    /// The word's length in the text, including any color codes within it.
     len: usize,
-    /// Without color codes.
+    /// The word's bytes, without color codes.
     bytes: Vec<u8>,
-    /// Whether it ends only because it has reached [`WORD_BYTES_MAX`].
+    /// Whether the word was cut off because it reached [`WORD_BYTES_MAX`].
     is_cut: bool,
 }
 
-/// The second stage of a scrubber.
+/// The second stage of a scrubber, which masks credentials by their format.
 #[derive(Clone, Default)]
 pub(super) struct FormatMasker {
     /// The input that is not written yet.
     pending: Vec<u8>,
     hidden: Hidden,
-    /// The last 16 bytes outside of credentials and color codes, the newest lowest.
+    /// The last 16 bytes that were outside credentials and color codes. The newest byte is the
+    /// least significant.
     recent: u128,
     place: Place,
 }
@@ -132,13 +136,13 @@ impl FormatMasker {
         self.pending.extend_from_slice(text);
     }
 
-    /// Adds a byte that is read like any other, and not written.
+    /// Adds a byte that takes part in matching but is never written to the output.
     pub fn push_hidden(&mut self, byte: u8, needs_replacement: bool) {
         self.hidden.add(self.pending.len(), needs_replacement);
         self.pending.push(byte);
     }
 
-    /// Writes as much of the input as can be judged.
+    /// Writes as much of the input as can be classified without further input.
     pub fn drain(&mut self, is_last: bool, out: &mut Vec<u8>) {
         let pending = std::mem::take(&mut self.pending);
         let mut rest = pending.as_slice();
@@ -148,8 +152,8 @@ impl FormatMasker {
         self.pending = rest.to_vec();
     }
 
-    /// Writes a color code, a word or a stretch of other text, and returns its length in `text`.
-    /// None if it needs more input.
+    /// Writes one color code, word or run of other text, and returns its length in `text`. None if
+    /// more input is needed.
     fn step(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Option<usize> {
         let first = *text.first()?;
         let (len, masked_as) = match (code_len(text, is_last)?, self.place) {
@@ -157,8 +161,8 @@ impl FormatMasker {
             (0, Place::AfterKeyword(format) | Place::InLongWord(format)) => {
                 let Word { len, bytes: word, is_cut } = format.word(text, is_last)?;
                 if self.hidden.touches(len, len.min(size_of::<u128>())) {
-                    // Where a value ends in the word, the rest may be the beginning of the next
-                    // keyword.
+                    // If a known value ends within the word, the rest of the word may be the start
+                    // of the next keyword.
                     self.recent = self.recent_after(&word, word.len());
                 }
                 let variety =
@@ -186,7 +190,7 @@ impl FormatMasker {
         Some(len)
     }
 
-    /// Reads to the end of the next keyword, or to what may become a color code.
+    /// Reads to the end of the next keyword, or up to bytes that may turn out to be a color code.
     fn find_keyword(&mut self, text: &[u8], is_last: bool) -> usize {
         let mut at = 0;
         loop {
@@ -214,8 +218,8 @@ impl FormatMasker {
         }
     }
 
-    /// The format whose keyword ends `ahead` bytes into the input, among those with a bit in
-    /// `candidates`. One may follow a value directly.
+    /// Finds the format whose keyword ends `ahead` bytes into the input, among the formats that
+    /// have a bit in `candidates`. A keyword may directly follow a known value.
     fn keyword_at_end(&self, ahead: usize, candidates: u64) -> Option<&'static Format> {
         let without_lowest_bit = |bits: &u64| Some(bits & bits.checked_sub(1)?);
         let bits = std::iter::successors(Some(candidates), without_lowest_bit);
@@ -228,7 +232,7 @@ impl FormatMasker {
         })
     }
 
-    /// The recent bytes once the last `len` of `text` have passed.
+    /// The value of `recent` after the last `len` bytes of `text` have been read.
     fn recent_after(&self, text: &[u8], len: usize) -> u128 {
         match text.last_chunk().map(|last| u128::from_be_bytes(*last)) {
             Some(last) if len >= size_of::<u128>() => last,
@@ -239,8 +243,8 @@ impl FormatMasker {
         }
     }
 
-    /// Moves on by a word of a PEM block. True if it is a line of a private key, of which only the
-    /// last is short.
+    /// Advances the state by one word of a PEM block. Returns true if the word is a line of a
+    /// private key. Only the last line of a key is short.
     fn pass_pem_word(&mut self, word: &[u8]) -> bool {
         let (place, is_secret) = match self.place {
             Place::InLabel(_) if word == b"PRIVATE" => (Place::InKey(1), false),
@@ -256,9 +260,11 @@ impl FormatMasker {
     }
 }
 
-/// The number of bytes before the first that may end a keyword or begin a color code, and the bits
-/// of [`ENDINGS`] that it has. `before` is the two bytes before `text`. Nearly all output passes
-/// only this loop, which inlined would lack registers.
+/// Returns the offset of the first byte that may end a keyword or begin a color code, and that
+/// byte's bits in [`ENDINGS`]. `before` is the two bytes that precede `text`.
+///
+/// Nearly all output goes through this loop only. The function is not inlined, because the inlined
+/// loop would run short of registers.
 #[inline(never)]
 fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
     let [last, second, third] = &ENDINGS;
@@ -274,7 +280,8 @@ fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
     (text.len(), 0)
 }
 
-/// Whether a word can begin after `before`, also in a string of JSON.
+/// Whether a word can begin after `before`. An escaped line break in a JSON string also counts as a
+/// boundary.
 fn is_boundary(before: &[u8]) -> bool {
     before.ends_with(b"\\n") || !before.last().is_some_and(u8::is_ascii_alphanumeric)
 }
@@ -284,7 +291,7 @@ impl Format {
         byte.is_ascii_alphanumeric() || self.punctuation.contains(&byte)
     }
 
-    /// The word with which `text` begins. None if its end is still to come.
+    /// The word at the start of `text`. None if more input is needed to find its end.
     fn word(&self, text: &[u8], is_last: bool) -> Option<Word> {
         let (mut word, mut at, mut len) = (Vec::new(), 0, 0);
         while at < WORD_BYTES_MAX {

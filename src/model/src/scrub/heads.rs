@@ -1,27 +1,29 @@
-//! Finds the few places in a text at which one of many patterns may begin: a Bloom filter of their
-//! first bytes, with all bits of a key in one word (Putze, Sanders and Singler, "Cache-, Hash- and
-//! Space-Efficient Bloom Filters", 2007). Knows nothing of what the patterns are.
+//! Finds the few positions in a text at which one of many patterns may begin.
+//!
+//! This is a Bloom filter over the patterns' first bytes, called their *heads*. All bits of a key
+//! are in one word (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters",
+//! 2007).
 
 use std::ops::Range;
 
-/// The bytes of a pattern that are looked at. With fewer than five, a text in hex would have a
+/// Bounds on the length of a head. With fewer than five bytes, hexadecimal text would produce a
 /// candidate at every tenth byte.
 const HEAD_BYTES_MIN: usize = 5;
 const HEAD_BYTES_MAX: usize = size_of::<u64>();
 
-/// The most places of a text for which one look into the filter stands.
+/// Maximum number of text positions that one filter lookup covers.
 const STRIDE_MAX: usize = 8;
 
 /// The filter of a set of patterns.
 #[derive(Default)]
 pub(super) struct Heads {
-    /// A power of two of them, two to four for each key: fewer than 1 look in 700 finds a candidate
-    /// in vain.
+    /// The filter's words. Their number is a power of two, with two to four words per key. Fewer
+    /// than 1 lookup in 700 is then a false positive.
     words: Vec<u64>,
-    /// Keeps the bytes of a head, which are no more than the shortest pattern has.
+    /// Bit mask that selects the bytes of a head. A head is no longer than the shortest pattern.
     mask: u64,
-    /// The keys of a pattern are the heads at its first so many bytes, as far as the shortest
-    /// pattern allows.
+    /// Number of text positions per lookup. Each pattern is inserted with the heads at its first
+    /// `stride` offsets. The shortest pattern limits the stride.
     stride: usize,
 }
 
@@ -50,8 +52,8 @@ impl Heads {
         heads
     }
 
-    /// The first offsets in `text` at which a pattern may begin; none begins before them. Empty at
-    /// the end of `text`.
+    /// The first range of offsets in `text` at which a pattern may begin. No pattern begins before
+    /// that range. If there is no candidate, returns the empty range at the end of `text`.
     pub fn first_candidates(&self, text: &[u8]) -> Range<usize> {
         let mut end = self.stride;
         while end <= text.len() {
@@ -68,14 +70,15 @@ impl Heads {
         self.words[word] & bits == bits
     }
 
-    /// Fibonacci hashing, of which only the upper bits are well mixed.
+    /// Returns the word index and the bits for a head. Uses Fibonacci hashing, in which only the
+    /// upper bits are well mixed.
     fn place_of(&self, head: u64) -> (usize, u64) {
         let hash = (head & self.mask).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         ((hash >> 32) as usize & (self.words.len() - 1), 1 << (hash >> 58) | 1 << (hash >> 52 & 63))
     }
 }
 
-/// The first bytes as a number, with zeros for those that are missing.
+/// The first eight bytes as a number, padded with zeros if there are fewer.
 pub(super) fn padded(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(head) => u64::from_le_bytes(*head),
@@ -91,7 +94,7 @@ mod tests {
     #[test]
     fn fewer_than_one_look_in_700_finds_a_candidate_in_vain() {
         let hex = |number: u32| Digest::of(&number.to_le_bytes()).hex().into_bytes();
-        // As full as a filter gets: two words for each key.
+        // This is the filter's highest load: two words per key.
         let patterns: Vec<Box<[u8]>> = (0..64).map(|number| hex(number).into()).collect();
         let heads = Heads::of(&patterns);
         let text: Vec<u8> = (64..1814).flat_map(hex).collect();

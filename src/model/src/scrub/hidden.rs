@@ -1,6 +1,8 @@
-//! The stretches of a stream that belong to known values. The second stage reads them and never
-//! writes them: a value may share the beginning of a credential that nobody declared, such as the
-//! first line of a private key.
+//! Tracks the ranges of a stream that belong to known secret values.
+//!
+//! The second stage reads these bytes but never writes them. It must read them because a known
+//! value may share its beginning with an undeclared credential, such as the first line of a private
+//! key.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -10,22 +12,22 @@ const REPLACEMENT: &[u8] = b"[masked secret]";
 struct Stretch {
     /// Offsets in the stream.
     bytes: Range<usize>,
-    /// Whether [`REPLACEMENT`] is still to be written in its place.
+    /// Whether [`REPLACEMENT`] has yet to be written for this range.
     needs_replacement: bool,
 }
 
-/// The stretches that are not passed yet, in their order.
+/// The hidden ranges that have not been processed yet, in stream order.
 #[derive(Clone, Default)]
 pub(super) struct Hidden {
     /// The offset of the next byte to be written.
     at: usize,
-    /// The offset after the last hidden byte before that one.
+    /// The offset just after the last hidden byte that precedes `at`.
     passed_to: usize,
     stretches: VecDeque<Stretch>,
 }
 
 impl Hidden {
-    /// Hides the byte that stands `ahead` bytes after the next one to be written.
+    /// Hides the byte that is `ahead` bytes after the next byte to be written.
     pub fn add(&mut self, ahead: usize, needs_replacement: bool) {
         let start = self.at + ahead;
         match self.stretches.back_mut() {
@@ -41,8 +43,8 @@ impl Hidden {
             .is_some_and(|first| first.bytes.start == self.at && first.bytes.len() >= len)
     }
 
-    /// Whether any of the `len` bytes that end `ahead` bytes from here is hidden, or lies before
-    /// the stream.
+    /// Whether a window of `len` bytes, ending `ahead` bytes after the current position, contains a
+    /// hidden byte or reaches back before the start of the stream.
     pub fn touches(&self, ahead: usize, len: usize) -> bool {
         let end = self.at + ahead;
         let last =
@@ -50,8 +52,8 @@ impl Hidden {
         last.map_or(self.passed_to, |last| self.stretches[last].bytes.end) + len > end
     }
 
-    /// Appends `text`, the next bytes of the stream, to `out`, with replacements for what is
-    /// hidden. Unless it `is_shown`, only those.
+    /// Appends `text`, the next bytes of the stream, to `out`, with hidden ranges replaced. If
+    /// `is_shown` is false, only the replacements are written.
     pub fn write(&mut self, text: &[u8], is_shown: bool, out: &mut Vec<u8>) {
         let (start, end) = (self.at, self.at + text.len());
         let shown = |bytes: Range<usize>| {

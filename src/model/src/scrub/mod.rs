@@ -1,7 +1,9 @@
-//! Masks secrets in output as it streams: first the values that are known, in the usual encodings,
-//! then whatever has the format of a credential. The result does not depend on how the output was
-//! cut. This guards against accidents: whoever has a secret can print it in a form that nobody
-//! recognizes. Knows nothing of who prints.
+//! Masks secrets in streaming output. The first stage masks known values in their usual encodings.
+//! The second stage masks anything that has the format of a credential. The result does not depend
+//! on how the output is split into chunks.
+//!
+//! Masking only guards against accidents. A program that has a secret can always print it in a form
+//! that is not recognized.
 
 mod color;
 mod encodings;
@@ -20,7 +22,8 @@ use self::{
     values::{Part, ValueMasker},
 };
 
-/// The filter of one stream. Clones share the patterns, whose size is the only cost of making one.
+/// The filter for one stream. The cost of creating a scrubber depends only on the size of its
+/// patterns, and clones share the patterns.
 #[derive(Clone, Default)]
 pub struct Scrubber {
     values: ValueMasker,
@@ -28,30 +31,30 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// A filter for the known formats and for `values`, of which those shorter than six bytes are
-    /// left alone.
+    /// Creates a filter for the known credential formats and for `values`. Values shorter than six
+    /// bytes are not masked.
     pub fn new(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         Self { values: ValueMasker::new(values), formats: FormatMasker::default() }
     }
 
-    /// Appends `bytes` to `out`, masked. An end that may be the beginning of a secret is retained,
-    /// a few kilobytes at most.
+    /// Appends `bytes` to `out`, with secrets masked. Trailing bytes that may be the start of a
+    /// secret are held back, up to a few kilobytes.
     pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.filter(bytes, false, out);
     }
 
-    /// Appends what was retained, as if the stream ended here.
+    /// Appends the bytes that were held back, as if the stream ended here.
     pub fn flush(&mut self, out: &mut Vec<u8>) {
         self.filter(&[], true, out);
     }
 
-    /// Whether the end of a whole line is retained, since a wrapped secret may go on in the next.
-    /// Flush it if none comes soon.
+    /// Whether the end of a complete line is held back because a wrapped secret may continue on the
+    /// next line. The caller should flush if no further line arrives soon.
     pub fn retains_line(&self) -> bool {
         self.values.retains_line()
     }
 
-    /// Masks a whole text, with a filter to which nothing was pushed.
+    /// Masks a complete text. Nothing may have been pushed to this filter before.
     pub fn scrub_text(&self, text: &str) -> String {
         let mut out = Vec::with_capacity(text.len());
         self.clone().filter(text.as_bytes(), true, &mut out);

@@ -1,9 +1,9 @@
-//! Sorts out the *significant* bytes of output: all but color codes, white space, quotes and
-//! backslashes. Knows nothing of secrets.
+//! Extracts the *significant* bytes of output, which are all bytes except color codes, white space,
+//! quotes and backslashes.
 
 use super::color::{ESCAPE, code_len};
 
-/// Bytes that are sorted out at once.
+/// Number of bytes that are processed at once.
 const GROUP_BYTES: usize = 8;
 
 static IS_SIGNIFICANT: [bool; 256] = {
@@ -24,10 +24,10 @@ pub(super) fn is_significant(byte: u8) -> bool {
 pub(super) struct Significant<'a> {
     pub text: Vec<u8>,
     raw: &'a [u8],
-    /// For each group of bytes without a color code, where it begins in `text` and in `raw`. Noting
-    /// that for each byte takes twice as long.
+    /// The start offsets in `text` and in `raw` of each group of bytes that has no color code.
+    /// Recording offsets for every byte would take twice as long.
     groups: Vec<(u32, u32)>,
-    /// How far `raw` could be read: its end may be the beginning of a color code.
+    /// How far `raw` could be read. The rest may be the start of a color code.
     end: usize,
 }
 
@@ -43,7 +43,7 @@ impl<'a> Significant<'a> {
                     continue;
                 }
             }
-            // Groups of a fixed size need no branch and no check of bounds for each byte.
+            // Fixed-size groups avoid a branch and a bounds check for each byte.
             let has_no_escape = |group: &&[u8; GROUP_BYTES]| {
                 !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE))
             };
@@ -64,8 +64,8 @@ impl<'a> Significant<'a> {
         Self { text, raw, groups, end: at }
     }
 
-    /// The offset in the output of the byte at `at` of the text. For the end of the text, how far
-    /// the output could be read.
+    /// Maps the position `at` in the significant text to its offset in the raw output. For the end
+    /// of the text, returns how far the output could be read.
     pub fn offset(&self, at: usize) -> usize {
         if at == self.text.len() {
             return self.end;
@@ -79,9 +79,10 @@ impl<'a> Significant<'a> {
     }
 }
 
-/// Copies those of `bytes` that are significant, and returns their number.
+/// Copies the significant bytes among `bytes`, and returns their number.
 fn copy_significant<const LEN: usize>(bytes: &[u8; LEN], text: &mut [u8]) -> usize {
-    // Of the bytes above the single quote, `IS_SIGNIFICANT` leaves out only the backslash.
+    // Among the bytes that sort above the single quote, only the backslash is false in
+    // `IS_SIGNIFICANT`.
     if bytes.iter().fold(true, |all, byte| all & (*byte > b'\'') & (*byte != b'\\')) {
         text[..LEN].copy_from_slice(bytes);
         return LEN;
@@ -110,7 +111,7 @@ mod tests {
         }
     }
 
-    /// `offset` reads a group for each masked byte.
+    /// Groups must stay short, because `offset` scans one group for each masked byte.
     #[test]
     fn groups_stay_short_after_an_escape_that_is_no_color() {
         let raw = [b"\x1b[2J".as_slice(), &[b'x'; 1000]].concat();

@@ -223,7 +223,7 @@ fn value_does_not_hide_the_format_of_another_credential() {
             )
         };
         assert_eq!(scrubbed(&[&key(&ours)], &key(&ours)), format!("{MASK}\n").repeat(4));
-        // Each length of the name cuts the value into other pieces.
+        // Each length of the name splits the value into different pieces.
         for name in (0..32).map(|len| "n".repeat(len)) {
             let in_json = |line: &str| format!("{{\"{name}\": {:?}}}", key(line));
             let out = Scrubber::new([in_json(&ours)]).scrub_text(&in_json(&other));

@@ -1,6 +1,6 @@
-//! Masks known values. Only significant bytes are compared, so that neither wrapping nor quoting
-//! hides a value. Long forms are matched in pieces, which bounds the work for each byte and what
-//! must be retained.
+//! Masks known secret values. Only significant bytes are compared, so that neither line wrapping
+//! nor quoting hides a value. Long encoded forms are matched in pieces, which bounds both the work
+//! per byte and the amount of output that must be held back.
 
 use std::sync::Arc;
 
@@ -10,24 +10,26 @@ use super::{
     significant::{Significant, is_significant},
 };
 
-/// Shorter values would mask ordinary text, and could be guessed from it.
+/// Minimum length of a value to mask. A shorter value would match ordinary text, and could then be
+/// guessed from what was masked.
 const VALUE_BYTES_MIN: usize = 6;
 
-/// Significant bytes of the shortest and the longest piece.
+/// Minimum and maximum length of a piece, in significant bytes.
 const PIECE_BYTES_MIN: usize = 4;
 const PIECE_BYTES_MAX: usize = 32;
 
-/// Beyond this much, nearly all of it white space, output is no longer retained.
+/// Maximum amount of output that is held back. Only output that is nearly all white space can reach
+/// this limit.
 const RETAINED_BYTES_MAX: usize = 2048;
 
-/// Output is judged in blocks of this size, so that what is noted about each byte stays in a
-/// processor's cache.
+/// Output is processed in blocks of this size, so that the per-byte bookkeeping stays in the CPU
+/// cache.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// A stretch of output after this stage.
+/// A run of output that this stage passes on.
 pub(super) enum Part<'a> {
     Text(&'a [u8]),
-    /// A byte of a value. One replacement stands for those that follow each other in a line.
+    /// A byte of a secret value. Consecutive secret bytes within a line share one replacement.
     Secret {
         byte: u8,
         needs_replacement: bool,
@@ -37,8 +39,8 @@ pub(super) enum Part<'a> {
 /// The pieces of all forms of all values.
 #[derive(Default)]
 struct Patterns {
-    /// In ascending order, each after its [`sort_key`], so that a search seldom reads the pieces
-    /// themselves.
+    /// The pieces in ascending order. Each is stored with its [`sort_key`], so that a search rarely
+    /// has to read the pieces themselves.
     pieces: Vec<(u64, Box<[u8]>)>,
     heads: Heads,
 }
@@ -51,7 +53,7 @@ fn pieces_of(value: &[u8]) -> Vec<Box<[u8]>> {
     let mut pieces: Vec<Box<[u8]>> = Vec::new();
     for form in lines.chain((value.len() >= VALUE_BYTES_MIN).then_some(value)).flat_map(forms_of) {
         let form = Significant::of(&form, true).text;
-        // They overlap, so that what stands between two of them is masked too.
+        // The pieces overlap, so that insignificant bytes between two pieces are masked too.
         pieces.extend(form.windows(PIECE_BYTES_MAX).step_by(PIECE_BYTES_MAX - 1).map(Box::from));
         pieces.push(form[form.len().saturating_sub(PIECE_BYTES_MAX)..].into());
     }
@@ -59,7 +61,7 @@ fn pieces_of(value: &[u8]) -> Vec<Box<[u8]>> {
     pieces
 }
 
-/// The first bytes as a number, in the order of the texts.
+/// The first bytes of `text` as a number that sorts in the same order as the texts.
 fn sort_key(text: &[u8]) -> u64 {
     padded(text).swap_bytes()
 }
@@ -84,21 +86,21 @@ impl Patterns {
         0
     }
 
-    /// Whether more bytes could make a piece of `text`.
+    /// Whether `text` is the start of some piece, so that more bytes could complete a match.
     fn is_begun_by(&self, text: &[u8]) -> bool {
         self.pieces.get(self.count_up_to(text)).is_some_and(|(_, piece)| piece.starts_with(text))
     }
 }
 
-/// The first stage of a scrubber.
+/// The first stage of a scrubber, which masks known values.
 #[derive(Clone, Default)]
 pub(super) struct ValueMasker {
     patterns: Arc<Patterns>,
     pending: Vec<u8>,
-    /// Significant bytes of the last match that are still to be left out.
+    /// Number of significant bytes of the last match that have yet to be masked.
     masked_left: usize,
-    /// Whether the replacement is the last text that was written, and so stands for the next masked
-    /// bytes too.
+    /// Whether the last thing written was a replacement, which then also covers the next masked
+    /// bytes.
     is_replaced: bool,
 }
 
@@ -167,7 +169,8 @@ impl ValueMasker {
         self.pending = raw[offset(decided)..].to_vec();
     }
 
-    /// Writes what stands between masked bytes. Within a match that is only line breaks and colors.
+    /// Writes the output between masked bytes. Within a match, only line breaks and color codes are
+    /// shown.
     fn copy(&mut self, between: &[u8], write: &mut impl FnMut(Part<'_>)) {
         if self.masked_left == 0 {
             write(Part::Text(between));

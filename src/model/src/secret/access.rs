@@ -1,5 +1,5 @@
-//! Decides which version of a secret a build, a service, a server or a person gets, if any. Changes
-//! nothing.
+//! Decides which version of a secret, if any, a build, a service, a server or a person gets. This
+//! module only reads state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::{
     token::{Grant, target_of},
 };
 
-/// A version that may be given.
+/// A version of a secret that the consumer is allowed to get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Granted {
     pub name: SecretName,
@@ -31,10 +31,10 @@ pub struct Granted {
 }
 
 impl Granted {
-    /// Reads its ciphertext or its place in Vault.
+    /// Reads the version's ciphertext, or its location in Vault.
     ///
     /// # Errors
-    /// When it was revoked since.
+    /// When the version has been revoked in the meantime.
     pub fn content<T: ReadTables>(&self, tables: &T) -> Result<Content, RuleError> {
         if let Some(reference) = &self.version.vault {
             return Ok(Content::Vault(reference.clone()));
@@ -49,17 +49,18 @@ impl Granted {
     }
 }
 
-/// Reads a secret that has a value.
+/// Reads a secret that has at least one value.
 ///
 /// # Errors
-/// When there is none.
+/// When there is no such secret.
 pub fn existing<T: ReadTables>(tables: &T, name: &SecretName) -> Result<Secret, RuleError> {
     let secret =
         tables.get::<Secret>(&key(name.as_str()))?.filter(|secret| !secret.entries.is_empty());
     secret.ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
 }
 
-/// The newest version for `environment` that `is_pinned` and not revoked, or else the current one.
+/// Chooses the version for `environment`. This is the newest unrevoked version for which
+/// `is_pinned` holds, or else the current version.
 fn choose<'s>(
     secret: &'s Secret,
     environment: Option<&EnvironmentName>,
@@ -71,7 +72,8 @@ fn choose<'s>(
     versions().find(|(_, version)| is_pinned(version)).or_else(|| versions().next())
 }
 
-/// Grants all of `wanted`, each with whether it must be text, or names all that are withheld.
+/// Grants all secrets in `wanted`, or fails with a list of all that are withheld. `wanted` maps
+/// each name to whether its value must be text.
 fn grant<T: ReadTables>(
     tables: &T,
     wanted: BTreeMap<&str, bool>,
@@ -100,10 +102,11 @@ fn grant<T: ReadTables>(
     if withheld.is_empty() { Ok(granted) } else { Err(SecretRejection::Withheld(withheld).into()) }
 }
 
-/// Grants the current general version to a server.
+/// Grants a server the current version of a secret's general value, which is the value that belongs
+/// to no environment.
 ///
 /// # Errors
-/// When it is missing or not for `purpose`.
+/// When the secret is missing, or its scope does not allow `purpose`.
 pub fn for_server<T: ReadTables>(
     tables: &T,
     name: &SecretName,
@@ -114,7 +117,8 @@ pub fn for_server<T: ReadTables>(
     granted.pop().ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
 }
 
-/// Grants the version with `number` to an administrator, or else the current one of `environment`.
+/// Grants an administrator the version with `number`. Without a number, grants the current version
+/// for `environment`.
 ///
 /// # Errors
 /// When there is no such version.
@@ -138,11 +142,11 @@ fn no_entry(name: &SecretName) -> SecretRejection {
     SecretRejection::Withheld([(name.to_string(), Withheld::Environment)].into())
 }
 
-/// Grants the live attempt of `build` the versions that were current when it was assigned. A fork's
-/// gets none.
+/// Grants the live attempt of `build` the versions that were current when the attempt was assigned.
+/// A fork's build gets no secrets.
 ///
 /// # Errors
-/// Names all that are missing or not for this build.
+/// Lists all secrets that are missing or not allowed for this build.
 pub fn for_build<T: ReadTables>(
     tables: &T,
     build: &Build,
@@ -157,8 +161,9 @@ pub fn for_build<T: ReadTables>(
     grant(tables, wanted, consumer, |_, version| version.created_at <= attempt.assigned_at)
 }
 
-/// The build's ref, if the servers themselves saw the ref at the commit or an administrator vouches
-/// for it. A request may claim any ref, and an import may claim any commit too.
+/// Returns the build's ref if it can be trusted: either the servers themselves saw the ref at the
+/// build's commit, or an administrator vouches for it. The check is needed because a build request
+/// may claim any ref, and an import may also claim any commit.
 pub(super) fn proven_ref<'b, T: ReadTables>(
     tables: &T,
     build: &'b Build,
@@ -171,8 +176,8 @@ pub(super) fn proven_ref<'b, T: ReadTables>(
     Ok((is_proven && !build.is_of_fork()).then_some(build.git_ref.as_str()))
 }
 
-/// The secrets of a release's services and tasks, each with whether it must be text, as the value
-/// of a variable.
+/// The secrets that a release's services and tasks name. Each is mapped to whether it must be text,
+/// which is the case if it is used as the value of a variable.
 pub(super) fn named_by(release: &Release) -> BTreeMap<&str, bool> {
     let mut named = BTreeMap::<&str, bool>::new();
     let of_tasks = release.file.task.values().flat_map(|task| task.secrets.values());
@@ -215,11 +220,12 @@ pub(super) fn assigned_releases<T: ReadTables>(
     Ok(releases)
 }
 
-/// Grants an `agent` the versions of a release. None unless its target is a member of `environment`
-/// and the environment runs the release. Reads the same few records in any fleet.
+/// Grants an `agent` the secret versions of a release. None unless the agent's target is a member
+/// of `environment` and the environment runs the release. The number of records read does not
+/// depend on the size of the fleet.
 ///
 /// # Errors
-/// Names all that were removed or forbidden since the rollout.
+/// Lists all secrets that have been removed or forbidden since the rollout.
 pub fn for_target<T: ReadTables>(
     tables: &T,
     agent: &Grant,
@@ -246,12 +252,13 @@ pub fn for_target<T: ReadTables>(
     .map(Some)
 }
 
-/// Grants the target of `run` the versions that its task and its service name. A developer's own
-/// command is from no branch, so it gets no secret that is limited to branches, unless the
-/// developer is an operator of the environment.
+/// Grants the target of `run` the versions of the secrets that the task and its service name.
+///
+/// A command that a developer supplied by hand does not come from any branch. It therefore gets no
+/// secret that is limited to branches, unless the developer is an operator of the environment.
 ///
 /// # Errors
-/// Names all that were removed or forbidden since the rollout.
+/// Lists all secrets that have been removed or forbidden since the rollout.
 pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>, RuleError> {
     let release: Option<Release> = tables.get(&release_key(&run.release))?;
     let release =
@@ -267,7 +274,7 @@ pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>
     named_in(tables, (&release, &record), &run.environment, [&service].into_iter())
 }
 
-/// Those versions of `release` that `services` name.
+/// Grants the versions of those secrets of `release` that `services` name.
 fn named_in<'s, T: ReadTables>(
     tables: &T,
     (release, record): (&Release, &ReleaseSecrets),
@@ -288,7 +295,7 @@ fn named_in<'s, T: ReadTables>(
     })
 }
 
-/// A revoked version that a release pins, and the one that it gets instead.
+/// A revoked version that a release has pinned, and the version that the release gets instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replacement {
     pub name: SecretName,
@@ -296,7 +303,8 @@ pub struct Replacement {
     pub current: u32,
 }
 
-/// Lists the versions that `release` no longer gets in `environment`.
+/// Lists the pinned versions that `release` no longer gets in `environment`, with their
+/// replacements.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -327,13 +335,13 @@ pub struct Usage {
     pub environment: EnvironmentName,
     pub release: ReleaseId,
     pub version: u32,
-    /// Whether a new release would get another version. False for a release that only retained
-    /// targets run: no rollout would change them.
+    /// Whether a new release would get a different version. False for a release that runs only on
+    /// retained targets, because no rollout would change those targets.
     pub is_outdated: bool,
 }
 
-/// Lists the releases that pin `secret` and run or wait for their rollout, of the pipelines in its
-/// scopes.
+/// Lists the releases that pin `secret` and are either running or waiting for their rollout. Only
+/// pipelines in the secret's scopes are searched.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -374,15 +382,16 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
     Ok(found)
 }
 
-/// Whether the release of `usage` gets the value of `environment` itself, and not the general one.
+/// Whether the release of `usage` gets the value that is specific to `environment`, rather than the
+/// general value.
 pub(super) fn gets_value_of(secret: &Secret, usage: &Usage, environment: &EnvironmentName) -> bool {
     let chosen =
         choose(secret, Some(&usage.environment), |version| version.number == usage.version);
     chosen.is_some_and(|(entry, _)| entry.environment.as_ref() == Some(environment))
 }
 
-/// Refuses a changed `secret` that a `running` release would not get: a failed rollout could not go
-/// back to that.
+/// Refuses a change to `secret` that would deny it to a `running` release. A failed rollout could
+/// no longer return to such a release.
 pub(super) fn check_still_allowed<T: ReadTables>(
     tables: &T,
     secret: &Secret,

@@ -1,4 +1,5 @@
-//! The actions on secrets. They are written into the log, so none has a value in the clear.
+//! The actions on secrets. Actions are written to the Raft log, so they never contain a plaintext
+//! value.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,12 +9,12 @@ use crate::{
     ids::{EnvironmentName, SecretName},
 };
 
-/// Actions on secrets. Proposed by administrators unless they say otherwise.
+/// Actions on secrets. They are proposed by administrators unless noted otherwise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SecretAction {
-    /// Gives an entry a version (`secret.version-added`), another scope (`secret.edited`), or both.
-    /// A new entry needs a version. Rejected if a release that runs with it would be outside the
-    /// scope.
+    /// Adds a version to an entry (`secret.version-added`), changes its scope (`secret.edited`), or
+    /// both. A new entry needs a version. Rejected if the new scope would exclude a release that is
+    /// running with the secret.
     Set {
         name: SecretName,
         environment: Option<EnvironmentName>,
@@ -21,18 +22,18 @@ pub enum SecretAction {
         scope: Option<Box<Scope>>,
         why: Option<String>,
     },
-    /// Destroys a version, in whose place the current one is given from now on:
-    /// `secret.version-revoked`. Rejected for a current one.
+    /// Destroys a version, and emits `secret.version-revoked`. From then on, consumers get the
+    /// current version instead. The current version cannot be revoked.
     Revoke { name: SecretName, version: u32, why: Option<String> },
-    /// Destroys the entry of an environment, or all entries: `secret.removed`. Unless forced,
-    /// rejected while a deployment uses one.
+    /// Destroys the entry of one environment, or all entries, and emits `secret.removed`. Rejected
+    /// while a deployment uses such an entry, unless forced.
     Remove { name: SecretName, environment: Option<EnvironmentName>, force: bool },
-    /// Records that a value is about to leave a server or be used there: `secret.read`. Proposed by
-    /// that server.
+    /// Records that a value is about to leave a server or be used there, and emits `secret.read`.
+    /// Proposed by that server.
     RecordRead {
         name: SecretName,
         version: u32,
-        /// The build, pipeline or cluster that it is for. None where a person reveals it.
+        /// The build, pipeline or cluster for which the value is read. None if a person reveals it.
         user: Option<Subject>,
         why: Option<String>,
     },
@@ -42,6 +43,6 @@ pub enum SecretAction {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewVersion {
     pub content: Content,
-    /// Whether an environment variable can have it.
+    /// Whether the value can be stored in an environment variable.
     pub is_text: bool,
 }

@@ -15,12 +15,13 @@ use crate::{
     tables::{Tables, key},
 };
 
-/// The most versions of an entry, besides those that run. Older ones are dropped, and count as
-/// revoked.
+/// Maximum number of versions kept per entry, in addition to versions that are still in use. Older
+/// versions are dropped and count as revoked.
 pub(super) const VERSIONS_MAX: usize = 32;
-/// The most environments with values of their own for one secret.
+/// Maximum number of entries per secret. Each environment with its own value needs one.
 const ENTRIES_MAX: usize = 64;
-/// The most pipelines, branches and hosts of a scope together, and the longest of them in bytes.
+/// Maximum total number of pipelines, branches and hosts in a scope, and maximum length of each
+/// name in bytes.
 const SCOPE_NAMES_MAX: usize = 256;
 const SCOPE_NAME_BYTES_MAX: usize = 255;
 
@@ -73,7 +74,7 @@ pub(crate) fn apply<T: Tables>(
     Ok(subject)
 }
 
-/// Returns the place of the entry of `environment`.
+/// Returns the index of the entry for `environment`, adding the entry if necessary.
 fn find_or_add_entry<T: Tables>(
     context: &Context<'_, T>,
     secret: &mut Secret,
@@ -98,7 +99,8 @@ fn find_or_add_entry<T: Tables>(
             format!("a secret has values for at most {ENTRIES_MAX}"),
         ));
     }
-    // The services that had the general value get this one in its place.
+    // The new entry inherits the general entry's scope for services, so that services that had the
+    // general value get this value instead.
     let general =
         secret.entry(None).map(|entry| entry.scope.clone()).filter(|scope| scope.services);
     let scope = Scope {

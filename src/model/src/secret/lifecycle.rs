@@ -1,5 +1,5 @@
-//! Keeps secrets with the pipelines and environments that they were meant for, when those change.
-//! Each function reads every secret.
+//! Keeps secrets attached to their intended pipelines and environments when those are renamed,
+//! removed or changed. The functions that search for affected secrets read every secret.
 
 use super::{
     rejection::SecretRejection,
@@ -34,7 +34,7 @@ fn of_pipeline<T: ReadTables>(
     })
 }
 
-/// Lets only an administrator choose the source of a pipeline with secrets.
+/// Checks that only an administrator sets the source of a pipeline that has secrets.
 pub(crate) fn check_new_source<T: Tables>(
     context: &Context<'_, T>,
     pipeline: &PipelineName,
@@ -47,8 +47,8 @@ pub(crate) fn check_new_source<T: Tables>(
     }
 }
 
-/// Takes a removed or renamed pipeline out of all scopes, since any developer may reuse its name,
-/// and puts its `successor` there.
+/// Removes a pipeline's name from all scopes when the pipeline is removed or renamed, because any
+/// developer could reuse the name. The `successor`, if there is one, takes its place.
 pub(crate) fn replace_pipeline<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -65,8 +65,8 @@ pub(crate) fn replace_pipeline<T: Tables>(
     Ok(())
 }
 
-/// Moves the entries of an environment to its new name. Entries that a removed environment left
-/// under the new name move to the old one.
+/// Moves the entries of an environment to its new name. If a removed environment left entries under
+/// the new name, those move to the old name.
 pub(crate) fn rename_environment<T: Tables>(
     context: &mut Context<'_, T>,
     from: &EnvironmentName,
@@ -87,7 +87,8 @@ pub(crate) fn rename_environment<T: Tables>(
     Ok(())
 }
 
-/// Gives the copy of a release in a renamed pipeline the record of the original. Reads only that.
+/// Copies a release's secrets record to the release's copy in a renamed pipeline. Reads only that
+/// one record.
 pub(crate) fn copy_release<T: Tables>(
     tables: &mut T,
     from: &ReleaseId,

@@ -1,5 +1,5 @@
-//! Secrets: their sealed versions, who may use them, and the versions that releases pin. Knows
-//! nothing of cryptography.
+//! Secrets: their sealed versions, who may use them, and the versions that releases pin. Encryption
+//! is handled elsewhere.
 
 pub mod access;
 mod action;

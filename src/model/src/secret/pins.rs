@@ -1,5 +1,6 @@
-//! Pins versions when a release is rolled out to an environment, and records the ref that it comes
-//! from. Secrets and protected environments go by that ref.
+//! Pins secret versions when a release is rolled out to an environment, and records the ref that
+//! the release comes from. The branch restrictions of secrets and of protected environments are
+//! checked against that ref.
 
 use super::{
     access::{Granted, Replacement, proven_ref, replacements},
@@ -32,8 +33,9 @@ pub(crate) fn record_ref<T: Tables>(
     })?)
 }
 
-/// Gives a reconfigured release the ref of `base`, unless a developer chose other settings: they
-/// decide what runs as much as code does.
+/// Gives a reconfigured release the ref of `base`, unless a developer changed the settings.
+/// Settings determine what runs just as code does, so such a release no longer counts as coming
+/// from the ref.
 pub(crate) fn inherit_ref<T: Tables>(
     context: &mut Context<'_, T>,
     base: &ReleaseId,
@@ -50,7 +52,7 @@ pub(crate) fn inherit_ref<T: Tables>(
     })?)
 }
 
-/// Pins what [`decide`] has allowed. One event for each secret stands for the reads of all targets.
+/// Pins the versions that [`decide`] allows. One event per secret covers the reads of all targets.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
@@ -75,8 +77,8 @@ pub(crate) fn pin<T: Tables>(
     announce_replacements(context, rollout, &release.id)
 }
 
-/// Appends an event for each revoked version that `release` pins, in whose place the targets of
-/// `rollout` get the current one.
+/// Appends an event for each revoked version that `release` has pinned. The targets of `rollout`
+/// get the current version instead.
 pub(crate) fn announce_replacements<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &RolloutHead,

@@ -1,4 +1,4 @@
-//! Reasons for which a secret is not given or not changed, each with its code and the way out.
+//! Reasons why a secret is withheld or cannot be changed, each with its code and a hint.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{EnvironmentName, PipelineName, SecretName};
 
-/// Reason for which one secret is not given.
+/// Reason why one secret is withheld.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Withheld {
@@ -34,7 +34,7 @@ pub enum Withheld {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecretRejection {
-    /// All that are missing or forbidden, by name.
+    /// All secrets that are missing or forbidden, by name.
     #[error("{}", listed(.0))]
     Withheld(BTreeMap<String, Withheld>),
     #[error("secret `{0}` has no version {1}, or it is revoked")]
@@ -66,7 +66,7 @@ impl SecretRejection {
         }
     }
 
-    /// Says what to do about it.
+    /// A hint on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
             Self::Withheld(_) => {

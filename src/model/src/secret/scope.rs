@@ -1,4 +1,4 @@
-//! The uses that an administrator allows for a secret. Knows nothing of versions or values.
+//! The scope of a secret, which lists the uses that an administrator allows.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -10,8 +10,8 @@ use crate::ids::{EnvironmentName, PipelineName};
 /// A use of a secret by the servers themselves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Purpose {
-    /// An administrator or a server's own file named both the secret and where it goes. Always
-    /// allowed.
+    /// An administrator, or a server's own configuration file, named both the secret and its
+    /// destination. This use is always allowed.
     Administration,
     /// Checking the deliveries of a pipeline's webhook.
     Webhook { pipeline: PipelineName },
@@ -34,17 +34,17 @@ pub(super) enum Consumer<'a> {
     },
 }
 
-/// The allowed uses of a value. By default there are none but those of administrators.
+/// The allowed uses of a value. By default, only administrators can use it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub pipelines: BTreeSet<PipelineName>,
-    /// Branches, by short or full name, from which builds and services must be; a final `*` matches
-    /// any rest. Empty: any.
+    /// The branches that builds and services must come from, by short or full name. A name that
+    /// ends in `*` matches every branch with that prefix. An empty set allows any ref.
     pub branches: BTreeSet<String>,
     pub builds: bool,
     pub services: bool,
     pub webhooks: bool,
-    /// Hosts to which it may be sent to log in.
+    /// Hosts to which the value may be sent as a login credential.
     pub hosts: BTreeSet<String>,
 }
 
@@ -83,8 +83,8 @@ impl Scope {
     }
 }
 
-/// Whether one of `patterns` names `git_ref`: a branch by its short name or any ref by its full
-/// name. A final `*` matches any rest.
+/// Whether one of `patterns` matches `git_ref`. A pattern is a branch's short name or any ref's
+/// full name, and a final `*` matches any suffix.
 pub(crate) fn matches_branch(patterns: &BTreeSet<String>, git_ref: &str) -> bool {
     patterns.iter().any(|pattern| {
         let name = if pattern.starts_with("refs/") {
@@ -98,7 +98,7 @@ pub(crate) fn matches_branch(patterns: &BTreeSet<String>, git_ref: &str) -> bool
     })
 }
 
-/// Writes `builds, branch main, pipeline shop`.
+/// Formats the scope like `builds, branch main, pipeline shop`.
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.pipelines.is_empty() {

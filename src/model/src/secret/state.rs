@@ -13,16 +13,16 @@ use crate::{
     units::Timestamp,
 };
 
-/// A name with its values. It stays without entries when it is removed, so that no number ever
-/// means two versions.
+/// A named secret with its values. When a secret is removed, its record stays without entries, so
+/// that version numbers are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     pub name: SecretName,
-    /// At most one for each environment, and one for none.
+    /// At most one entry per environment, plus at most one general entry.
     pub entries: Vec<Entry>,
-    /// The highest number of a version in any entry so far.
+    /// The highest version number used so far in any entry.
     pub last_version: u32,
-    /// The log index of its last change: its ETag.
+    /// The Raft log index of the secret's last change, which serves as its ETag.
     pub revision: u64,
 }
 
@@ -48,12 +48,13 @@ impl Record for Secret {
     }
 }
 
-/// The general value of a secret, or the one that the services of an environment get in its place.
+/// Either the general value of a secret, or the value that overrides it for the services of one
+/// environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub environment: Option<EnvironmentName>,
     pub scope: Scope,
-    /// Newest first. The first is the current one, and never revoked.
+    /// The versions, newest first. The first is the current version, and is never revoked.
     pub versions: Vec<Version>,
 }
 
@@ -63,20 +64,20 @@ impl Entry {
     }
 }
 
-/// One value, which never changes.
+/// One immutable version of a secret's value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     pub number: u32,
-    /// None where a [`SealedValue`] has it.
+    /// The value's location in Vault. None if a [`SealedValue`] holds the value.
     pub vault: Option<VaultReference>,
-    /// Whether an environment variable can have it.
+    /// Whether the value can be stored in an environment variable.
     pub is_text: bool,
     pub by: Principal,
     pub created_at: Timestamp,
     pub revoked_at: Option<Timestamp>,
 }
 
-/// A field of one version in Vault's key-value store of version 2.
+/// A reference to one field of one secret version in Vault's KV version 2 store.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VaultReference {
     /// Path below `/v1/`, such as `secret/data/shop`.
@@ -91,14 +92,14 @@ impl fmt::Display for VaultReference {
     }
 }
 
-/// A value as commands and state may have it.
+/// A value in a form that may appear in commands and state: encrypted, or as a reference to Vault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     Sealed(Vec<u8>),
     Vault(VaultReference),
 }
 
-/// The ciphertext of a version. Deleted when that is revoked.
+/// The ciphertext of a version. It is deleted when the version is revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedValue {
     pub name: SecretName,
@@ -120,8 +121,8 @@ impl Record for SealedValue {
     }
 }
 
-/// The origin of a release whose services name secrets, and its versions of them. Leaves state with
-/// the release.
+/// The ref that a release comes from, and the secret versions that it has pinned in each
+/// environment. The record leaves state together with the release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseSecrets {
     pub release: ReleaseId,

@@ -1,4 +1,4 @@
-//! Secrets through commands: who gets which version.
+//! Tests, driven through commands, of who gets which version of a secret.
 
 use super::{access::*, apply::VERSIONS_MAX, *};
 use crate::{

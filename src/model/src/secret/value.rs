@@ -1,4 +1,4 @@
-//! Values of secrets in the clear, which are in no record, command or log.
+//! Plaintext values of secrets. They never appear in a record, a command or a log.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -9,13 +9,14 @@ use crate::{ids::SecretName, rejection::Rejection};
 /// The longest value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The bytes of a secret. Its `Debug` does not show them.
+/// The bytes of a secret. The `Debug` output does not show them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretValue(pub Vec<u8>);
 
 impl SecretValue {
-    /// The value as an environment variable can have it: UTF-8 without a zero byte.
+    /// The value as text, if it can be stored in an environment variable. That requires UTF-8
+    /// without a zero byte.
     pub fn as_text(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok().filter(|text| !text.contains('\0'))
     }
@@ -27,17 +28,17 @@ impl fmt::Debug for SecretValue {
     }
 }
 
-/// Values by the names of their secrets: those of an attempt for its runner, or those of a release
-/// for an agent.
+/// Values by secret name. A runner gets these for an attempt, and an agent gets them for a release.
 pub type AttemptSecrets = BTreeMap<String, SecretValue>;
 
-/// Failure to open a secret. No message holds a value.
+/// Failure to open a secret. The messages never contain a secret's value.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SecretError {
-    /// It is missing, revoked or not for this use. Lasts until a person acts.
+    /// The secret is missing, revoked or not allowed for this use. The failure persists until a
+    /// person acts.
     #[error(transparent)]
     Refused(#[from] Rejection),
-    /// State or Vault did not give it. May pass.
+    /// The secret could not be read from state or Vault. The failure may be temporary.
     #[error("failed to read secret `{name}`: {why}")]
     Unavailable { name: SecretName, why: String },
 }

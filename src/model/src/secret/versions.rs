@@ -1,4 +1,5 @@
-//! Decides the versions of secrets that a rollout would pin. Writes nothing, so plans ask it too.
+//! Decides which versions of secrets a rollout would pin. This module writes nothing, so rollout
+//! plans use it too.
 
 use super::{
     access::{Granted, assigned_releases, for_release, named_by},
@@ -12,8 +13,8 @@ use crate::{
     tables::ReadTables,
 };
 
-/// Decides the versions for a rollout of `release`, or names all that it would lack. None if it
-/// needs no secret.
+/// Decides the versions for a rollout of `release`, or fails with a list of all secrets that the
+/// release would lack. None if the release needs no secret.
 pub(crate) fn decide<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -34,7 +35,7 @@ pub(crate) fn decide<T: ReadTables>(
         }
         None => false,
     };
-    // An earlier rollout may have failed for a wrong value.
+    // Discard the old pins, because an earlier rollout may have failed due to a wrong value.
     if !has_run {
         record.pins.remove(environment);
     }

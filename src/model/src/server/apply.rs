@@ -16,9 +16,9 @@ use crate::{
     tables::Tables,
 };
 
-/// The most members: seven, and two that replace others.
+/// Maximum number of members: seven, plus two that are joining as replacements.
 const SERVERS_MAX: usize = 9;
-/// The longest name in DNS, with a port.
+/// Maximum length of an address: the longest DNS name plus a port.
 const ADDRESS_BYTES_MAX: usize = 259;
 const VERSION_BYTES_MAX: usize = 64;
 
@@ -97,7 +97,7 @@ pub(crate) fn apply<T: Tables>(
     Ok(Subject::Cluster)
 }
 
-/// Adds a learner, and returns its id: `server.joined`.
+/// Adds a learner, emits `server.joined`, and returns the learner's id.
 pub(crate) fn admit<T: Tables>(
     context: &mut Context<'_, T>,
     info: &ServerInfo,
@@ -202,7 +202,8 @@ fn settings(info: &ServerInfo) -> [(&'static str, String); 5] {
     ]
 }
 
-/// Servers may share the address of their API: that of a load balancer.
+/// Validates a server's information. Its name and peer address must be unique. API addresses need
+/// not be, because servers may share a load balancer.
 fn check_info(servers: &Servers, server: u64, info: &ServerInfo) -> Result<(), RuleError> {
     if !is_address(&info.api_address) || !is_address(&info.peer_address) {
         return Err(invalid("address of a server", "it must be HOST:PORT"));

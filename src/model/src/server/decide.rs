@@ -1,5 +1,5 @@
-//! The next step that brings the membership of Raft in line with state. Each follows from those two
-//! alone, so any leader can take it.
+//! Decides the next step that brings Raft's membership in line with state. Each step is derived
+//! from the current membership and state rather than from earlier steps, so any leader can take it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::{
     state::{Server, ServerState, Servers},
 };
 
-/// The members as Raft has them.
+/// The current members according to Raft.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMembers {
     pub leader: u64,
@@ -18,7 +18,7 @@ pub struct RaftMembers {
     pub voters: BTreeSet<u64>,
 }
 
-/// A change of Raft's membership, or the record of one.
+/// A change to Raft's membership, or a command that records such a change in state.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MembershipStep {
     AddLearner {
@@ -31,20 +31,21 @@ pub enum MembershipStep {
     },
     Promote(u64),
     Remove(u64),
-    /// The leader is leaving or has diverged, and this server takes over.
+    /// Transfers leadership to this server, because the leader is leaving or has diverged.
     TransferLeadership(u64),
     Record(ServerAction),
 }
 
-/// Whether [`next_step`] depends on health, which takes asking every server.
+/// Whether [`next_step`] depends on the servers' health. Finding out their health requires a
+/// request to every server.
 pub fn needs_health(servers: &Servers, leader: u64) -> bool {
     servers.members.iter().any(|(id, server)| {
         server.state != ServerState::Voter || (*id == leader && server.has_diverged)
     })
 }
 
-/// The step that is due. Steps that strengthen the majority come first: only healthy learners are
-/// promoted, and healthy voters go last.
+/// Returns the next step, if any. Steps that strengthen the majority come first. Only healthy
+/// learners are promoted, and healthy voters are removed last.
 pub fn next_step(
     servers: &Servers,
     raft: &RaftMembers,

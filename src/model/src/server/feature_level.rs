@@ -1,5 +1,5 @@
-//! The feature level keeps out of the log what the program of some server could not apply, so that
-//! versions can be mixed.
+//! The cluster's feature level keeps actions out of the Raft log that some server's version could
+//! not apply. This allows servers of different versions in one cluster.
 
 use super::{
     rejection::ServerRejection,
@@ -7,17 +7,18 @@ use super::{
 };
 use crate::command::Action;
 
-/// The level that brought `action`. A new kind of action gets an arm here, with a new
-/// [`FeatureLevels::max`].
+/// The feature level that introduced `action`. Add a match arm here for each new kind of action,
+/// and raise [`FeatureLevels::max`].
 fn level_of(_action: &Action) -> u32 {
     1
 }
 
-/// Checks `action` before it is proposed: in the log it would stop every server that cannot decode
-/// it. The cluster's `level` is read only for actions that some cluster of this program forbids.
+/// Checks `action` against the feature level before it is proposed. Once in the Raft log, the
+/// action would stop every server that cannot decode it. `level` is called only if the action needs
+/// more than the lowest level that this program supports.
 ///
 /// # Errors
-/// When the cluster's level is too low for it.
+/// When the cluster's level is too low for the action.
 pub fn check_action(action: &Action, level: impl FnOnce() -> u32) -> Result<(), ServerRejection> {
     check_needed(level_of(action), level)
 }
@@ -32,10 +33,10 @@ pub(super) fn check_needed(
     }
 }
 
-/// Checks that the program of a server can run at `level`.
+/// Checks that a server's version can run at `level`.
 ///
 /// # Errors
-/// When it is too old or too new for that.
+/// When the version is too old or too new for that level.
 pub fn check_program(info: &ServerInfo, level: u32) -> Result<(), ServerRejection> {
     if info.feature_levels.contains(level) {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Judges servers by what they report when asked. Nothing of it is stored.
+//! Assesses the health of servers from the reports that they give on request. The results are not
+//! stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +8,21 @@ use serde::{Deserialize, Serialize};
 use super::state::{ServerState, Servers};
 use crate::digest::Digest;
 
-/// Log entries by which a server may trail the foremost and count as caught up: a fraction of a
-/// second under full load.
+/// Maximum number of log entries by which a server may trail the most advanced server and still
+/// count as caught up. Under full load, this is a fraction of a second.
 const LAG_ENTRIES_MAX: u64 = 1000;
 
-/// The answer of a server that is asked how it is.
+/// A server's response to a request for its health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerReport {
-    /// Last log index that it has applied. None until it has applied its own joining.
+    /// The last log index that the server has applied. None until it has applied its own join.
     pub applied: Option<u64>,
-    /// Whether it leads a majority, or hears from a leader.
+    /// Whether the server is a leader in contact with a majority, or hears from a leader.
     pub is_in_touch: bool,
     pub is_stopping: bool,
-    /// Whether it lacks events that another server may have. False once all have said that they
-    /// lack them too, and from an older program.
+    /// Whether the server lacks events that another server may have. False once all other servers
+    /// have reported that they lack those events too. An older version does not send this field,
+    /// which then counts as false.
     #[serde(default)]
     pub is_fetching_events: bool,
 }
@@ -30,15 +32,15 @@ pub struct ServerReport {
 pub enum ServerProblem {
     Diverged,
     OutOfSpace,
-    /// It did not answer, for this cause.
+    /// The server did not answer, for this reason.
     Unreachable(String),
     Stopping,
     NoLeader,
-    /// It has yet to apply so many entries.
+    /// The server has yet to apply this many log entries.
     Behind(u64),
 }
 
-/// The members, and the report of each or the cause for which there is none.
+/// The members, each with its report or the reason why it gave none.
 #[derive(Debug, Clone)]
 pub struct Survey {
     pub servers: Servers,
@@ -46,7 +48,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// The gravest problem of `server`, unless it is healthy.
+    /// The most serious problem of `server`. None if it is healthy.
     pub fn problem(&self, server: u64) -> Option<ServerProblem> {
         let foremost = self
             .reports
@@ -74,8 +76,8 @@ impl Survey {
         self.reports.keys().copied().filter(|server| self.problem(*server).is_none()).collect()
     }
 
-    /// Whether `server` may have the only copy of some events: healthy servers stay beside it, and
-    /// each of them still fetches events.
+    /// Whether `server` may have the only copy of some events. That is the case if other healthy
+    /// servers remain in the cluster, but all of them are still fetching events.
     pub fn may_have_last_events(&self, server: u64) -> bool {
         let staying = &self.healthy() - &self.servers.in_state(ServerState::Leaving);
         let others =
@@ -96,9 +98,11 @@ impl Survey {
     }
 }
 
-/// The servers whose head of the event chain, at one and the same event, is not that of most; in a
-/// tie, not that of `leader`. Nobody is blamed while those of all `members` that did not answer
-/// could turn the count.
+/// Returns the servers whose event-chain hash differs from the most common hash. All `heads` must
+/// be taken at the same event. In a tie, the hash of `leader` wins.
+///
+/// No server is reported as long as the `members` that did not answer could change which hash is
+/// most common.
 pub fn diverged(heads: &BTreeMap<u64, Digest>, members: usize, leader: u64) -> Vec<u64> {
     let holders = |head: &Digest| heads.values().filter(|other| *other == head).count();
     let common = heads

@@ -1,5 +1,5 @@
-//! The changes of voters and leader that keep a majority at work. Knows nothing of how health is
-//! found out.
+//! Checks that changes of the voters and the leader leave a working majority. The caller supplies
+//! the servers' health.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use super::{
     state::{ServerState, Servers},
 };
 
-/// How many more of `voters` may fail before the others are no majority. None if they are none
-/// already.
+/// How many more of `voters` may fail before the majority is lost. None if the healthy voters are
+/// already not a majority.
 pub fn failure_tolerance(voters: &BTreeSet<u64>, healthy: &BTreeSet<u64>) -> Option<usize> {
     voters.intersection(healthy).count().checked_sub(voters.len() / 2 + 1)
 }
@@ -38,8 +38,8 @@ pub(super) fn check_removal(
     Ok(())
 }
 
-/// Checks that the cluster works while `server` is away. Disks fill at the same pace, so others may
-/// have gone since they were `healthy`.
+/// Checks that the cluster keeps a majority while `server` is out of service. Disks fill at the
+/// same pace, so other servers may have run out of space since they were found `healthy`.
 pub(super) fn check_absence(
     servers: &Servers,
     server: u64,
@@ -60,10 +60,11 @@ pub(super) fn check_absence(
     }
 }
 
-/// The server that takes over from `leader`: `wanted`, or else any that can.
+/// Chooses the server that takes over from `leader`. This is `wanted` if given, and otherwise any
+/// other healthy voter.
 ///
 /// # Errors
-/// Unless that is a healthy voter.
+/// When `wanted` is not a healthy voter, or no other healthy voter exists.
 pub fn successor(
     servers: &Servers,
     leader: u64,

@@ -1,5 +1,5 @@
-//! The servers of the cluster. State says who should be a member; the leader makes the membership
-//! of Raft follow.
+//! The servers of the cluster. State says which servers should be members, and the leader changes
+//! Raft's membership to match.
 
 mod action;
 pub(crate) mod apply;

@@ -1,4 +1,4 @@
-//! Reasons for which a change of the servers is refused, each with its code and the way out.
+//! Reasons why a change to the servers is refused, each with its code and a hint.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ pub enum ServerRejection {
     /// A member has this name or peer address.
     #[error("{value} belongs to server {holder}")]
     Taken { value: String, holder: u64 },
-    /// Each further server would slow every write.
+    /// The cluster has the maximum number of servers. Each additional server would slow down every
+    /// write.
     #[error("the cluster has {0} servers, as many as it may have")]
     TooMany(usize),
     /// One peer address is on loopback and the other is not.
@@ -25,31 +26,31 @@ pub enum ServerRejection {
         "a server at {address} and server {other} at {other_address} could not reach each other"
     )]
     Loopback { address: String, other: u64, other_address: String },
-    /// The step is for a server in another state.
+    /// The step requires the server to be in a different state.
     #[error("the state of server {server} is {}, not {}", state.name(), needed.name())]
     WrongState { server: u64, state: ServerState, needed: ServerState },
     /// A cluster cannot be without voters.
     #[error("server {0} is the only voter")]
     LastVoter(u64),
-    /// Too few of the voters that stay are healthy.
+    /// Too few of the remaining voters are healthy.
     #[error(
         "without server {server} no majority of {voters} voters would be left; not healthy: {}",
         listed(unhealthy)
     )]
     MajorityAtRisk { server: u64, voters: usize, unhealthy: BTreeSet<u64> },
-    /// The server could not do the work of a leader.
+    /// The requested server is not healthy enough to be the leader.
     #[error("server {0} cannot lead: it is not healthy")]
     CannotLead(u64),
     /// No other voter could lead.
     #[error("no other voter is healthy")]
     NoSuccessor,
-    /// A server's program cannot run at a level.
+    /// A server's version does not support this feature level.
     #[error("version {version} on server {name} supports feature level {supported}, not {level}")]
     LevelUnsupported { name: ServerName, version: String, supported: FeatureLevels, level: u32 },
-    /// State may hold what lower levels cannot read.
+    /// The level cannot be lowered, because state may contain data that lower levels cannot read.
     #[error("the feature level is {0} and cannot be lowered")]
     LevelLowered(u32),
-    /// The action is of a higher level than the cluster.
+    /// The action needs a higher feature level than the cluster has.
     #[error("this needs feature level {needed}, and the cluster is at {level}")]
     LevelTooLow { needed: u32, level: u32 },
 }
@@ -76,7 +77,7 @@ impl ServerRejection {
         }
     }
 
-    /// The way out of it.
+    /// A hint on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
             Self::Unknown(_) | Self::WrongState { .. } | Self::CannotLead(_) | Self::NoSuccessor => {

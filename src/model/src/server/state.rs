@@ -1,4 +1,4 @@
-//! The record of the servers. Knows nothing of whether they run.
+//! The record of the cluster's servers. It describes membership, not whether a server is running.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use crate::{
     tables::{Key, ReadTables, Record, Table, TablesError},
 };
 
-/// The feature levels at which a program can be a server, both included.
+/// The inclusive range of feature levels at which a version of the program can run as a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureLevels {
     pub min: u32,
@@ -22,10 +22,10 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
-    /// Those of this program.
+    /// The levels that this version supports.
     pub const SUPPORTED: Self = Self { min: 1, max: 1 };
 
-    /// Whether `level` is one of them.
+    /// Whether `level` is within the range.
     pub fn contains(self, level: u32) -> bool {
         (self.min..=self.max).contains(&level)
     }
@@ -44,13 +44,14 @@ impl fmt::Display for FeatureLevels {
 /// The facts that a server states about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerInfo {
-    /// Unique among the members. Also the name of the runner beside it.
+    /// The server's name, which is unique among the members. The runner that runs alongside the
+    /// server has the same name.
     pub name: ServerName,
-    /// HOST:PORT at which clients reach its API.
+    /// HOST:PORT at which clients reach the server's API.
     pub api_address: String,
-    /// HOST:PORT at which other servers reach it.
+    /// HOST:PORT at which other servers reach this server.
     pub peer_address: String,
-    /// Version of its program.
+    /// The version of the program that the server runs.
     pub version: String,
     pub feature_levels: FeatureLevels,
 }
@@ -61,14 +62,14 @@ pub struct ServerInfo {
 pub enum ServerState {
     /// Receives the log, and does not count for the majority.
     Learner,
-    /// Counts for the majority. Recorded after Raft has made it so.
+    /// Counts toward the majority. This state is recorded after Raft has promoted the server.
     Voter,
-    /// To be taken out of Raft. Its record goes after that.
+    /// Is about to be removed from Raft. The server's record is deleted afterward.
     Leaving,
 }
 
 impl ServerState {
-    /// The stable name, as the API and events have it.
+    /// The stable name, as used in the API and in events.
     pub fn name(self) -> &'static str {
         match self {
             Self::Learner => "learner",
@@ -83,21 +84,22 @@ impl ServerState {
 pub struct Server {
     pub info: ServerInfo,
     pub state: ServerState,
-    /// Whether its chain of events was found to differ from that of the others. Never cleared.
+    /// Whether the server's event chain was found to differ from that of the other servers. This
+    /// flag is never cleared.
     pub has_diverged: bool,
-    /// Hash of its public key. None from its founding until it first runs.
+    /// Hash of the server's public key. None for a founding server until it first runs.
     pub key: Option<Digest>,
-    /// Whether it stepped aside for a full disk and has not returned.
+    /// Whether the server went out of service because its disk was full, and has not returned yet.
     pub is_out_of_space: bool,
 }
 
-/// All servers, in one record: they are few, and every rule is about all of them.
+/// All servers in a single record. There are only a few, and every rule concerns all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Servers {
     pub members: BTreeMap<u64, Server>,
-    /// Id of the next server that joins. Ids never return.
+    /// Id of the next server that joins. Ids are never reused.
     pub next_id: u64,
-    /// No server proposes an action of a higher level.
+    /// The cluster's feature level. No server proposes an action that needs a higher level.
     pub feature_level: u32,
 }
 
@@ -111,8 +113,8 @@ impl Servers {
     /// Id of the server that founds a cluster.
     pub const FOUNDER: u64 = 1;
 
-    /// Reads the record. It has no members before the cluster was founded, and on a joiner that has
-    /// received nothing.
+    /// Reads the record. It has no members before the cluster is founded, or on a joining server
+    /// that has not received any state yet.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -125,8 +127,8 @@ impl Servers {
         self.members.iter().find(|(_, member)| member.key == Some(key)).map(|(id, _)| *id)
     }
 
-    /// Whether `server` was a member and never will be again. State that lags behind never says so
-    /// of one that joined later.
+    /// Whether `server` was a member and has been removed permanently. Stale state never reports
+    /// this for a server that joined later.
     pub fn is_removed(&self, server: u64) -> bool {
         server < self.next_id && !self.members.contains_key(&server)
     }

@@ -1,4 +1,5 @@
-//! The rules of servers: each refusal, and that no order of requests and steps loses the majority.
+//! Tests of the rules for servers. They cover each refusal, and check that no order of requests and
+//! steps loses the majority.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,9 +1,8 @@
-//! A simulated agent: runs the releases that it is assigned, some time later, and reports its
-//! progress. Knows nothing of rollouts.
+//! A simulated agent, which starts its assigned releases after some delay and reports its progress.
 //!
-//! An instance that leaves keeps running until gateways obey routes without it, however long the
-//! servers are away. The real agent is less strict where an instance stops in place: its drain
-//! alone gives connected gateways the time.
+//! A draining instance keeps running until all gateways have applied routes without it, however
+//! long the servers are down. The real agent is less strict for an instance that stops in place: it
+//! relies on the drain alone to give connected gateways enough time.
 
 mod workload;
 
@@ -19,11 +18,11 @@ use crate::{
     ids::{AgentId, EnvironmentName, PipelineName, ReleaseId, TargetName},
 };
 
-/// Fate of the instances of a release.
+/// The way in which the instances of a release behave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Behavior {
     Good,
-    /// Never becomes healthy, on one target of so many.
+    /// Never becomes healthy on one in this many targets.
     Bad(u64),
     /// Fails at first and recovers.
     Slow,
@@ -39,8 +38,8 @@ pub enum PortState {
     Stopped,
 }
 
-/// Conditions of one step of a workload. `in_place` and `taken` are set only while it fetches or
-/// starts.
+/// The random conditions for one step of a workload. `in_place` and `taken` are set only while the
+/// workload fetches or starts a release.
 #[derive(Default)]
 struct Luck {
     /// Whether an instance that is started fails.
@@ -68,9 +67,10 @@ struct Instance {
     port: u16,
     role: Role,
     is_up: bool,
-    /// Sequence number of the first message of this incarnation that reports it as draining.
+    /// Sequence number of the first message of this incarnation that reports the instance as
+    /// draining.
     shown_leaving: Option<u64>,
-    /// Whether gateways obey routes without it.
+    /// Whether all gateways have applied routes without this instance.
     is_confirmed: bool,
 }
 
@@ -78,11 +78,11 @@ struct Instance {
 #[derive(Debug, Clone)]
 pub struct Workload {
     pub assigned: Option<ReleaseId>,
-    /// The environment that assigned it.
+    /// The environment that assigned the release.
     environment: EnvironmentName,
-    /// The step of a rollout that assigned it.
+    /// The rollout step that assigned the release.
     assigned_by: Option<AssignedBy>,
-    /// The release that it keeps running beside the assigned one.
+    /// The release that keeps running beside the assigned one.
     beside: Option<ReleaseId>,
     pub progress: Progress,
     ports: Option<[u16; 2]>,
@@ -91,7 +91,7 @@ pub struct Workload {
     pub is_unsaid: bool,
     /// The last report, with the sequence number of its message.
     said: Option<(u64, Report)>,
-    /// Whether gateways obey routes that take the last report into account.
+    /// Whether all gateways have applied routes that reflect the last report.
     is_routed: bool,
 }
 
@@ -99,12 +99,13 @@ pub struct Workload {
 #[derive(Debug, Clone, Default)]
 pub struct Desired {
     pub release: Option<ReleaseId>,
-    /// The environment that assigned it. None where none has the target and runs the pipeline.
+    /// The environment that assigned the release. `None` if no environment both contains the target
+    /// and runs the pipeline.
     pub environment: Option<EnvironmentName>,
-    /// The step of a rollout that assigned it.
+    /// The rollout step that assigned the release.
     pub by: Option<AssignedBy>,
     pub ports: Option<[u16; 2]>,
-    /// The release that keeps running beside it.
+    /// The release that keeps running beside the assigned one.
     pub beside: Option<ReleaseId>,
 }
 
@@ -119,13 +120,13 @@ pub struct Session {
 pub struct Agent {
     pub number: u32,
     pub name: TargetName,
-    /// Number of its target in state. None before it joined.
+    /// Number of the agent's target in state. `None` until the target has joined.
     pub target: Option<u32>,
     pub id: AgentId,
     pub incarnation: u64,
     pub sequence: u64,
     pub session: Option<Session>,
-    /// The log index of the state that it follows.
+    /// Log index of the desired state that the agent follows.
     pub following: u64,
     /// Whether the machine is off.
     pub is_off: bool,
@@ -133,10 +134,10 @@ pub struct Agent {
     pub workloads: BTreeMap<PipelineName, Workload>,
     pub ports: BTreeMap<u16, PortState>,
     machines: u64,
-    /// None once it has sent the reports with which its target counts as connected.
+    /// `None` once the agent has sent the reports that its target needs to count as connected.
     returning: Option<ReturningAgent>,
-    /// The message that must be applied before its target counts as connected, and the last of its
-    /// session that is.
+    /// Sequence number of the message that must be applied before the target counts as connected.
+    /// `applied` is the last applied message of this session.
     awaited: u64,
     applied: u64,
 }
@@ -186,8 +187,8 @@ impl Agent {
         self.ports.values_mut().for_each(|port| *port = PortState::Died);
     }
 
-    /// Whether a server that assigns this sends it: it differs from what the agent follows, or a
-    /// rollout assigned it anew.
+    /// Whether a server would send this assignment: either it differs from the one that the agent
+    /// follows, or a rollout has assigned it again.
     pub fn is_news(
         &self,
         pipeline: &PipelineName,
@@ -208,8 +209,8 @@ impl Agent {
         }
     }
 
-    /// Assigns the release of a pipeline. Ignores a pipeline of which nothing should run and
-    /// nothing ever did, unless a rollout assigned that.
+    /// Assigns the release of a pipeline. An assignment of no release is ignored if the pipeline
+    /// never ran here, unless a rollout made that assignment.
     pub fn assign(
         &mut self,
         pipeline: &PipelineName,
@@ -278,7 +279,7 @@ impl Agent {
         }
     }
 
-    /// Handles `Routed`: gateways obey routes that take the message `sequence` into account.
+    /// Handles `Routed`: all gateways have applied routes that reflect the message `sequence`.
     pub fn routed(&mut self, sequence: u64) {
         for workload in self.workloads.values_mut() {
             workload.is_routed |=
@@ -290,7 +291,8 @@ impl Agent {
         }
     }
 
-    /// Returns the next message, with reports on the pipelines that changed. None if none did.
+    /// Returns the next message, with reports on the pipelines that changed. Returns `None` if no
+    /// pipeline changed.
     pub fn message(&mut self) -> Option<(ReportOrigin, Vec<Report>)> {
         let mut reports = Vec::new();
         let sequence = self.sequence + 1;
@@ -322,8 +324,8 @@ impl Agent {
         ))
     }
 
-    /// Begins a session. Where the server knows the newest reports, only those are repeated that
-    /// gateways may not know.
+    /// Begins a session. If the server already has the newest reports, the agent repeats only those
+    /// that the gateways' routes may not reflect yet.
     pub fn welcomed(&mut self, reports_known: bool) {
         let next = if self.workloads.is_empty() { 0 } else { self.sequence + 1 };
         self.returning = (!reports_known).then(|| ReturningAgent::new(next));
@@ -334,13 +336,14 @@ impl Agent {
             .for_each(Workload::repeat);
     }
 
-    /// Handles `Acknowledged`: its messages up to `sequence` are in state.
+    /// Handles `Acknowledged`: the agent's messages up to `sequence` have been applied to state.
     pub fn acknowledged(&mut self, sequence: u64) {
         self.applied = self.applied.max(sequence);
     }
 
-    /// Returns the reports that its server adds, once the agent has said how its target is now.
-    /// `view` is the server's.
+    /// Once a returning agent has reported its target's current state, returns the reports that the
+    /// server adds for pipelines on which only a previous agent reported. `view` is the server's
+    /// view of state.
     pub fn complete_reports(&mut self, view: &Snapshot) -> Option<(ReportOrigin, Vec<Report>)> {
         let (returning, target) = self.returning.as_ref().zip(self.target)?;
         let sequence = returning.sufficient(&view.pipelines(target))?;
@@ -367,7 +370,7 @@ impl Agent {
             .any(|instance| instance.role == Role::Leaving)
     }
 
-    /// Lets instances stop without waiting for gateways, which breaks invariant 12.
+    /// Lets instances stop without waiting for gateways. This deliberately breaks invariant 12.
     pub fn confirm_all(&mut self) {
         for instance in self.workloads.values_mut().flat_map(|workload| &mut workload.instances) {
             instance.is_confirmed |= instance.role == Role::Leaving;

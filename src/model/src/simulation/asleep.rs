@@ -1,5 +1,5 @@
-//! Asserts that no rollout misses its next step: the leader's actors sleep until a change concerns
-//! their rollout or its time has come, and until then the decision must not change.
+//! Asserts that no rollout misses its next step. A rollout's actor sleeps until a relevant change
+//! occurs or its timer expires, so the leader's decision must not change before then.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::{
     units::Millis,
 };
 
-/// The rollouts that wait, since the leader last decided on them.
+/// The rollouts whose actors have slept since the leader last decided on them.
 #[derive(Default)]
 pub struct Asleep {
     rollouts: BTreeMap<RolloutId, Sleep>,
@@ -27,14 +27,14 @@ pub struct Asleep {
 
 struct Sleep {
     inputs: RolloutInputs,
-    /// By the clock of the rollout's stage.
+    /// Time at which the actor wakes, by the clock of the rollout's stage.
     until: Option<Millis>,
     decision: Next,
 }
 
 impl Asleep {
-    /// Takes in the leader's present decision. Returns an error where it is another one than
-    /// before, and nothing would have woken the leader.
+    /// Records the leader's current decision. Returns an error if the decision has changed although
+    /// nothing would have woken the rollout's actor.
     pub fn decided(
         &mut self,
         tables: &MemoryTables,
@@ -51,7 +51,7 @@ impl Asleep {
                 rollout.id
             ));
         }
-        // Planning waits for no change.
+        // A rollout that is being planned does not sleep, because planning waits for no change.
         if decision.action.is_none()
             && decision.waits_for != Some(WaitReason::Blocked(BlockReason::Planning))
         {
@@ -62,7 +62,7 @@ impl Asleep {
         Ok(())
     }
 
-    /// Wakes those that the changes of a command concern.
+    /// Wakes the rollouts that the changes of a command affect.
     pub fn wake(&mut self, tables: &MemoryTables, changes: &[Change]) {
         let mut moved = RoaringBitmap::new();
         if changes.iter().any(is_about_presence) {
@@ -74,7 +74,7 @@ impl Asleep {
         self.rollouts.retain(|id, sleep| !changed.affects(*id, &sleep.inputs));
     }
 
-    /// Forgets all: another leader decides anew.
+    /// Forgets all sleeping rollouts, since a new leader decides on each of them again.
     pub fn clear(&mut self) {
         self.rollouts.clear();
     }

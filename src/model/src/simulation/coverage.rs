@@ -8,7 +8,8 @@ use crate::{build::BuildState, rollout::RolloutState};
 /// A transition: `build` or `rollout`, the state before and the state after.
 pub type Arrow = (&'static str, String, String);
 
-/// The transition that the state machine allows and the rules never take: a rollback has no canary.
+/// The transition that the state machine allows but the rules never take, because a rollback has no
+/// canary.
 const IMPOSSIBLE: [(RolloutState, RolloutState); 1] =
     [(RolloutState::CanaryCheck, RolloutState::Failed)];
 

@@ -1,5 +1,5 @@
-//! A simulated gateway: routes by its last table, gets updates late, and keeps its table through
-//! every fault. Knows nothing of how a table is derived.
+//! A simulated gateway, which routes by its last table, receives updates late, and keeps its table
+//! through every fault.
 
 use std::sync::Arc;
 
@@ -19,20 +19,20 @@ pub struct Gateway {
     pub table: RouteTable,
     /// The server that it is connected to.
     pub server: Option<usize>,
-    /// An update on its way, and the log index that it takes into account.
+    /// An update in flight, and the log index that the update reflects.
     pub update: Option<(RouteUpdate, u64)>,
-    /// The log index of the state that its routes take into account. None before its first table.
+    /// Log index of the state that the gateway's routes reflect. `None` before its first table.
     pub applied_routes: Option<u64>,
     pub away_since: Option<Timestamp>,
-    /// Whether it was away for so long that agents no longer wait for it, and has not caught up
-    /// since.
+    /// Whether the gateway was disconnected for so long that agents no longer wait for it, and has
+    /// not caught up since.
     pub is_forgotten: bool,
-    /// An update of the last session that arrives once more.
+    /// An update from the previous session that is delivered a second time.
     pub stale_update: Option<RouteUpdate>,
 }
 
 impl Gateway {
-    /// Applies the update that is on its way. `newest_routed` is the log index of the newest
+    /// Applies the update that is in flight. `newest_routed` is the log index of the newest
     /// `Routed` that was sent to agents.
     pub fn take(&mut self, newest_routed: u64) -> Result<(), UpdateError> {
         let Some((update, index)) = self.update.take() else { return Ok(()) };
@@ -57,8 +57,8 @@ impl Gateway {
     }
 }
 
-/// The instances among which a gateway in `region` chooses for `user`. An arm without an instance
-/// falls back to the other.
+/// The instances among which a gateway in `region` chooses for `user`. If the user's arm of the
+/// split has no instance, the other arm is used.
 pub fn instances_for<'r>(
     route: &'r ServiceRoute,
     region: &str,

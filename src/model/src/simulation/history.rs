@@ -1,5 +1,5 @@
-//! One history: a small cluster of servers, agents, gateways, runners and people, in which the
-//! leader may be deposed at any step. One seed determines everything that happens.
+//! A history is one simulated run of a small cluster of servers, agents, gateways, runners and
+//! people. The leader may be deposed at any step. One seed determines everything that happens.
 
 mod builds;
 mod changes;
@@ -43,13 +43,14 @@ use crate::{
     units::Timestamp,
 };
 
-/// Number of the last commands that a failure prints, unless a variable sets it.
+/// Number of recent commands that are printed after a failure, unless the environment variable
+/// `TRACE` is set.
 const TRACE: usize = 30;
 const TRACE_CHARS: usize = 500;
 
 pub type Step = Result<(), String>;
 
-/// An acknowledged message of an agent that waits for gateways to obey it.
+/// An acknowledged message of an agent that waits until the gateways' routes reflect it.
 struct Routing {
     index: u64,
     agent: usize,
@@ -96,11 +97,11 @@ pub struct History {
     sessions: u64,
     faults: bool,
     next_commit: u8,
-    /// Chance of a runner to lose an attempt in a step, in percent.
+    /// Chance that a runner loses an attempt in a step, in percent.
     losses: u64,
     /// Whether no target belongs to two environments at first.
     are_apart: bool,
-    /// Share of agents that stay away, in percent.
+    /// Share of agents that stay disconnected, in percent.
     absence: u64,
     /// Whether faults begin only during or after the rollout of a second release.
     begins_deployed: bool,
@@ -118,7 +119,8 @@ impl History {
             self.begin_with_two_releases()?;
         }
         let (mut steps, calm) = (0, self.applied);
-        // A removed check is noticed only when a rogue actor proposes what it would refuse.
+        // A disabled check is noticed only when a rogue actor proposes a command that the check
+        // would reject.
         let rogues = if matches!(self.plant, Some(Plant::Removed(_))) { 20 } else { 0 };
         while self.applied < calm + least {
             steps += 1;
@@ -178,7 +180,7 @@ impl History {
             .collect()
     }
 
-    /// Applies a command, by the planted rules where there are some, and checks the invariants.
+    /// Applies a command, with the planted bug if there is one, and checks the invariants.
     fn propose(&mut self, command: Command) -> Result<Option<Applied>, String> {
         let outcome = match self.plant {
             Some(plant) => plant::apply(self, plant, command.clone()),
@@ -210,8 +212,8 @@ impl History {
         Ok(outcome.ok())
     }
 
-    /// The last commands with their outcomes, a line each. Lines are cut, unless more commands than
-    /// usual were asked for.
+    /// The last commands with their outcomes, one on each line. Long lines are truncated, unless
+    /// more commands than usual were requested.
     pub fn last_commands(&self) -> String {
         let line = |(what, index, command): &(&str, u64, Command)| {
             let text = format!("{what} at {index}, by {}: {:?}", command.principal, command.action);
@@ -230,7 +232,7 @@ impl History {
         checked
     }
 
-    /// A command with the leader's clocks.
+    /// Builds a command that is stamped with the leader's clocks.
     fn command(&mut self, action: impl Into<Action>) -> Command {
         let mut command = self.world.command(action);
         let leader = &self.servers[self.leader];
@@ -291,7 +293,7 @@ impl History {
         }
     }
 
-    /// Whether the command is of a deposed leader.
+    /// Whether the command comes from a deposed leader.
     pub fn is_stale(&self, command: &Command) -> bool {
         command.epoch.is_some_and(|epoch| epoch.0 != self.epoch)
     }

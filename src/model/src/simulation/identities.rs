@@ -1,10 +1,13 @@
-//! Ten years of machines that join, renew, go off for months and are revoked, while clocks jump by
-//! years, servers are replaced or all down for a month, and the CA is rotated twice: nobody is
-//! locked out who was not revoked, and nobody is let in who was. The rules are the real ones; a CA
-//! is its number, and the crate `security` tests that real chains verify as [`verifies`] says.
+//! Simulates ten years of machine identities. Machines join, renew, stay off for months and are
+//! revoked. Clocks jump by years, servers are replaced or are all down for a month, and the CA is
+//! rotated twice.
 //!
-//! `IDENTITIES=50000` gives the full size, `SEED` another history, and `VISIT_EVERY=N` lets each
-//! machine act only every Nth day.
+//! The simulation asserts that only revoked machines are locked out, and that no revoked machine is
+//! admitted. It uses the real rules, but represents a CA by a number. The crate `security` tests
+//! that real chains verify as [`verifies`] says.
+//!
+//! `IDENTITIES=50000` runs the full size, `SEED` selects another history, and `VISIT_EVERY=N` lets
+//! each machine act only every Nth day.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +34,8 @@ use crate::{
 const DAYS: u64 = 3650;
 /// The first day, in 2026.
 const BEGINNING: u64 = 20_454;
-/// Days after its last renewal by which a machine is back, without those of outages. Later it would
-/// need an administrator.
+/// Maximum number of days after its last renewal by which a machine is back, not counting outages.
+/// A machine that returned later would need an administrator.
 const AWAY_DAYS_MAX: u64 = 119;
 
 /// Whether a machine that trusts the CA `trusted` accepts a certificate of the CA `signer`.
@@ -47,7 +50,7 @@ fn ensure(holds: bool, broken: &'static str) -> Result<(), &'static str> {
 #[derive(Clone, Copy, Default)]
 struct Machine {
     key: u64,
-    /// A key of this name that was revoked, and keeps trying.
+    /// A revoked key with this machine's name, which keeps trying to get in.
     stolen_key: Option<u64>,
     authority: u64,
     clock_offset: i64,
@@ -75,7 +78,7 @@ struct History {
     world: World,
     random: Random,
     day: u64,
-    /// Days on which servers ran.
+    /// Number of days on which servers ran.
     days_up: u64,
     /// Number of the leader's process.
     run: u64,
@@ -233,8 +236,8 @@ impl History {
         Ok(())
     }
 
-    /// The first server leads. The others lag, for weeks at times, and must get through to it and
-    /// it to them.
+    /// Checks that the servers accept each other. The first server leads. The others lag, sometimes
+    /// by weeks, and must still accept the leader and be accepted by it.
     fn meet_servers(&mut self) -> Result<(), &'static str> {
         let removed = self.happens("servers replaced", 300).then(|| self.servers.remove(1));
         if let Some(removed) = &removed {
@@ -286,8 +289,8 @@ impl History {
             )?;
             self.count("renewals after expiry");
         }
-        // A visit stands for all days since the last one: a clock that jumped back by just so many
-        // looks unchanged only on one of them.
+        // One visit represents all days since the last visit, so each of these days is checked. A
+        // clock that jumped back by exactly that many days looks unchanged on only one of them.
         let is_due = (0..self.visit_every)
             .any(|ago| is_renewal_due(machine.received_at, Timestamp(now.0 - ago * DAY.0)));
         if denial.is_some() || is_due {

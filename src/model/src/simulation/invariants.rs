@@ -1,6 +1,6 @@
-//! The invariants (listed in the simulation's head), as assertions over state and events after
-//! every command. They use their own records of what was reported and changed, never functions of
-//! the rules that they check.
+//! Asserts the invariants on state and events after every command. The table in the parent module
+//! lists them. The assertions keep their own records of what was reported and changed, and never
+//! call the rules that they check.
 //!
 //! Records that a command did not touch are checked every [`EVERYTHING_EVERY`] commands and at the
 //! end of a history.
@@ -45,7 +45,7 @@ type Check = Result<(), String>;
 
 #[derive(Default)]
 pub struct Checks {
-    /// State of each build and rollout, by their events.
+    /// State of each build and rollout, according to their events.
     states: BTreeMap<Subject, String>,
     pub transitions: BTreeSet<(&'static str, String, String)>,
     head: Option<Digest>,
@@ -53,7 +53,8 @@ pub struct Checks {
     /// The adopted and the true time of the first event.
     began: Option<(Timestamp, Timestamp)>,
     at: Timestamp,
-    /// Number of changes of the process that stamps commands since then, and the present one.
+    /// Number of times that the process which stamps commands has changed since the first event.
+    /// `run` identifies the current process.
     runs: u64,
     run: u64,
     wall_clock: Option<WallClock>,
@@ -75,26 +76,27 @@ pub struct Checks {
     waves: BTreeMap<RolloutId, Vec<RoaringBitmap>>,
     /// The baking wave and step of each rollout, and the time since which it bakes.
     baking: BTreeMap<RolloutId, ((u32, u32), Timestamp)>,
-    /// The weights of each release on trial, at the gateways of each region.
+    /// The traffic weights of each rollout's new release, at the gateways of each region.
     weights: BTreeMap<RolloutId, [Weight; 3]>,
-    /// The release whose rollout had split the traffic and was taken back, until the next deploy.
+    /// The release whose rollout split the traffic and was then rolled back. The entry stays until
+    /// the next deploy.
     withdrawn: BTreeMap<Place, ReleaseId>,
     aborted: BTreeSet<RolloutId>,
-    /// The failed targets that a person accepted when they last forced a rollout on.
+    /// The failed targets that a person accepted when they last forced a promotion.
     accepted: BTreeMap<RolloutId, RoaringBitmap>,
     /// Releases that were rolled back in an environment and not cleared since.
     bad: BTreeSet<(EnvironmentName, ReleaseId)>,
     releases: BTreeMap<ReleaseId, Release>,
     /// Desired state of each target.
     desired: BTreeMap<u32, BTreeMap<PipelineName, DesiredRelease>>,
-    /// Targets whose desired state an event may have changed since.
+    /// Targets whose desired state an event may have changed since the last comparison.
     affected: BTreeSet<u32>,
     /// Rollouts that changed their state with this command, and the new state.
     moved: Vec<(RolloutId, String)>,
 }
 
 impl Checks {
-    /// Takes over the state from which the history starts.
+    /// Initializes the records from the state in which the history starts.
     pub fn begin(&mut self, world: &World) {
         self.head = world
             .applied
@@ -152,7 +154,7 @@ impl Checks {
         }
     }
 
-    /// Checks all records, including those that no command was about.
+    /// Checks all records, including those that no command has touched.
     pub fn everything(&mut self, history: &History) -> Check {
         for rollout in state::rollout_heads(&history.world.tables) {
             self.same_state(Subject::Rollout(rollout.id), rollout.state.name())?;
@@ -165,8 +167,8 @@ impl Checks {
         self.desired(history)
     }
 
-    /// 10: each transition is one of the state machine and has exactly one event, in one unbroken
-    /// chain.
+    /// Invariant 10: the state machine allows each transition, each transition has exactly one
+    /// event, and the events form one unbroken chain.
     fn events(&mut self, applied: &Applied) -> Check {
         self.moved.clear();
         for event in &applied.events {

@@ -2,7 +2,10 @@
 //! servers that fall silent, clocks that jump, gateways that lag, leaders that are deposed and
 //! people who interfere. The invariants are checked after every command.
 //!
-//! | invariant | asserted in | check of the rules | broken around them |
+//! To prove that the assertions work, tests plant bugs that the simulation must notice. A planted
+//! bug either disables a check in the rules, or bypasses the rules.
+//!
+//! | invariant | asserted in | checks that are disabled | bugs that bypass the rules |
 //! |---|---|---|---|
 //! | 1 concurrency | `invariants/builds` | `Concurrency` | `Concurrency` |
 //! | 2 one live attempt, at most four | `invariants/builds` | `LiveAttempt`, `Fence` | `TwoAttempts` |
@@ -10,25 +13,28 @@
 //! | 4 availability, zones | `invariants/availability` | `Availability`, `RollbackAvailability` | `Availability` |
 //! | 5 verdicts, checks, bakes | `invariants/rollouts` | `Verdict` | `NoVerdict`, `UncheckedStep`, `WallClockAsBake` |
 //! | 6 membership | `invariants/rollouts` | `Membership` | `Membership` |
-//! | 7 going back | `invariants/rollouts` | `EveryTargetReverted` | `EarlyEnd` |
+//! | 7 complete rollbacks | `invariants/rollouts` | `EveryTargetReverted` | `EarlyEnd` |
 //! | 8 quarantine | `invariants/rollouts` | `Quarantine` | `NoQuarantine` |
 //! | 9 abort wins | `invariants`, `invariants/rollouts` | `Forward` | `WeakAbort` |
-//! | 10 one event a transition | `invariants` | `BuildArrow` | `TwoEvents` |
+//! | 10 one event per transition | `invariants` | `BuildArrow` | `TwoEvents` |
 //! | 11 releases, artifacts | `invariants/releases` | `ArtifactNeeded` | `Deleted`, `ChangedRelease` |
-//! | 12 no request fails, servers away or not | `history/gateways`, `invariants/fleet` | `LastInstancesStay`, `LostInstancesLeave` | `EarlyDrain`, `EagerGateway`, `OwnGatewaysOnly` |
-//! | 13 effects that cannot be repeated | not built yet | | |
-//! | 14 traffic goes only to what serves | `invariants/traffic` | `HealthyShare`, `WarmNeedsSplit` | `EarlyTraffic` |
-//! | 15 no traffic stays on what failed | `invariants/traffic` | | `LateWithdrawal`, `ForgottenWithdrawal`, `TrustedSuspect` |
+//! | 12 no request fails, even without servers | `history/gateways`, `invariants/fleet` | `LastInstancesStay`, `LostInstancesLeave` | `EarlyDrain`, `EagerGateway`, `OwnGatewaysOnly` |
+//! | 13 effects that cannot be repeated | `tasks` | `TaskStartsOnce`, `TaskIdempotent` | |
+//! | 14 only serving releases get traffic | `invariants/traffic` | `HealthyShare`, `WarmNeedsSplit` | `EarlyTraffic` |
+//! | 15 failed releases keep no traffic | `invariants/traffic` | | `LateWithdrawal`, `ForgottenWithdrawal`, `TrustedSuspect` |
 //! | time | `invariants/time` | `Clock`, `ClockConfirmation` | `WallClockAsMonotonic` |
 //! | newest reports | `invariants/fleet` | `ReportOrder` | `LateTruth` |
-//! | who is lost | `invariants/fleet` | `ConnectedIsNotLost` | |
-//! | one environment a target and pipeline | `invariants/fleet` | `SharedTarget` | |
+//! | lost targets | `invariants/fleet` | `ConnectedIsNotLost` | |
+//! | one environment per target and pipeline | `invariants/fleet` | `SharedTarget` | |
 //! | sleeping rollouts | `asleep` | | |
 //! | everything ends | `history/settle` | | `Stuck` |
 //!
-//! `SEEDS=N` runs N histories, `SEED=N` the one of seed N, and `SEED=N HISTORIES=M` runs M
-//! histories from seed N on, as `cargo xtask simulate` does in an optimized build. `TRACE=N` prints
-//! the last N commands of a failure.
+//! Environment variables control a run:
+//! - `SEEDS=N` runs N histories.
+//! - `SEED=N` runs the history with seed N.
+//! - `SEED=N HISTORIES=M` runs M histories from seed N on, as `cargo xtask simulate` does in an
+//!   optimized build.
+//! - `TRACE=N` prints the last N commands of a failure.
 
 #![allow(clippy::unwrap_used)]
 
@@ -60,27 +66,28 @@ use coverage::{Arrow, HAPPENINGS, arrows};
 use history::History;
 use plant::Plant;
 
-/// Most of the time of a history goes into small allocations.
+/// A fast allocator, because a history spends most of its time on small allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Number of failed histories after which a run begins no more.
+/// Number of failed histories after which a run starts no further history.
 const FAILURES_MAX: usize = 50;
 
 /// Number of histories between two lines of progress.
 const PROGRESS_EVERY: u64 = 1000;
 
-/// Number of histories unless a variable sets it.
+/// Number of histories to run, unless an environment variable sets it.
 const HISTORIES: u64 = 100;
 
 /// Number of histories that cover nearly every transition.
 const MANY: u64 = 2000;
 
-/// Number of histories within which a planted bug must be noticed, and their lengths in commands.
+/// Number of histories within which a planted bug must be noticed. `COMMANDS_OF_PLANTS` has their
+/// lengths.
 const HISTORIES_OF_PLANTS: u64 = 400;
 const COMMANDS_OF_PLANTS: [usize; 2] = [120, 250];
 
-/// Least number of commands that a history applies before its faults stop.
+/// Minimum number of commands that a history applies before its faults stop.
 fn commands(seed: u64) -> usize {
     [60, 120, 120, 250, 250, 250][(seed / 12 % 6) as usize]
 }
@@ -118,7 +125,7 @@ fn threads() -> usize {
     thread::available_parallelism().map_or(1, |threads| threads.get())
 }
 
-/// Runs a history. A panic counts as its failure, so that its seed is reported.
+/// Runs a history. A panic counts as a failure of the history, so that its seed is reported.
 fn outcome(history: &mut History, length: usize) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(|| history.run(length)))
         .unwrap_or_else(|_| Err("it panicked".to_owned()))
@@ -161,7 +168,7 @@ fn run(first: u64, count: u64) -> Seen {
     seen.into_inner().unwrap()
 }
 
-/// The shortest history of the seed that fails, and its last commands.
+/// Finds the shortest failing history for `seed`, and describes it with its last commands.
 fn shrunk(seed: u64) -> String {
     let lengths = (1..=12).map(|step| commands(seed) * step / 12);
     for length in lengths {
@@ -209,7 +216,7 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     let unknown: Vec<_> = happened.keys().filter(|what| !HAPPENINGS.contains(what)).collect();
     assert!(unknown.is_empty(), "not in the list of what can happen: {unknown:?}");
     let never: Vec<_> = HAPPENINGS.iter().filter(|what| !happened.contains_key(*what)).collect();
-    // A few need many histories.
+    // A few faults and actions are so rare that only a run of many histories reaches them.
     let most = if count >= MANY { 0 } else { 2 };
     assert!(count < HISTORIES || never.len() <= most, "never happened: {never:?}");
     let least = if count >= MANY { 96 } else { 85 };
@@ -230,7 +237,8 @@ fn every_planted_bug_is_noticed() {
         let plant = *chosen.get(next.fetch_add(1, Ordering::Relaxed) as usize)?;
         let length = COMMANDS_OF_PLANTS[usize::from(plant.needs_long_histories())];
         let run = |seed| History::new(seed, Some(plant)).run(length).err().map(|why| (seed, why));
-        // A bug may break other invariants as well. Only a failure of its own counts.
+        // A bug may break other invariants as well. Only a failure of the invariant that it targets
+        // counts.
         let noticed = (0..HISTORIES_OF_PLANTS)
             .filter_map(run)
             .find(|(_, why)| why.starts_with(plant.notice()));

@@ -1,6 +1,8 @@
-//! Planted bugs that the simulation must notice: for each invariant a check that is removed from
-//! `apply`, and a rule that is broken around it. Removed checks are noticed by what rogue actors
-//! propose.
+//! Planted bugs that the simulation must notice. There are two kinds: a check in `apply` is
+//! disabled, or the simulation bypasses the rules to break an invariant. A disabled check is
+//! noticed through the commands that rogue actors propose.
+//!
+//! The number in a variant's comment is the invariant that the bug breaks.
 
 use swell_analysis::Weight;
 
@@ -27,7 +29,7 @@ pub enum Plant {
     Concurrency,
     /// 2: a build gets a second live attempt.
     TwoAttempts,
-    /// 3: a deposed leader is obeyed.
+    /// 3: commands of a deposed leader are applied.
     StaleEpoch,
     /// 4: more targets are changed at once than `max_unavailable` allows.
     Availability,
@@ -51,13 +53,13 @@ pub enum Plant {
     ChangedRelease,
     /// 12: an agent stops an old instance without waiting for gateways.
     EarlyDrain,
-    /// 12: a gateway acknowledges routes before it obeys them.
+    /// 12: a gateway acknowledges routes before it applies them.
     EagerGateway,
-    /// 12: a server waits for the gateways that are connected to it, and not for others'.
+    /// 12: a server waits only for its own gateways, not for those of other servers.
     OwnGatewaysOnly,
-    /// 5: a bake passes while its checks have not.
+    /// 5: a bake passes before its checks have passed.
     UncheckedStep,
-    /// 14: a release gets traffic as soon as targets are assigned it.
+    /// 14: a release gets traffic as soon as it is assigned to targets.
     EarlyTraffic,
     /// 15: an abort leaves the traffic where it is.
     LateWithdrawal,
@@ -72,7 +74,7 @@ pub enum Plant {
     LateTruth,
     /// No rollout ever passes a bake.
     Stuck,
-    /// `apply` does without this check.
+    /// `apply` skips this check.
     Removed(Check),
 }
 
@@ -137,8 +139,8 @@ impl Plant {
         self == Plant::UncheckedStep || ["14:", "15:"].contains(&self.notice())
     }
 
-    /// Beginning of the failure that notices the bug: the number of its invariant, where it has
-    /// one.
+    /// The prefix of the failure message that detects the bug. It is the number of the invariant,
+    /// if the invariant has one.
     pub fn notice(self) -> &'static str {
         match self {
             Plant::Concurrency | Plant::Removed(Check::Concurrency) => "1:",
@@ -175,7 +177,7 @@ impl Plant {
     }
 }
 
-/// Applies `command` by the broken rules.
+/// Applies `command` with the bug `plant`.
 pub fn apply(
     history: &mut History,
     plant: Plant,

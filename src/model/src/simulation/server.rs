@@ -1,6 +1,5 @@
-//! A simulated server: proposes the reports of its agents in batches that may be late, repeated or
-//! out of order, reads state with a delay, and has a wall clock that may be wrong. Knows nothing of
-//! rollouts.
+//! A simulated server. It proposes the reports of its agents in batches that may be late, repeated
+//! or out of order. It reads state with a delay, and its wall clock may be wrong.
 
 use std::rc::Rc;
 
@@ -11,7 +10,7 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// A message of an agent on its way into state.
+/// A message of an agent that has not yet been applied to state.
 #[derive(Debug, Clone)]
 pub struct Message {
     /// Position of the agent in the history.
@@ -24,7 +23,7 @@ pub struct Message {
 #[derive(Clone)]
 pub struct Server {
     pub id: u64,
-    /// Whether it runs and reaches the others.
+    /// Whether the server is running and can reach the other servers.
     pub is_up: bool,
     pub silent_since: Option<Timestamp>,
     pub inbox: Vec<Message>,
@@ -57,8 +56,8 @@ impl Server {
         MonotonicTime { run: self.id * 1000 + self.run, elapsed: Millis(now.0 - 1000 * self.id) }
     }
 
-    /// Loses its connections. A server whose process died also loses the reports that it had not
-    /// proposed.
+    /// Drops the server's connections. If its process died, the server also loses the reports that
+    /// it had not yet proposed.
     pub fn fall_silent(&mut self, is_dead: bool, now: Timestamp) {
         self.is_up = false;
         self.silent_since = Some(now);

@@ -1,5 +1,5 @@
-//! State as of one log index, and what servers derive from it: once, however many agents and
-//! gateways ask. Knows nothing of sessions.
+//! State as of one log index, with the assignments and routes that servers derive from it. Each is
+//! derived only once, however many agents and gateways ask for it.
 
 use std::{
     cell::OnceCell,
@@ -16,7 +16,8 @@ use crate::{
     tables::MemoryTables,
 };
 
-/// Desired state of a target for every pipeline, also for those of which it should run nothing.
+/// Desired state of a target for every pipeline, including pipelines that the target should not
+/// run.
 type Assignments = Vec<(PipelineName, Desired)>;
 
 #[derive(Default)]
@@ -36,7 +37,7 @@ impl Snapshot {
         self.routes.get_or_init(|| route_table(&self.tables, self.index).unwrap())
     }
 
-    /// Empty for a target that state does not have.
+    /// The assignments of `target`. Empty for a target that is not in state.
     pub fn assignments(&self, target: u32) -> &[(PipelineName, Desired)] {
         self.assignments
             .get_or_init(|| assignments(&self.tables))

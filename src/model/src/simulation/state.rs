@@ -1,5 +1,5 @@
-//! Reads and writes state for the simulation: the only file of it that knows the records of
-//! rollouts, memberships and presence.
+//! Reads and writes state for the simulation. No other file of the simulation depends on how
+//! rollouts, memberships and presence are stored.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use crate::{
     tables::{Key, MemoryTables, ReadTables, Scan, key},
 };
 
-/// Bound of scans: more than a history has records of any kind.
+/// Limit for scans. It exceeds the number of records of any kind in a history.
 const ALL: usize = 10_000;
 
 pub fn cluster(tables: &MemoryTables) -> Cluster {
@@ -62,7 +62,7 @@ pub fn deployment(
     tables.get(&deployment_key(environment, pipeline)).unwrap()
 }
 
-/// The deployments with their rollouts at work.
+/// The deployments, each with its running rollout if it has one.
 pub fn deployments_at_work(
     tables: &MemoryTables,
 ) -> impl Iterator<Item = (&Deployment, Option<Rollout>)> {
@@ -111,8 +111,8 @@ pub fn presence(tables: &MemoryTables, server: u64, connected: RoaringBitmap) ->
     }
 }
 
-/// The server that `action` is about, and the targets that are connected to it afterwards. `before`
-/// returns those from before.
+/// The server that `action` is about, and the targets that are connected to that server afterward.
+/// `before` returns the targets that were connected to a server before the action.
 pub fn presence_after(
     action: &FleetAction,
     before: impl Fn(u64) -> RoaringBitmap,
@@ -129,7 +129,7 @@ pub fn start(environment: EnvironmentName, release: ReleaseId, purpose: Purpose)
     RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false }
 }
 
-/// Adds the action that begins a rollout which waits for its plan only.
+/// Adds the starting action to `next` if the rollout waits only for its plan.
 pub fn with_plan(tables: &MemoryTables, rollout: &Rollout, mut next: Next) -> Next {
     if next.waits_for == Some(WaitReason::Blocked(BlockReason::Planning)) {
         next.action = Some(

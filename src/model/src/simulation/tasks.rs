@@ -1,6 +1,6 @@
-//! Invariant 13: migrations under faults. Agents, their processes and the leader die at every step,
-//! answers get lost, and commands arrive late. The simulation counts the processes that really
-//! start, and compares that with what people and the pipeline file allowed.
+//! Invariant 13: migrations under faults. Agents, their processes and the leader may die at any
+//! step, answers get lost, and commands arrive late. The simulation counts the processes that
+//! really start, and compares that count with what people and the pipeline file allowed.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +26,10 @@ type Attempt = (TaskId, u32);
 
 #[derive(Default)]
 struct Agent {
-    /// In memory: the attempts that it saw queued, each with its claim and whether it has the
-    /// answer to its start.
+    /// In memory: the attempts that the agent saw queued. Each has its claim, and a flag for
+    /// whether the request to start it has been answered.
     starting: BTreeMap<Attempt, (u64, bool)>,
-    /// On disk: the shims, each with its end once it has one.
+    /// On disk: the shims, each with its exit once it has ended.
     shims: BTreeMap<Attempt, Option<TaskExit>>,
 }
 
@@ -42,8 +42,8 @@ struct History {
     /// Commands that a deposed leader or a slow network still delivers.
     late: Vec<(u32, TaskAction)>,
     releases: Vec<ReleaseId>,
-    /// For each build: the processes that started, and how many more a person or a known failure
-    /// has allowed.
+    /// For each build: the number of processes that started, and the number of extra starts that a
+    /// person or a known failure has allowed.
     starts: BTreeMap<BuildId, (u32, u32)>,
     seen: BTreeMap<&'static str, u32>,
 }
@@ -143,7 +143,7 @@ impl History {
                     self.agents[target as usize].starting.insert((id, attempt), (claim, true));
                 }
             }
-            // What an agent read may be out of date by the time it acts.
+            // The state that an agent read may be out of date by the time it acts.
             (None, None) if run.state == TaskState::Queued || self.random.chance(30) => {
                 agent.starting.insert((id, attempt), (self.random.next(), false));
             }
@@ -183,7 +183,8 @@ impl History {
             .map(|rollout| rollout.id)
     }
 
-    /// A leader keeps nothing in memory about tasks, so each of its steps may be that of a new one.
+    /// Takes the leader's next step. A leader keeps nothing about tasks in memory, so each step
+    /// could equally be that of a new leader.
     fn lead(&mut self) {
         for run in self.world.runs().into_iter().filter(TaskRun::is_open) {
             if due_step(&self.world.tables, &run, self.world.now).unwrap().is_some() {
@@ -223,7 +224,8 @@ impl History {
                 self.releases.push(self.world.release(self.releases.len() as u8 + 1, &self.file));
             }
             let release = self.releases.last().unwrap().clone();
-            // Whoever deploys a release again after its migration has failed asks for another try.
+            // Deploying a release again after its migration failed counts as permission for another
+            // attempt.
             let has_failed = self
                 .world
                 .runs()

@@ -4,15 +4,15 @@ use std::{any::Any, collections::BTreeMap, sync::Arc};
 
 use super::{Key, ReadTables, Record, Scan, Table, Tables, TablesError};
 
-/// The records of one table in memory. Keys are shared like records, so that a copy allocates
-/// little.
+/// The records of one table in memory. Both keys and records are shared, so that copying a table
+/// allocates little.
 type MemoryTable = BTreeMap<Arc<Key>, Arc<dyn Any + Send + Sync>>;
 
 /// State in ordered maps, for tests and simulations. Cloning it is cheap: a table is shared until
 /// it is written.
 #[derive(Clone, Default)]
 pub struct MemoryTables {
-    /// By the position in [`Table::ALL`]. Empty until the first write.
+    /// The tables, indexed by their position in [`Table::ALL`]. Empty until the first write.
     tables: Vec<Option<Arc<MemoryTable>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Tables whose writes stay in memory, above state that is only read.
+//! Tables that keep their writes in memory, on top of read-only state.
 
 use std::{any::Any, collections::BTreeMap};
 

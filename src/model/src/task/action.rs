@@ -1,4 +1,5 @@
-//! The commands on tasks. Rollouts create their own runs, in the commands that begin their steps.
+//! The commands on tasks. Rollouts do not use them to create runs, because the command that begins
+//! a step also creates the step's runs.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,11 +13,11 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// A person's decision about a run whose end is unknown.
+/// A person's decision about a run whose outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Decision {
-    /// The command did all of its work. Its rollout goes on.
+    /// The command did all of its work. Its rollout continues.
     Succeeded,
     /// The command did not do its work. Its rollout fails.
     Failed,
@@ -28,7 +29,7 @@ pub enum Decision {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum TaskAction {
     /// Queues a run with the stable release: `task.queued`. Proposed by people. In a protected
-    /// environment only operators may.
+    /// environment, only operators may request a run.
     Request {
         environment: EnvironmentName,
         pipeline: PipelineName,
@@ -41,8 +42,8 @@ pub enum TaskAction {
         input: Option<Input>,
     },
     /// Queues the run of a schedule for the time `due`, or records why the schedule has no next
-    /// time. Proposed by the leader. Changes nothing unless the schedule is served until `after`
-    /// and its last run has ended.
+    /// time. Proposed by the leader. Does nothing unless the schedule's `served_until` equals
+    /// `after` and its last run has ended.
     RunScheduled {
         environment: EnvironmentName,
         pipeline: PipelineName,
@@ -52,11 +53,12 @@ pub enum TaskAction {
     },
     /// Takes the step that [`super::decide::due_step`] names, if any. Proposed by the leader.
     Advance { id: TaskId },
-    /// Commits an attempt as started: `task.started`. Proposed for its agent, which starts the
-    /// command only after the answer. Rejected where the attempt was started with another `claim`.
+    /// Commits an attempt as started: `task.started`. Proposed on behalf of the agent, which starts
+    /// the command only after it gets the answer. Rejected if the attempt was started with another
+    /// `claim`.
     Start { id: TaskId, attempt: u32, claim: u64 },
     /// Records the end of an attempt: `task.succeeded`, `task.failed`, `task.canceled` or
-    /// `task.unknown`. Proposed for its agent.
+    /// `task.unknown`. Proposed on behalf of the agent.
     End {
         id: TaskId,
         attempt: u32,
@@ -66,6 +68,6 @@ pub enum TaskAction {
     },
     /// Cancels a queued run, or asks the target to stop a running one. Proposed by people.
     Cancel { id: TaskId, why: Option<String> },
-    /// Decides about a run whose end is unknown: `task.resolved`. Proposed by people.
+    /// Resolves a run whose outcome is unknown: `task.resolved`. Proposed by people.
     Resolve { id: TaskId, decision: Decision, why: String },
 }

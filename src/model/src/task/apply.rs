@@ -24,18 +24,20 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// An idempotent task whose end is unknown starts at most so often before a person decides.
+/// The maximum number of starts of an idempotent task whose outcome keeps being unknown. After
+/// that, a person decides.
 const STARTS_MAX: u32 = 3;
-/// The runs that state keeps of one task of a deployment, and of all its tasks.
+/// The number of runs that state keeps for one task of a deployment. `KEPT_MAX` is the limit for
+/// all of the deployment's tasks together.
 const KEPT_OF_ONE_MAX: usize = 20;
 const KEPT_MAX: usize = 200;
 const MIGRATIONS_KEPT_MAX: usize = 50;
-/// The most open runs of a deployment at which people can ask for another.
+/// People cannot request another run while a deployment has this many open runs.
 const OPEN_MAX: usize = 32;
-/// The longest command of a person, in bytes.
+/// The maximum length of a command that a person runs, in bytes.
 const COMMAND_BYTES_MAX: usize = 16 << 10;
 const MANUAL_TIMEOUT: Millis = Millis::from_secs(3600);
-/// Due times of a schedule that were missed for longer than this get one run together.
+/// Scheduled times that were missed by more than this are combined into a single run.
 const CAUGHT_UP_WITHIN: Millis = Millis::from_secs(300);
 const DAY: Millis = Millis::from_secs(86_400);
 
@@ -98,7 +100,8 @@ pub(crate) fn apply<T: Tables>(
                 _ if run.state == TaskState::Queued => {
                     return Err(TaskRejection::NotOpen(*id, *attempt).into());
                 }
-                // Somebody on the target signaled the shim, or the machine was shut down.
+                // No stop was requested, so a process on the target signaled the shim or the
+                // machine was shut down.
                 TaskExit::Stopped if !run.is_stopping => TaskExit::Signal(15),
                 exit => exit.clone(),
             };
@@ -127,7 +130,8 @@ fn load<T: Tables>(context: &Context<'_, T>, id: TaskId) -> Result<TaskRun, Rule
     context.tables.get(&key(id.0))?.ok_or_else(|| Rejection::NotFound(Subject::Task(id)).into())
 }
 
-/// Reads a run whose open `attempt` belongs to the agent that proposes the command.
+/// Reads a run, and checks that `attempt` is open and belongs to the agent that proposes the
+/// command.
 fn of_agent<T: Tables>(
     context: &Context<'_, T>,
     id: TaskId,
@@ -224,7 +228,7 @@ fn run_scheduled<T: Tables>(
         Ok(due) if *due <= after => return Err(invalid("due", "this time has had its run")),
         Ok(due) if context.at.since(*due) <= CAUGHT_UP_WITHIN => *due,
         Ok(_) => context.at,
-        // The mistake is reported once a day.
+        // An invalid schedule is reported once a day.
         Err(_) => context.at.plus(DAY),
     };
     context.tables.put(&history)?;
@@ -288,7 +292,8 @@ pub(super) fn create<T: Tables>(
     advance(context, run)
 }
 
-/// Deletes the oldest ended run beyond the bounds, unless its rollout still needs it.
+/// Deletes the oldest ended run if the history exceeds its limits. Skips runs that a rollout still
+/// needs.
 fn forget_oldest<T: Tables>(
     context: &mut Context<'_, T>,
     history: &mut TaskHistory,
@@ -310,7 +315,7 @@ fn forget_oldest<T: Tables>(
     Ok(())
 }
 
-/// The open rollout whose present step `run` belongs to.
+/// The open rollout whose current step includes `run`.
 fn step_of<T: Tables>(
     context: &Context<'_, T>,
     run: &TaskRun,
@@ -340,7 +345,7 @@ fn start<T: Tables>(
     claim: u64,
 ) -> Result<TaskId, RuleError> {
     let mut run = of_agent(context, id, attempt)?;
-    // The first answer was lost.
+    // The agent is repeating its request because the first answer was lost.
     if run.state == TaskState::Running && run.claim == Some(claim) && !run.is_stopping {
         return Ok(id);
     }
@@ -385,7 +390,8 @@ fn end_attempt<T: Tables>(
         event(context, &run, EventKind::of_task_state(state)).why(exit.to_string());
     }
     run.exit = Some(exit);
-    // An unknown migration keeps later ones waiting, also after its rollout was aborted.
+    // A migration with an unknown outcome blocks later migrations, even after its rollout was
+    // aborted.
     let needs_person = run.is_migration() || run.rollout().is_some() && is_wanted;
     if state == TaskState::Unknown && (needs_person || !is_gone) {
         run.state = state;

@@ -1,5 +1,5 @@
-//! Decides what an open run needs from the leader: a target, or the verdict that its end is
-//! unknown.
+//! Decides the leader's next step for an open run: assigning a target, or ending an attempt on
+//! which the target has not reported.
 
 use roaring::RoaringBitmap;
 
@@ -19,7 +19,7 @@ use crate::{
 /// A run fails if it finds no target within this time, or if its target does not start it within
 /// this time.
 pub const STARTED_WITHIN: Millis = Millis::from_secs(600);
-/// Time after its timeout at which the command on a lost target has surely ended.
+/// The command on a lost target has certainly ended this long after its timeout.
 const ENDED_WITHIN: Millis = Millis::from_secs(60);
 
 /// A change that an open run needs.
@@ -27,7 +27,7 @@ const ENDED_WITHIN: Millis = Millis::from_secs(60);
 pub enum Step {
     /// Gives the run to this target.
     Assign(u32),
-    /// Ends the attempt without a word from its target.
+    /// Ends the attempt without a report from its target.
     End(TaskExit),
 }
 
@@ -62,15 +62,16 @@ pub fn due_step<T: ReadTables>(
             (is_removed || !lost_of(tables, &own)?.is_empty())
                 .then_some(Step::End(TaskExit::TargetLost))
         }
-        // The shim ends the command at its timeout, with or without an agent. A target that is back
-        // reports by itself.
+        // The shim ends the command at its timeout, with or without an agent. A target that has
+        // reconnected reports the outcome itself.
         TaskState::Unknown
             if run.exit == Some(TaskExit::TargetLost) && connected_of(tables, &own)?.is_empty() =>
         {
             let is_over = run
                 .started_at
                 .is_some_and(|at| now > at.plus(run.settings.timeout).plus(ENDED_WITHIN));
-            // Where a person must decide anyway, the target may still bring the true end.
+            // If a person must decide anyway, keep the attempt open, because the target may still
+            // report the real outcome.
             let needs_person = !run.settings.idempotent
                 && run.rollout().is_some()
                 && (run.is_migration() || !run.is_stopping);
@@ -80,8 +81,8 @@ pub fn due_step<T: ReadTables>(
     })
 }
 
-/// The open migration of an earlier rollout for which the migration `run` waits. Two never run at
-/// once.
+/// The open migration of an earlier rollout that the migration `run` must wait for. Two migrations
+/// of a deployment never run at once.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -100,8 +101,8 @@ pub fn earlier_migration<T: ReadTables>(
         .map(|other| other.id))
 }
 
-/// The connected target with the lowest number that the task's service selects. A rollout prefers
-/// targets that have its release first.
+/// The connected target with the lowest number that the task's service selects. A rollout's task
+/// prefers the targets that get its release first.
 fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
     let mut eligible = connected_of(tables, &members(tables, &run.environment)?)?;

@@ -11,11 +11,12 @@ use crate::principal::Principal;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskState {
-    /// Waits for a target, or for that target to fetch the release. Its command has not started.
+    /// The run is waiting for a target, or for that target to fetch the release. Its command has
+    /// not started.
     Queued,
-    /// Its command may have started.
+    /// The command may have started.
     Running,
-    /// Nobody knows how much of its work the command did.
+    /// It is not known how much of its work the command did.
     Unknown,
     Succeeded,
     Failed,
@@ -42,7 +43,7 @@ impl TaskState {
 pub enum TaskExit {
     /// The command exited with this status.
     Status(i32),
-    /// This signal ended the command, and nobody had asked for that.
+    /// This signal ended the command, although no stop was requested.
     Signal(i32),
     TimedOut,
     OutOfMemory,
@@ -62,7 +63,8 @@ pub enum TaskExit {
 }
 
 impl TaskExit {
-    /// The state that follows from it. A person's decision brings its own.
+    /// The state of a run that ended this way. For `Decided`, the person's decision sets the state
+    /// instead.
     pub fn state(&self) -> TaskState {
         match self {
             TaskExit::Status(0) => TaskState::Succeeded,

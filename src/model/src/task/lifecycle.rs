@@ -1,4 +1,5 @@
-//! What the steps of rollouts, undeploys and removals do to tasks.
+//! Updates tasks when a rollout begins or ends a step, when a pipeline is undeployed, and when a
+//! pipeline or environment is renamed or removed.
 
 use super::{
     apply::{cancel, command_digest, create},
@@ -41,8 +42,8 @@ fn task_of_gate(
     Some((name.clone(), release.file.task.get(name)?.clone()))
 }
 
-/// Whether the `before` task of `release` is still to run in `environment`. It runs once for each
-/// build: a second deploy, new settings and a rotated secret do not repeat it.
+/// Whether the `before` task of `release` still has to run in `environment`. The task runs once for
+/// each build, so a second deploy, new settings or a rotated secret do not repeat it.
 fn needs_migration<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -73,8 +74,8 @@ pub(crate) fn begin_step<T: Tables>(
     for gate in gates {
         let (release, environment) = (context.release(&rollout.release)?, &rollout.environment);
         let Some(task) = task_of_gate(&release, environment, gate) else { continue };
-        // An aborted rollout of the same build may have left its migration running. This one waits
-        // for that run's end.
+        // An aborted rollout of the same build may have left its migration running. This rollout
+        // then adopts that run and waits for it to end.
         let mut same = None;
         for run in TaskHistory::load(context.tables, &rollout.pipeline, environment)?
             .open_runs(context.tables)?
@@ -120,8 +121,8 @@ pub(crate) fn end_step<T: Tables>(
     Ok(())
 }
 
-/// Takes over the schedules of `release`, which has become the stable one. A schedule that is the
-/// same as before goes on.
+/// Adopts the schedules of `release`, which has become the stable release. An unchanged schedule
+/// continues where it was.
 pub(crate) fn adopt_schedules<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
@@ -143,8 +144,8 @@ pub(crate) fn adopt_schedules<T: Tables>(
     Ok(())
 }
 
-/// Deletes the runs and schedules of a deployment that goes. Its migrations stay, as its database
-/// does. Rejected while a run is open.
+/// Deletes the runs and schedules of a deployment that is being removed. The record of its
+/// migrations stays, because its database stays too. Rejected while a run is open.
 pub(crate) fn forget<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -171,9 +172,9 @@ pub(crate) fn forget<T: Tables>(
     })?)
 }
 
-/// Moves the flags and the migrations of a renamed pipeline or environment, or drops those of a
-/// removed one. `new_place` returns None for other deployments, and an inner None for one that is
-/// removed.
+/// Moves the flags and migrations of a renamed pipeline or environment, or drops those of a removed
+/// one. `new_place` returns `None` for an unaffected deployment, and `Some(None)` for a removed
+/// one.
 pub(crate) fn relocate<T: Tables>(
     context: &mut Context<'_, T>,
     new_place: impl Fn(

@@ -1,5 +1,6 @@
-//! Messages between servers and agents about the runs of tasks. A session only says that a run
-//! concerns its target. Everything that decides goes over HTTP, to the latest state.
+//! Messages between servers and agents about the runs of tasks. The session only notifies an agent
+//! that its target has a run. Every request that decides something goes over HTTP and sees the
+//! latest state.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ use crate::{
     units::Millis,
 };
 
-/// The most bytes of a run's output that are kept: the last ones.
+/// The maximum number of bytes kept of a run's output. The newest bytes are kept.
 pub const OUTPUT_BYTES_MAX: usize = 512 << 10;
 /// The most bytes of output in one answer.
 pub const OUTPUT_PAGE_BYTES: usize = 32 << 10;
@@ -40,7 +41,7 @@ pub struct AssignedTask {
 }
 
 impl AssignedTask {
-    /// The entry of `run` with the number of its target. None unless that target has something to
+    /// The entry for `run`, with the number of its target. None unless that target has something to
     /// do or to report.
     pub fn of(run: &TaskRun) -> Option<(u32, Self)> {
         let is_awaited =
@@ -57,7 +58,7 @@ pub struct TaskSpec {
     pub release: DesiredRelease,
     pub timeout: Millis,
     pub input: Option<Input>,
-    /// Whether a person asked for it, which the target's policy may forbid.
+    /// Whether a person requested the run, which the target's policy may forbid.
     pub is_manual: bool,
     /// Whether the attempt was committed as started.
     pub is_started: bool,
@@ -65,7 +66,7 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
-    /// Reads what the present attempt of `run` needs.
+    /// Reads what the current attempt of `run` needs.
     ///
     /// # Errors
     /// When state cannot be read, or lacks the release.
@@ -105,7 +106,7 @@ impl TaskSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskReport {
     pub exit: TaskExit,
-    /// At most [`OUTPUT_BYTES_MAX`].
+    /// The end of the output, at most [`OUTPUT_BYTES_MAX`].
     pub output: OutputPart,
 }
 
@@ -131,7 +132,8 @@ impl OutputPart {
         self.offset += excess as u64;
     }
 
-    /// At most [`OUTPUT_PAGE_BYTES`], from `offset` on or from the oldest byte that is kept.
+    /// Returns at most [`OUTPUT_PAGE_BYTES`] of output from `offset`, or from the oldest kept byte
+    /// if that is later.
     pub fn page(&self, offset: u64) -> Self {
         let offset = offset.clamp(self.offset, self.end());
         let rest = &self.bytes[(offset - self.offset) as usize..];
@@ -154,9 +156,9 @@ impl OutputPart {
 /// A request to the agent that runs an attempt. The answer is an [`OutputPart`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskExchange {
-    /// Asks for the output from `offset` on. The agent waits a moment for some.
+    /// Requests the output from `offset` on. If there is none yet, the agent waits briefly.
     Read { id: TaskId, attempt: u32, offset: u64 },
-    /// Passes input that begins at `offset`; bytes that the agent has already are dropped. The
-    /// answer's offset counts all bytes taken.
+    /// Sends input that begins at `offset`. The agent drops bytes that it already has. The answer's
+    /// offset is the total number of bytes that the agent has accepted.
     Write { id: TaskId, attempt: u32, offset: u64, bytes: Vec<u8>, is_last: bool },
 }

@@ -2,11 +2,11 @@
 //! gates, scheduled jobs and `swell run` are all a [`TaskRun`].
 //!
 //! - `state`, `end`, `record`: the records of runs, and how a run ends
-//! - `action`, `rejection`, `apply`: how they change. A run is committed as started before its
+//! - `action`, `rejection`, `apply`: how runs change. A run is committed as started before its
 //!   process starts (invariant 13)
-//! - `decide`: which target gets a run, and when its end counts as unknown
-//! - `lifecycle`: what rollouts, undeploys and removals do to runs
-//! - `messages`: what servers and agents say about a run
+//! - `decide`: which target gets a run, and when its outcome counts as unknown
+//! - `lifecycle`: how rollouts, undeploys and removals affect runs
+//! - `messages`: the messages between servers and agents about a run
 
 mod action;
 pub(crate) mod apply;

@@ -9,7 +9,7 @@ use crate::ids::{ReleaseId, RolloutId, TaskId};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskRejection {
-    /// The agent's attempt is over, or was never its own.
+    /// The attempt has ended, or never belonged to this agent.
     #[error("attempt {1} of {0} is not open to this agent")]
     NotOpen(TaskId, u32),
     #[error("{0} is {state}, so it cannot be canceled", state = .1.name())]
@@ -20,7 +20,7 @@ pub enum TaskRejection {
     Undefined { release: ReleaseId, kind: String, name: String, known: Vec<String> },
     #[error("{0} runs of this deployment have not ended")]
     TooManyOpen(u32),
-    /// No promotion passes a `before` task.
+    /// Promoting a rollout cannot skip its `before` task.
     #[error("{0} waits for its migration, which cannot be skipped")]
     MigrationPending(RolloutId),
 }
@@ -37,7 +37,7 @@ impl TaskRejection {
         }
     }
 
-    /// The way out of it.
+    /// Advice on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
             Self::NotOpen(..) => "nothing: the agent drops the attempt".into(),

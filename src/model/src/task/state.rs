@@ -1,5 +1,4 @@
-//! The records of tasks: each run, the runs that have not ended, and what a deployment remembers of
-//! them.
+//! The records of tasks: each run, the index of open runs, and each deployment's history of runs.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +15,15 @@ use crate::{
     units::Timestamp,
 };
 
-/// The occasion of a task's run.
+/// The cause of a task's run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trigger {
-    /// It is this gate of a rollout: `before`, `after` or a command gate.
+    /// The run decides this gate of a rollout, which is `before`, `after` or a command gate.
     Rollout { rollout: RolloutId, gate: Gate },
-    /// This time of its cron expression has come.
+    /// The task's cron expression was due at this time.
     Schedule(Timestamp),
-    /// A person asked for it, on this target if one is named.
+    /// A person requested the run, optionally on a specific target.
     Manual { input: Option<Input>, target: Option<u32> },
 }
 
@@ -56,17 +55,17 @@ pub struct TaskRun {
     pub settings: Task,
     pub trigger: Trigger,
     pub state: TaskState,
-    /// Counted from 1. It grows whenever the run is given to a target again, so that no earlier
-    /// target can start it.
+    /// The attempt number, counted from 1. It grows each time the run is assigned to a target, so
+    /// that an earlier target can no longer start the run.
     pub attempt: u32,
-    /// Number of times that it was committed as started.
+    /// Number of times that the run was committed as started.
     pub starts: u32,
-    /// The target of the present attempt. None while there is none to choose.
+    /// The target of the current attempt. None while no target is available.
     pub target: Option<(u32, TargetName)>,
-    /// The random number with which an agent started the present attempt. Only that agent gets the
-    /// same answer again.
+    /// The random number with which an agent started the current attempt. Only a repeated start
+    /// request with the same number succeeds.
     pub claim: Option<u64>,
-    /// Whether its target is to stop the command.
+    /// Whether the target has been asked to stop the command.
     pub is_stopping: bool,
     pub exit: Option<TaskExit>,
     /// The last lines of its output.
@@ -76,8 +75,8 @@ pub struct TaskRun {
     pub created_at: Timestamp,
     pub queued_at: Timestamp,
     pub started_at: Option<Timestamp>,
-    /// None while it is open. A run in the state `Unknown` stays open while it waits for a person,
-    /// or may still be running.
+    /// None while the run is open. A run in the state `Unknown` stays open while it waits for a
+    /// person or may still be running.
     pub ended_at: Option<Timestamp>,
 }
 
@@ -87,7 +86,7 @@ impl TaskRun {
         self.ended_at.is_none()
     }
 
-    /// The rollout of which it is a step.
+    /// The rollout that the run belongs to, if any.
     pub fn rollout(&self) -> Option<RolloutId> {
         if let Trigger::Rollout { rollout, .. } = self.trigger { Some(rollout) } else { None }
     }
@@ -134,7 +133,7 @@ pub struct Migration {
 pub struct Schedule {
     pub cron: String,
     pub time_zone: String,
-    /// Every time of `cron` up to this one has had its run.
+    /// Every scheduled time of `cron` up to this time has been run.
     pub served_until: Timestamp,
 }
 
@@ -149,7 +148,7 @@ pub struct TaskHistory {
     pub open: Vec<TaskId>,
     /// The last migrations, newest first.
     pub migrations: Vec<Migration>,
-    /// By the name of the task.
+    /// The schedules by the name of their task.
     pub schedules: BTreeMap<String, Schedule>,
 }
 

@@ -33,7 +33,7 @@ impl World {
         self.propose(command)
     }
 
-    /// Takes the steps of a rollout until it ends or waits. Bakes take no time, and `is_good` says
+    /// Advances a rollout until it ends or has to wait. Bakes take no time, and `is_good` says
     /// which targets become healthy.
     pub(crate) fn drive_with(
         &mut self,
@@ -77,8 +77,8 @@ impl World {
         panic!("{id} does not come to rest");
     }
 
-    /// The same with a release that works everywhere. Returns the code of what the rollout waits
-    /// for, or its last state.
+    /// Advances a rollout whose release works on every target. Returns the code of the wait reason,
+    /// or the rollout's final state.
     pub(crate) fn drive(&mut self, id: RolloutId) -> &'static str {
         self.drive_with(id, |_| true).map_or(self.rollout(id).state.name(), |wait| wait.code())
     }
@@ -88,7 +88,7 @@ impl World {
         self.tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap()
     }
 
-    /// Proposes a step of the present attempt of a run, as the agent of its target.
+    /// Proposes a step of the current attempt of a run, as the agent of its target.
     pub(crate) fn as_agent(
         &mut self,
         id: TaskId,

@@ -1,4 +1,4 @@
-//! Tasks around a rollout, as a gate and on a schedule.
+//! Tests tasks that run before and after a rollout, as a gate, and on a schedule.
 
 use super::{Decision, TaskAction, TaskExit, TaskHistory, TaskState, messages::OutputPart};
 use crate::{

@@ -1,42 +1,43 @@
-//! The commands on tokens, and on requests that were refused for theirs.
+//! The commands on tokens, and the command that records requests denied because of their token.
 
 use serde::{Deserialize, Serialize};
 
 use super::grant::Grant;
 use crate::{digest::Digest, ids::TokenId, units::Millis};
 
-/// Actions on tokens. Proposed by admins, and by a server for the tokens in its data folder.
-/// Changes are rejected if the proposer's own token was revoked meanwhile.
+/// Actions on tokens. They are proposed by admins, and by a server for the tokens in its data
+/// directory. A change is rejected if the proposer's own token has been revoked in the meantime.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenAction {
-    /// Creates a token whose secret has this hash: `token.created`. Also forgets a few that ended
-    /// long ago.
+    /// Creates a token whose secret has this hash, and emits `token.created`. Also removes a few
+    /// tokens that expired or were revoked long ago.
     Create { hash: Digest, grant: Box<Grant>, lifetime: Millis, why: Option<String> },
-    /// Lets a token expire after `lifetime` from now, also one that has expired: `token.renewed`.
-    /// Rejected once it is revoked.
+    /// Sets a token to expire after `lifetime` from now, even if it has already expired. Emits
+    /// `token.renewed`. Rejected if the token is revoked.
     Renew {
         token: TokenId,
-        /// None: as long as when it was created or last renewed.
+        /// The new lifetime. None reuses the lifetime from the token's creation or last renewal.
         lifetime: Option<Millis>,
         why: Option<String>,
     },
-    /// Ends a token for good: `token.revoked`. Changes nothing the second time.
+    /// Revokes a token permanently, and emits `token.revoked`. Revoking it again changes nothing.
     Revoke { token: TokenId, why: Option<String> },
-    /// Records that a browser was signed in with a link that `token` made: `token.link-used`.
-    /// Rejected once the token is revoked.
+    /// Records that a browser signed in with a link that was created with `token`. Emits
+    /// `token.link-used`. Rejected if the token is revoked.
     RecordLinkUse { token: TokenId },
-    /// Records that requests of the principal were refused: `access.denied`. Proposed by the server
-    /// that refused them, which bounds how often.
+    /// Records that requests of the principal were denied, and emits `access.denied`. Proposed by
+    /// the server that denied them, which also rate-limits this action.
     RecordDenial {
-        /// Reason for the last of them.
+        /// Reason why the most recent request was denied.
         denial: Denial,
-        /// The last of them: method and path, or what a machine claimed to be.
+        /// The most recent denied request: its method and path, or the identity that a machine
+        /// claimed.
         request: String,
         count: u64,
     },
 }
 
-/// Reason for which a request is refused for its token.
+/// Reason why a request is denied because of its token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Denial {
@@ -48,13 +49,15 @@ pub enum Denial {
     /// The cluster does not know the key of the certificate.
     UnknownCertificate,
     CertificateExpired,
-    /// The secret of a machine came from another address than loopback.
+    /// A machine sent its token secret from an address other than loopback, where a certificate is
+    /// required.
     CertificateNeeded,
-    /// A server is from before or after a restore or recovery.
+    /// A server belongs to a different generation, which means that a restore or recovery separates
+    /// it from this server.
     OtherGeneration,
-    /// A delivery to a hook is not signed with its secret.
+    /// A webhook delivery is not signed with the hook's secret.
     BadSignature,
-    /// The token is valid and does not allow this.
+    /// The token is valid, but does not allow the request.
     Forbidden,
 }
 

@@ -1,12 +1,13 @@
-//! Holds what agents and gateways say of themselves to the grants of their tokens. Knows nothing of
-//! sessions.
+//! Checks the claims that agents and gateways make about themselves against the grants of their
+//! tokens.
 
 use std::net::IpAddr;
 
 use super::grant::{Grant, joined, joined_labels};
 use crate::{event::cut, fleet::TargetInfo, principal::Role, routing::messages::ServedServices};
 
-/// The most of a claim that is repeated, in bytes: its sender chose its length.
+/// Maximum number of bytes of a claim that are quoted. The limit is needed because the sender
+/// controls the claim's length.
 pub(crate) const CLAIM_BYTES_MAX: usize = 200;
 
 /// A claim of a machine that its token does not grant.
@@ -56,17 +57,18 @@ pub fn admit_agent(grant: &Grant, info: &TargetInfo, peer: IpAddr) -> Result<(),
     }
 }
 
-/// Whether an agent that connects from `peer` has `address`. `localhost` may be ::1 for the session
-/// and 127.0.0.1 for services.
+/// Whether `address` belongs to an agent that connects from `peer`. Any two loopback addresses
+/// match, because `localhost` may be ::1 for the session and 127.0.0.1 for services.
 pub(crate) fn is_own_address(address: IpAddr, peer: IpAddr) -> bool {
     address == peer || address.is_loopback() && peer.is_loopback()
 }
 
-/// The services whose routes the gateway `name` gets when it asks for `wanted`. To ask for all is
-/// to ask for all that are granted.
+/// The services whose routes the gateway `name` gets when it asks for `wanted`. A gateway that asks
+/// for all services gets all that its token grants.
 ///
 /// # Errors
-/// When it has another name, or names an environment that is not granted.
+/// When the token was issued for another name, or `wanted` names an environment that is not
+/// granted.
 pub fn admit_gateway(
     grant: &Grant,
     name: &str,

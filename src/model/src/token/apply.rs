@@ -22,15 +22,15 @@ use crate::{
 /// The longest lifetime: two years.
 const LIFETIME_MAX: Millis = Millis::from_secs(730 * 86_400);
 
-/// Least time for which state keeps a token after its end, so that it can be renewed and denials
-/// name its holder: 30 days.
+/// Minimum time for which state keeps a token after it expired or was revoked: 30 days. During this
+/// time an expired token can be renewed, and denials can name the token's holder.
 const KEPT_AFTER_END: Millis = Millis::from_secs(30 * 86_400);
 
-/// The most tokens that a new one lets state forget. More than one, so that those that ended do not
-/// pile up.
+/// Maximum number of old tokens that are removed whenever a token is created. It is more than one,
+/// so that old tokens do not pile up.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
-/// The most addresses, or environments, of a grant.
+/// Maximum number of addresses or environments in a grant.
 pub(crate) const LISTED_MAX: usize = 64;
 
 /// Applies an action on tokens.
@@ -40,8 +40,8 @@ pub(crate) fn apply<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let own = context.origin.and_then(|origin| origin.token);
     if let Some(own) = own.filter(|_| !matches!(action, TokenAction::RecordDenial { .. })) {
-        // Else a request that was held open across the revocation would leave its sender a new
-        // token.
+        // Without this check, a request that was held open across the revocation could still give
+        // its sender a new token.
         unrevoked(context, own)?;
     }
     match action {
@@ -81,7 +81,7 @@ pub(crate) fn apply<T: Tables>(
     }
 }
 
-/// Adds a token, whose grant the caller has checked: `token.created`.
+/// Adds a token and emits `token.created`. The caller must have checked the grant.
 pub(crate) fn create<T: Tables>(
     context: &mut Context<'_, T>,
     hash: Digest,
@@ -125,7 +125,7 @@ pub(crate) fn create<T: Tables>(
     Ok(subject)
 }
 
-/// Revokes a token, unless it is revoked already: `token.revoked`.
+/// Revokes a token and emits `token.revoked`, unless the token is already revoked.
 pub(crate) fn revoke<T: Tables>(
     context: &mut Context<'_, T>,
     before: Token,
@@ -141,7 +141,7 @@ pub(crate) fn revoke<T: Tables>(
     Ok(())
 }
 
-/// Lets a token expire after `lifetime` from now.
+/// Sets a token to expire after `lifetime` from now.
 pub(crate) fn extend<T: Tables>(
     context: &mut Context<'_, T>,
     before: Token,
@@ -185,8 +185,8 @@ pub(crate) fn unrevoked<T: Tables>(
     }
 }
 
-/// Removes a few tokens that ended long ago by both clocks, so that a jump of the wall clock
-/// removes none.
+/// Removes a few tokens that expired or were revoked long ago. Both the wall clock and the
+/// cluster's clock must agree on that, so that a jump of the wall clock removes no token.
 fn forget_ended<T: Tables>(
     context: &mut Context<'_, T>,
     group: ExpiryGroup,

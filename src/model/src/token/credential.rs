@@ -1,4 +1,4 @@
-//! The kinds of tokens, by what their holders show. Knows nothing of how that is checked.
+//! The kinds of tokens, distinguished by the credential that their holders present.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,41 +11,42 @@ use serde::{Deserialize, Serialize};
 use super::grant::joined;
 use crate::ids::EnvironmentName;
 
-/// The thing whose hash a token has.
+/// The kind of credential whose hash a token stores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
     /// A secret, sent with each request.
     Secret,
-    /// The public key of a machine that joined, proved in each TLS handshake.
+    /// The public key of a machine that joined. The machine proves possession of the key in each
+    /// TLS handshake.
     Key,
-    /// A secret with which machines of the token's role join, and do nothing else.
+    /// A secret with which machines of the token's role can join. It allows nothing else.
     Join {
         terms: Box<JoinTerms>,
-        /// The number of the CA that signed when it was created.
+        /// The number of the CA that was active when the token was created.
         authority: u64,
     },
 }
 
-/// The claims that a join token allows. Among regions, zones and values of labels, `*` stands for
-/// any.
+/// The claims that a join token allows. In regions, zones and label values, `*` allows any value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTerms {
     pub uses_left: u32,
-    /// Empty: only `default`.
+    /// The allowed regions. An empty set allows only `default`.
     pub regions: BTreeSet<String>,
-    /// Empty: only `default`.
+    /// The allowed zones. An empty set allows only `default`.
     pub zones: BTreeSet<String>,
-    /// The labels that an agent may have, with their values. It need not have any. A runner gets
-    /// them all.
+    /// The labels that an agent may claim, with their allowed values. An agent need not claim any
+    /// of them. A runner gets all of them.
     pub labels: BTreeMap<String, BTreeSet<String>>,
-    /// Empty: only the one that an agent connects from.
+    /// The addresses that an agent may claim. An empty set allows only the address that the agent
+    /// connects from.
     pub addresses: BTreeSet<IpAddr>,
-    /// The environments whose routes gateways get. None: all.
+    /// The environments whose routes a gateway gets. None means all environments.
     pub environments: Option<BTreeSet<EnvironmentName>>,
 }
 
 impl fmt::Display for JoinTerms {
-    /// Writes `uses=3 zones=a,b labels=role=web`.
+    /// Formats the terms like `uses=3 zones=a,b labels=role=web`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let labels = self
             .labels

@@ -1,5 +1,5 @@
-//! Decides who may download an artifact: an agent only those of pipelines that are deployed to its
-//! environments.
+//! Decides who may download an artifact. An agent may download only artifacts of pipelines that are
+//! deployed to its environments.
 
 use roaring::RoaringBitmap;
 
@@ -14,9 +14,11 @@ use crate::{
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-/// The number of the target for which the holder of `grant` may fetch. The name is not enough: any
-/// joiner can take that of a target whose token was revoked, and without a session it never says
-/// the labels that would take the target out of its environments.
+/// The index of the target on whose behalf the holder of `grant` may fetch.
+///
+/// The grant's labels must match too, because the name alone is not enough. Any joining machine can
+/// take the name of a target whose token was revoked. If that machine never opens a session, it
+/// never reports the labels that would remove the target from its environments.
 pub fn target_of<T: ReadTables>(tables: &T, grant: &Grant) -> Result<Option<u32>, TablesError> {
     let Some(granted) = &grant.target else { return Ok(None) };
     let Some(TargetByName { index, .. }) = tables.get(&key(grant.name.as_str()))? else {
@@ -42,10 +44,13 @@ pub fn may_download<T: ReadTables>(
         .map_or(Ok(false), |index| is_deployed_to(tables, index, artifact, |_| Ok(true)))
 }
 
-/// Whether the holder of `grant` may download an artifact for the target `reader`, which has proved
-/// `key` to it. The holder must be a cache in the reader's region. The reader must be connected,
-/// which an agent whose token was revoked is not. And its environment must need the artifact, so
-/// that no reader can fill the cache with old ones.
+/// Whether the holder of `grant` may download an artifact on behalf of the target `reader`, which
+/// has proved possession of `proved_key` to the holder. Three conditions apply:
+///
+/// - The holder must be a regional cache in the reader's region.
+/// - The reader must be connected. This excludes an agent whose token was revoked.
+/// - The reader's environment must need the artifact, so that no reader can fill the cache with old
+///   artifacts.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -72,8 +77,9 @@ pub fn may_download_for<T: ReadTables>(
         && is_deployed_to(tables, index, artifact, is_needed_in)?)
 }
 
-/// Whether an environment of the target `index` runs the artifact's pipeline and `counts`, or needs
-/// the artifact.
+/// Whether the target `index` is a member of an environment that qualifies for the artifact. An
+/// environment qualifies if it runs the artifact's pipeline and `counts` returns true for it, or if
+/// one of its deployments needs the artifact.
 fn is_deployed_to<T: ReadTables>(
     tables: &T,
     index: u32,
@@ -88,8 +94,8 @@ fn is_deployed_to<T: ReadTables>(
             return Ok(true);
         }
     }
-    // An artifact names only the pipeline that built it first. Another may have built the same
-    // bytes.
+    // An artifact records only the pipeline that built it first. Another pipeline may have built
+    // the same bytes.
     for Environment { name, .. } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
         if !is_member(tables, &name, index)? {
             continue;
@@ -103,7 +109,8 @@ fn is_deployed_to<T: ReadTables>(
     Ok(false)
 }
 
-/// Whether a release that `deployment` runs, moves to or may go back to has the artifact.
+/// Whether the artifact belongs to a release that `deployment` runs, is rolling out, or may roll
+/// back to.
 fn needs<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

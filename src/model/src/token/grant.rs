@@ -1,5 +1,4 @@
-//! The identity that a token proves, as an administrator decided it. Knows nothing of how it is
-//! stored or checked.
+//! The identity that a token proves, as an administrator defined it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,20 +13,19 @@ use crate::{
     units::Millis,
 };
 
-/// The lifetime of a token of `role` unless another is asked for: 90 days for people, a year for
-/// machines.
+/// The default lifetime of a token of `role`: 90 days for people, and a year for machines.
 pub const fn default_lifetime(role: Role) -> Millis {
     Millis::from_secs(86_400 * if role.is_person() { 90 } else { 365 })
 }
 
-/// The identity that a token proves. Never changes.
+/// The identity that a token proves. A grant never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub role: Role,
-    /// Name of the person, target, runner or gateway. Several tokens may have it, so that one can
-    /// be replaced without a gap.
+    /// Name of the person, target, runner or gateway. Several tokens may have the same name, so
+    /// that a token can be replaced without an interruption.
     pub name: String,
-    /// Set for agents, and only for them.
+    /// The properties of the agent's target. Set for agents, and only for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<TargetGrant>,
     /// The environments whose routes a gateway gets. None for a gateway that gets all, and for
@@ -53,14 +51,14 @@ impl Grant {
 pub struct TargetGrant {
     pub region: String,
     pub zone: String,
-    /// All of its labels.
+    /// The target's complete set of labels.
     pub labels: BTreeMap<String, String>,
-    /// Addresses to which it may have gateways send requests. Empty: only the one that it connects
-    /// from.
+    /// Addresses that the agent may announce for gateways to send requests to. An empty set allows
+    /// only the address that the agent connects from.
     pub addresses: BTreeSet<IpAddr>,
 }
 
-/// Joins values by commas, as flags take them.
+/// Joins values with commas, in the form that command-line flags accept.
 pub(crate) fn joined(values: impl IntoIterator<Item = impl ToString>) -> String {
     values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(",")
 }

@@ -1,5 +1,5 @@
-//! Tokens: one for each person and machine, of which state has only the hash. Knows nothing of
-//! secrets, nor of how they arrive.
+//! Tokens, of which each person and machine has its own. State stores only a token's hash, and this
+//! module never sees the secret itself.
 
 mod action;
 pub mod admission;

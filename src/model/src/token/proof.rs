@@ -1,4 +1,4 @@
-//! Decides whom a request proves to be its sender. Knows nothing of what a role may do.
+//! Authenticates a request, that is, decides who sent it. What a role may do is decided elsewhere.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use crate::{
     units::Timestamp,
 };
 
-/// The hash of what a sender showed.
+/// The hash of the credential that a sender presented.
 #[derive(Debug, Clone, Copy)]
 pub enum Proof {
     /// A secret, and the address that it came from.
@@ -19,7 +19,7 @@ pub enum Proof {
     Key(Digest),
 }
 
-/// The kinds of requests, which take different credentials.
+/// The kinds of requests. Each kind accepts different credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
     Join,
@@ -36,9 +36,11 @@ pub enum Finding {
 }
 
 impl Proof {
-    /// Finds the token and judges it. `now` is the wall clock, which decides nothing about a key.
-    /// Whether a join token has ended, and whether a key has lapsed, is left to the join and the
-    /// renewal.
+    /// Finds the token and checks that it is valid for `usage`. `now` is the wall-clock time, which
+    /// plays no part in checking a key.
+    ///
+    /// Two checks are left to later steps. The join checks whether a join token has expired or is
+    /// used up, and the renewal checks whether a key has lapsed.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -49,7 +51,7 @@ impl Proof {
         now: Timestamp,
     ) -> Result<Finding, TablesError> {
         let (Self::Secret(hash, _) | Self::Key(hash)) = self;
-        // A public key is no secret.
+        // A public key is not secret, so it must not be accepted in place of a token's secret.
         let is_same_kind =
             |token: &Token| matches!(self, Self::Key(_)) == (token.credential == Credential::Key);
         let Some(token) = Token::find(tables, &hash)?.filter(is_same_kind) else {

@@ -1,6 +1,8 @@
-//! Records of tokens. Their times are those of wall clocks: the adopted time stands still between
-//! commands, and a token must expire then too. The keys of machines age with the cluster's uptime
-//! instead, so that no clock and no outage locks a fleet out.
+//! Records of tokens.
+//!
+//! Token times are wall-clock times, because the cluster's clock does not advance between commands
+//! and a token must expire even then. The keys of machines age with the cluster's uptime instead,
+//! so that neither a wrong clock nor an outage can lock out a fleet.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,27 +18,27 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Time before its expiry from which a token is warned of: 14 days.
+/// How long before a token expires a warning is shown: 14 days.
 pub const EXPIRY_WARNING: Millis = Millis::from_secs(14 * 86_400);
 
-/// Time after its expiry for which a key may still renew: 90 days.
+/// How long after its expiry a machine's key can still be renewed: 90 days.
 pub const RENEWAL_GRACE: Millis = Millis::from_secs(90 * 86_400);
 
 /// A token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// SHA-256 of the key, or of the secret, which has 256 random bits and so needs neither salt
-    /// nor a slow hash.
+    /// SHA-256 of the key or of the secret. A secret has 256 random bits, so it needs neither a
+    /// salt nor a slow hash.
     pub hash: Digest,
     pub credential: Credential,
     pub grant: Grant,
     pub created_by: Principal,
     pub created_at: Timestamp,
-    /// Time from its creation or last renewal to its expiry.
+    /// Time from the token's creation or last renewal to its expiry.
     pub lifetime: Millis,
-    /// For a revoked token, no later than its revocation.
+    /// Time at which the token expires. For a revoked token, this is no later than the revocation.
     pub expires_at: Timestamp,
-    /// The cluster's uptime at which its lifetime is over.
+    /// The cluster's uptime at which the token's lifetime is over.
     pub expires_at_uptime: Millis,
     pub is_revoked: bool,
 }
@@ -46,15 +48,15 @@ pub struct Token {
 #[serde(rename_all = "kebab-case")]
 pub enum TokenState {
     Active,
-    /// Valid for no longer than [`EXPIRY_WARNING`].
+    /// The token is valid, but expires within [`EXPIRY_WARNING`].
     Expiring,
     Expired,
     Revoked,
 }
 
 impl Token {
-    /// Reads the token whose secret has `hash`, valid or not. The time that this takes may tell of
-    /// hashes, which lead to no secret.
+    /// Reads the token whose secret has `hash`, whether it is valid or not. The lookup's timing may
+    /// leak information about hashes, but a hash does not reveal a secret.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -62,7 +64,7 @@ impl Token {
         Ok(tables.get::<Self>(&key(TokenId::of(hash).0))?.filter(|token| token.hash == *hash))
     }
 
-    /// The id by which people and events name it.
+    /// The id by which people and events refer to the token.
     pub fn id(&self) -> TokenId {
         TokenId::of(&self.hash)
     }
@@ -72,7 +74,8 @@ impl Token {
         match self.expires_at.since(now) {
             _ if self.is_revoked => TokenState::Revoked,
             Millis(0) => TokenState::Expired,
-            // Keys renew themselves, and join tokens are meant to end soon.
+            // Warn only about secrets. Keys renew themselves, and join tokens are meant to be
+            // short-lived.
             left if left <= EXPIRY_WARNING && self.credential == Credential::Secret => {
                 TokenState::Expiring
             }
@@ -80,8 +83,8 @@ impl Token {
         }
     }
 
-    /// The same as people are shown it: a join token that a rotation of the CA has ended counts as
-    /// revoked.
+    /// The state at `now` as it is shown to people. A join token that a CA rotation has invalidated
+    /// is shown as revoked.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -93,7 +96,7 @@ impl Token {
         Ok(if self.is_of_former_authority(tables)? { TokenState::Revoked } else { self.state(now) })
     }
 
-    /// The reason for which it proves nothing at `now`. None while it is valid.
+    /// The reason why the token is not accepted at `now`. None while it is valid.
     pub fn denial(&self, now: Timestamp) -> Option<Denial> {
         match self.state(now) {
             TokenState::Active | TokenState::Expiring => None,
@@ -102,20 +105,21 @@ impl Token {
         }
     }
 
-    /// The time until which its sessions and streams may go on. None if they must end.
+    /// The time until which the token's sessions and streams may continue. None if they must end
+    /// now.
     pub fn sessions_end(&self, now: Timestamp) -> Option<Timestamp> {
         let end =
             if self.credential == Credential::Key { Timestamp(u64::MAX) } else { self.expires_at };
         (now < end && !self.is_revoked).then_some(end)
     }
 
-    /// Whether the cluster has run for all of its lifetime.
+    /// Whether the token's lifetime is over, measured in the cluster's uptime.
     pub(crate) fn is_outlived(&self, uptime: Millis) -> bool {
         uptime >= self.expires_at_uptime
     }
 
-    /// Whether it is a join token from before the last rotation. Its text names the former CA,
-    /// whose thief could pass for a server and be given the secret.
+    /// Whether this is a join token from before the last CA rotation. Such a token names the former
+    /// CA. Someone who stole that CA's key could pose as a server and obtain the token's secret.
     pub(crate) fn is_of_former_authority<T: ReadTables>(
         &self,
         tables: &T,
@@ -124,7 +128,8 @@ impl Token {
         Ok(authority != Authority::present_number(tables)?)
     }
 
-    /// Whether only an administrator can renew this key.
+    /// Whether this key is past its renewal grace period, so that only an administrator can renew
+    /// it.
     pub(crate) fn has_lapsed(&self, uptime: Millis) -> bool {
         let grace = if is_enforced(Check::RenewalGrace) { RENEWAL_GRACE } else { Millis(0) };
         self.is_outlived(Millis(uptime.0.saturating_sub(grace.0)))
@@ -172,13 +177,13 @@ impl Record for TokenByName {
     }
 }
 
-/// The parts of [`TokenByExpiry`].
+/// The groups into which [`TokenByExpiry`] is divided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ExpiryGroup {
     Machines,
     People,
     JoinTokens,
-    /// Listed by the uptime at which they lapse.
+    /// Keys of machines, which are ordered by the cluster uptime at which they lapse.
     Keys,
 }
 

@@ -1,4 +1,5 @@
-//! The life of tokens, what they admit, and the chain of their events.
+//! Tests of the life cycle of tokens, the claims that they allow, and the hash chain of their
+//! events.
 
 use super::{
     admission::{admit_agent, admit_gateway},

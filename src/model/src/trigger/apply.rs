@@ -167,7 +167,7 @@ fn check_forge(forge: &Forge) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Finds the forge anew of each pipeline whose repository is at one of `changed`.
+/// Recomputes the forge of each pipeline whose repository is on one of the `changed` forges.
 fn match_pipelines<T: Tables>(
     context: &mut Context<'_, T>,
     changed: &[&Forge],
@@ -221,7 +221,8 @@ fn set<T: Tables>(
     Ok(subject)
 }
 
-/// Gives a pipeline that is new, or has a new source, the trigger for it. Only the settings stay.
+/// Creates a fresh trigger for a pipeline that is new or has a new source. Only the old trigger's
+/// settings are kept.
 pub(crate) fn follow_source<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
@@ -232,7 +233,7 @@ pub(crate) fn follow_source<T: Tables>(
     store(context, pipeline, |trigger| trigger.settings = settings)
 }
 
-/// Deletes the trigger of a pipeline that gives up its name, or moves it to the `successor`.
+/// Deletes the trigger of a removed pipeline, or moves it to the `successor` of a renamed one.
 pub(crate) fn hand_over<T: Tables>(
     tables: &mut T,
     name: &PipelineName,
@@ -244,8 +245,8 @@ pub(crate) fn hand_over<T: Tables>(
     put(tables, &Trigger { pipeline: to.clone(), ..trigger }, statuses)
 }
 
-/// Stores the trigger of `pipeline` after `change`, with the narrowest forge that has its
-/// repository. Without forge and settings it has none.
+/// Applies `change` to the trigger of `pipeline` and stores it, linked to the most specific forge
+/// that hosts the repository. A pipeline with neither a forge nor trigger settings gets no trigger.
 fn store<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
@@ -283,7 +284,8 @@ fn put<T: Tables>(
     tables.put(trigger)
 }
 
-/// Deletes a trigger with its statuses, which are at most those of a day, and returns them.
+/// Deletes a trigger and its pending statuses, and returns them. The statuses cover at most one
+/// day.
 fn take<T: Tables>(
     tables: &mut T,
     name: &PipelineName,

@@ -1,5 +1,7 @@
-//! Reads the payloads of the forges' webhooks. Lenient, since forges add fields and disable hooks
-//! that fail: what is not understood of a push is left for git to say. Knows nothing of signatures.
+//! Parses the payloads of the forges' webhooks. Signatures are checked elsewhere.
+//!
+//! Parsing is lenient, because forges add fields over time and disable hooks that fail. If the
+//! details of a push cannot be understood, git is asked for them later.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -14,16 +16,16 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The largest payload that is parsed whole, which can take thirty times its size. Of a larger one
-/// only [`Names`] are read.
+/// The largest payload that is parsed in full, which can take thirty times its size in memory. From
+/// a larger payload, only the [`Names`] are read.
 const TREE_BYTES_MAX: usize = 1 << 20;
-/// A push of more refs counts as one of unknown refs.
+/// Maximum number of refs read from one push. A larger push is treated as a push of unknown refs.
 const REFS_MAX: usize = 100;
 
-/// The content of a delivery.
+/// The parsed content of a webhook delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// The full name in lower case; of a pull request, that of the repository which it goes to.
+    /// The repository's full name in lowercase. For a pull request, this is the target repository.
     pub repository: Option<String>,
     pub event: ForgeEvent,
 }
@@ -34,10 +36,10 @@ pub struct Delivery {
 pub enum ForgeEvent {
     /// The forge tests the hook.
     Ping,
-    /// Refs were created, moved or deleted. Empty where it is not known which.
+    /// Refs were created, moved or deleted. The list is empty if it is not known which refs.
     Push(Vec<PushedRef>),
     PullRequest(PullRequest),
-    /// Comments, issues, reviews and all else that moves no ref.
+    /// Comments, issues, reviews and any other event that moves no ref.
     Ignored,
 }
 
@@ -46,14 +48,14 @@ pub enum ForgeEvent {
 pub struct PushedRef {
     /// The ref's full name.
     pub git_ref: String,
-    /// None where it was deleted, or the forge does not say.
+    /// The ref's new commit. None if the ref was deleted or the forge does not report the commit.
     pub commit: Option<CommitId>,
     pub is_deleted: bool,
 }
 
 impl ForgeEvent {
-    /// Whether the pipeline of `trigger` may have something to consider after it. Tags are built
-    /// only on request, as in hosted repositories.
+    /// Whether this event may give the pipeline of `trigger` something new to consider. Tags are
+    /// built only on request, as in hosted repositories.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -95,7 +97,7 @@ pub fn event_headers(provider: Provider) -> &'static [&'static str] {
     }
 }
 
-/// The fields that name repository and event, at any provider.
+/// The payload fields that name the repository and the event, across all providers.
 #[derive(Serialize, Deserialize)]
 struct Names {
     repository: Option<Box<Names>>,
@@ -108,7 +110,8 @@ struct Names {
     event_name: Option<String>,
 }
 
-/// Reads the `payload` of the event that the provider's header names. None if it is not JSON.
+/// Parses a `payload`. `event` is the event name from the provider's header. None if the payload is
+/// not JSON.
 pub fn parse(provider: Provider, event: &str, payload: &[u8]) -> Option<Delivery> {
     let body = match payload.len() {
         0 => Value::Null,
@@ -138,12 +141,12 @@ pub fn parse(provider: Provider, event: &str, payload: &[u8]) -> Option<Delivery
     Some(Delivery { repository: is_name.then(|| repository.to_lowercase()), event })
 }
 
-/// GitHub, and Gogs, Gitea and Forgejo, which follow it.
+/// Parses an event from GitHub, or from Gogs, Gitea or Forgejo, which use GitHub's format.
 fn github(event: &str, body: &Value) -> ForgeEvent {
     match event {
         "ping" => ForgeEvent::Ping,
         "push" => {
-            // `after` of an annotated tag is the tag itself.
+            // For an annotated tag, `after` is the id of the tag object rather than of the commit.
             let is_tag = text(&body["ref"]).starts_with("refs/tags/");
             let commit = if is_tag {
                 either(&body["head_commit"]["id"], &body["after"])
@@ -166,7 +169,8 @@ fn github(event: &str, body: &Value) -> ForgeEvent {
                 either(&of["head"]["repo"], &of["head_repo"]),
                 either(&of["base"]["repo"], &of["base_repo"]),
             );
-            // Whoever may read can open one by pushing to `refs/for/`. It has no branch.
+            // Anyone with read access can open a pull request by pushing to `refs/for/`. Such a
+            // pull request has no branch, and is treated as coming from a fork.
             let from = if text(&of["head"]["ref"]).starts_with("refs/pull/") {
                 &Value::Null
             } else {
@@ -183,7 +187,8 @@ fn github(event: &str, body: &Value) -> ForgeEvent {
     }
 }
 
-/// By the body, since the hook of a whole instance has one header for all events.
+/// Parses a GitLab event. The event type is read from the body, because an instance-wide hook sends
+/// the same header for all events.
 fn gitlab(body: &Value) -> ForgeEvent {
     let moved = |of: &Value| {
         pushed("", &of["ref"], either(&of["checkout_sha"], &of["after"]), is_zero(&of["after"]))
@@ -253,7 +258,8 @@ fn push(refs: impl IntoIterator<Item = Option<PushedRef>>) -> ForgeEvent {
     ForgeEvent::Push(refs.filter(|refs| refs.len() <= REFS_MAX).unwrap_or_default())
 }
 
-/// `name` is a full one, or a short one of this `kind`.
+/// Builds a pushed ref. `name` is either a full ref name, or the short name of a ref of this
+/// `kind`.
 fn pushed(kind: &str, name: &Value, commit: &Value, is_deleted: bool) -> Option<PushedRef> {
     let git_ref = match (kind, name.as_str()?) {
         (_, name) if name.starts_with("refs/") => name.to_owned(),

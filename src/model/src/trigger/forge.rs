@@ -1,5 +1,4 @@
-//! Forges that admins have registered, and the repositories at them. Knows nothing of their
-//! payloads.
+//! Forges that admins have registered, and how repository addresses are matched to them.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,10 +8,11 @@ use crate::{
     tables::{Key, Record, Table, key},
 };
 
-/// The most forges. A delivery is tried with the secret of each that has its provider.
+/// Maximum number of forges. A delivery's signature is tried against the secret of every forge with
+/// the same provider.
 pub const FORGES_MAX: usize = 32;
 
-/// The program that a forge runs.
+/// The software that a forge runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Provider {
@@ -26,7 +26,7 @@ pub enum Provider {
 }
 
 impl Provider {
-    /// All providers that are understood.
+    /// All supported providers.
     pub const ALL: [Self; 7] = [
         Self::Github,
         Self::Gitlab,
@@ -37,7 +37,7 @@ impl Provider {
         Self::BitbucketDc,
     ];
 
-    /// The stable name, as the paths of hooks have it.
+    /// The stable name, as used in the URL paths of hooks.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Github => "github",
@@ -51,29 +51,31 @@ impl Provider {
     }
 }
 
-/// A forge, or the part of one that belongs to an owner. Pipelines of its repositories follow their
-/// pushes.
+/// A forge, or the part of a forge that belongs to one owner. Pipelines whose repositories are on
+/// the forge build the pushes to those repositories.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forge {
     pub name: ForgeName,
     pub provider: Provider,
-    /// Address of its front page, such as `https://github.com`.
+    /// URL of the forge's front page, such as `https://github.com`.
     pub url: String,
-    /// Organization, group or project to which it is limited.
+    /// The organization, group or project to which this registration is limited.
     pub owner: Option<String>,
-    /// Host in its addresses for ssh, unless that of `url`.
+    /// The host in the forge's ssh addresses, if it differs from the host of `url`.
     pub ssh_host: Option<String>,
-    /// Address of its API, unless the provider's usual one.
+    /// URL of the forge's API, if it differs from the provider's usual one.
     pub api_url: Option<String>,
-    /// The secret that signs its deliveries. Without one they are refused.
+    /// The secret that signs the forge's webhook deliveries. Without a secret, deliveries are
+    /// refused.
     pub hook_secret: Option<SecretName>,
-    /// The secret with which commit statuses are sent. Without one none is.
+    /// The secret that holds the token for sending commit statuses. Without it, no statuses are
+    /// sent.
     pub token_secret: Option<SecretName>,
 }
 
 impl Forge {
-    /// The full name of the repository at `source` in lower case, such as `team/shop`. None if it
-    /// is not at this forge.
+    /// The lowercase full name of the repository at `source`, such as `team/shop`. None if the
+    /// repository is not on this forge.
     pub(crate) fn repository_at(&self, source: &str) -> Option<String> {
         let (source, root): (Address, Address) =
             (source.to_lowercase().parse().ok()?, self.url.to_lowercase().parse().ok()?);
@@ -90,7 +92,8 @@ impl Forge {
         };
         let path = path.trim_matches('/');
         let name = path.strip_suffix(".git").unwrap_or(path);
-        // A developer writes the source, and it becomes part of a request with the forge's token.
+        // Validate strictly: a developer chooses the source, and the name becomes part of a request
+        // that carries the forge's token.
         let parts: Vec<&str> = name.split('/').collect();
         let is_name = (parts.len() == 2 || (parts.len() > 2 && self.provider == Provider::Gitlab))
             && parts.iter().all(|part| !matches!(*part, "" | "." | ".."));
@@ -101,7 +104,7 @@ impl Forge {
         (is_name && is_owned).then(|| name.to_owned())
     }
 
-    /// The address below which its API is.
+    /// The base URL of the forge's API.
     pub fn api(&self) -> String {
         let url = self.url.trim_end_matches('/');
         match (&self.api_url, self.provider) {

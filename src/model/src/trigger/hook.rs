@@ -1,5 +1,5 @@
-//! Decides which secrets may sign a delivery to a hook, and which pipelines it then concerns. Knows
-//! nothing of HTTP or signatures.
+//! Decides which secrets may sign a webhook delivery, and which pipelines the delivery affects.
+//! HTTP and signature checks are handled elsewhere.
 
 use serde::Deserialize;
 
@@ -14,23 +14,24 @@ use crate::{
     tables::{ReadTables, Scan, TablesError, key},
 };
 
-/// The address to which a forge delivers.
+/// The endpoint to which a forge sends webhook deliveries.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Hook {
     pub provider: Provider,
-    /// None for the hook that all forges of the provider share.
+    /// The pipeline whose own hook this is. None for the hook that all forges of the provider
+    /// share.
     pub pipeline: Option<PipelineName>,
 }
 
-/// The pipelines for which the holder of a secret may deliver.
+/// The pipelines that a delivery signed with a given secret may affect.
 #[derive(Debug, Clone)]
 pub enum Reach {
     Forge(ForgeName),
     Pipeline(PipelineName),
 }
 
-/// The secrets with which a delivery to `hook` may be signed. A pipeline without one of its own has
-/// that of its forge.
+/// The secrets with which a delivery to `hook` may be signed. A pipeline without its own secret
+/// uses its forge's secret.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -66,7 +67,7 @@ pub fn secrets_of(
         .collect())
 }
 
-/// The pipelines within `reaches` to which `delivery` is news.
+/// The pipelines within `reaches` for which `delivery` may bring something new.
 ///
 /// # Errors
 /// When state cannot be read.

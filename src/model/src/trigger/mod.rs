@@ -1,6 +1,7 @@
-//! Triggers of pipelines whose repository is elsewhere. A delivery of a forge only says that it is
-//! time to ask git, so one that is lost, late or repeated builds nothing wrong. Knows nothing of
-//! HTTP and signatures.
+//! Triggers for pipelines whose repository is hosted elsewhere.
+//!
+//! A forge's webhook delivery only signals that it is time to ask git. A lost, late or repeated
+//! delivery therefore never causes a wrong build. HTTP and signature checks are handled elsewhere.
 
 mod action;
 pub(crate) mod apply;

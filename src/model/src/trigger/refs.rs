@@ -1,5 +1,4 @@
-//! Decides which refs of a repository elsewhere a pipeline has still to consider. Knows nothing of
-//! how they were listed.
+//! Decides which refs of a remote repository a pipeline has not yet considered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,27 +15,30 @@ use crate::{
 pub const PULL_REQUEST_REFS: [&str; 3] =
     ["refs/pull/*/head", "refs/merge-requests/*/head", "refs/pull-requests/*/from"];
 
-/// The most branches that are followed besides the default one.
+/// Maximum number of branches that are followed, in addition to the default branch.
 const BRANCHES_MAX: usize = 10_000;
-/// Refs do not say which pull requests are open. This many of the newest are followed without a
-/// delivery.
+/// Number of newest pull requests that are followed without a webhook delivery. Refs alone do not
+/// show which pull requests are open.
 const NEWEST_PULL_REQUESTS: usize = 200;
-/// Forks wait while a pipeline has so many open builds, so that strangers cannot fill its queue.
+/// Pull requests from forks wait while a pipeline has at least this many open builds, so that
+/// outsiders cannot fill its queue.
 const OPEN_BUILDS_FOR_FORKS: u32 = 20;
 
-/// The result of comparing a listing with state.
+/// The result of comparing a repository's list of refs with state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Comparison {
-    /// To be applied first. None if state has it all.
+    /// An action that records the listing, to be applied first. None if state is already up to
+    /// date.
     pub record: Option<TriggerAction>,
-    /// The default branch, deleted refs, other branches, pull requests: in this order.
+    /// The refs that moved, in this order: the default branch, deleted refs, other branches, pull
+    /// requests.
     pub moved: Vec<MovedRef>,
     /// Number of branches that are not followed, since there are too many.
     pub ignored: usize,
 }
 
-/// Compares the refs that a repository has now, and the branch that its `HEAD` names, with those
-/// that were `considered`.
+/// Compares a repository's current `refs` with those that were `considered`. `head` is the branch
+/// that the repository's `HEAD` points to.
 pub fn compare(
     trigger: &Trigger,
     considered: &[ConsideredRef],
@@ -50,7 +52,8 @@ pub fn compare(
         considered.iter().map(|seen| (seen.git_ref.as_str(), &seen.commit)).collect();
     let mut branches: Vec<_> =
         refs.clone().filter(|(name, _)| is_branch(name) && Some(*name) != head).collect();
-    // A branch that a new one displaced would count as deleted.
+    // Put known branches first. If a new branch pushed one of them over the limit, it would count
+    // as deleted.
     branches.sort_by_cached_key(|(name, _)| !considered.contains_key(name));
     let ignored = branches.len().saturating_sub(BRANCHES_MAX);
     let mut followed: BTreeMap<&str, &CommitId> = branches.into_iter().take(BRANCHES_MAX).collect();
@@ -103,7 +106,8 @@ pub fn compare(
     }
 }
 
-/// Whether a ref is a fork's, and is considered only once builds of the pipeline have ended.
+/// Whether a moved ref belongs to a fork and must wait until some of the pipeline's open builds
+/// have ended.
 pub fn waits(moved: &MovedRef, load: Option<&PipelineLoad>) -> bool {
     moved.new.is_some()
         && is_fork_ref(&moved.git_ref)

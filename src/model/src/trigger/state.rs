@@ -1,4 +1,4 @@
-//! Records of the pipelines that follow a repository elsewhere.
+//! Records of the pipelines that follow a remote repository.
 
 use std::sync::Arc;
 
@@ -12,71 +12,73 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Forges do not repeat a delivery that was lost.
+/// The default polling interval. Polling is needed even with webhooks, because forges do not resend
+/// a lost delivery.
 const POLL_DEFAULT: Millis = Millis::from_secs(600);
 
-/// Listings count as requested for so long after a delivery: the leader that got it may have been
-/// another.
+/// How long listings stay urgent after a delivery. This covers a change of leader after the
+/// delivery arrived.
 const DELIVERY_COUNTS_FOR: Millis = Millis::from_secs(60);
 
-/// The settings of a pipeline's trigger. With any of them set, it follows its repository even if
-/// that is at no registered forge.
+/// The settings of a pipeline's trigger. If any of them is set, the pipeline follows its repository
+/// even if that repository is not on a registered forge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSettings {
-    /// Time between two comparisons with the repository.
+    /// The interval at which the repository is polled.
     pub poll: Option<Millis>,
     /// The secret that signs deliveries to the pipeline's own hook.
     pub hook_secret: Option<SecretName>,
-    /// Whether pull requests of forks are built.
+    /// Whether pull requests from forks are built.
     pub forks: bool,
 }
 
 impl TriggerSettings {
-    /// Whether `role` may put these settings in the place of `before`. Only an admin turns on
-    /// forks.
+    /// Whether `role` may replace the settings `before` with these. Only an admin may turn on
+    /// `forks`.
     pub fn may_replace(&self, before: &Self, role: Role) -> bool {
         !self.forks || before.forks || role.allows(Role::Admin)
     }
 }
 
-/// A pull request after any action on it. Its state counts, not the action, of which each forge has
-/// its own list.
+/// The state of a pull request after an action on it. Only the resulting state is used, because
+/// each forge has its own list of actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullRequest {
     pub number: u64,
     pub is_open: bool,
-    /// Also true where its repository is not named, as after the fork was deleted.
+    /// Whether the pull request comes from a fork. Also true if its source repository is not named,
+    /// such as after the fork was deleted.
     pub is_of_fork: bool,
 }
 
-/// A pipeline that follows its repository: by its own settings, or because the repository is at a
-/// registered forge.
+/// A pipeline that follows its remote repository, either because of its own settings or because the
+/// repository is on a registered forge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trigger {
     pub pipeline: PipelineName,
     pub settings: TriggerSettings,
-    /// Its forge, and the repository's full name there.
+    /// The pipeline's forge, and the repository's full name there.
     pub forge: Option<(ForgeName, String)>,
-    /// Log index of the last delivery or change of settings. Refs that were listed before it are
-    /// listed again.
+    /// Raft log index of the last delivery or change of settings. If the refs were last listed
+    /// before this index, they are listed again.
     pub requested: u64,
-    /// Time of the last delivery that had news.
+    /// Time of the last delivery that may have brought something new.
     pub delivered_at: Option<Timestamp>,
     /// The branch that the repository's `HEAD` names.
     pub default_ref: Option<String>,
-    /// The highest pull request when `forks` began to hold. Those up to it are built only once a
-    /// delivery names them.
+    /// The highest pull request number when `forks` was turned on. Pull requests up to this number
+    /// are built only after a delivery names them.
     pub pull_requests_after: Option<u64>,
-    /// Pull requests of forks that deliveries called open, the latest last.
+    /// Pull requests from forks that deliveries reported as open, with the most recent last.
     pub open_pull_requests: Vec<u64>,
     /// The reason why the refs could not be listed last time.
     pub poll_failure: Option<String>,
-    /// The reason why the last commit status was not taken.
+    /// The reason why the forge did not accept the last commit status.
     pub status_failure: Option<String>,
 }
 
 impl Trigger {
-    /// A trigger that knows nothing of the repository yet.
+    /// Creates a trigger with no information about the repository yet.
     pub(crate) fn new(pipeline: PipelineName, settings: TriggerSettings) -> Self {
         Self {
             pipeline,
@@ -92,19 +94,19 @@ impl Trigger {
         }
     }
 
-    /// The longest time between two comparisons with the repository.
+    /// The polling interval, which is the longest time between two listings of the repository.
     pub fn poll(&self) -> Millis {
         self.settings.poll.unwrap_or(POLL_DEFAULT)
     }
 
-    /// Whether somebody waits for the next listing, which then goes before polls. `served` is
-    /// [`Self::requested`] as of the last one.
+    /// Whether somebody is waiting for the next listing, which then goes before routine polls.
+    /// `served` is the value of [`Self::requested`] at the last listing.
     pub fn is_listing_urgent(&self, served: u64, now: Timestamp) -> bool {
         self.requested != served
             || self.delivered_at.is_some_and(|at| now.since(at) < DELIVERY_COUNTS_FOR)
     }
 
-    /// Its entry in the index, if it has a forge.
+    /// The trigger's entry in the index by repository, if it has a forge.
     pub(crate) fn by_repository(&self) -> Option<TriggerByRepository> {
         self.forge.clone().map(|(forge, repository)| TriggerByRepository {
             forge,
@@ -127,11 +129,11 @@ impl Record for Trigger {
     }
 }
 
-/// A [`Trigger`], found by the repository that a delivery names.
+/// Index for finding a [`Trigger`] by the repository that a delivery names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerByRepository {
     pub forge: ForgeName,
-    /// The full name in lower case.
+    /// The repository's full name in lowercase.
     pub repository: String,
     pub pipeline: PipelineName,
 }

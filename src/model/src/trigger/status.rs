@@ -1,5 +1,5 @@
-//! Commit statuses that are still to be sent to forges. The command that changes a build queues
-//! them, so that none is lost. Knows nothing of how they travel.
+//! Commit statuses that have yet to be sent to forges. The command that changes a build also queues
+//! its status, so that no status is lost.
 
 use std::sync::Arc;
 
@@ -16,17 +16,17 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Age at which a status that no forge takes is given up.
+/// Age at which a status that the forge has not accepted is abandoned.
 const AGE_MAX: Millis = Millis::from_secs(86_400);
 
-/// The states of builds as far as forges tell them apart.
+/// Build states, reduced to those that forges distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitState {
     Pending,
     Running,
     Success,
     Failure,
-    /// The build ended without a finding on the commit.
+    /// The build ended without showing whether the commit is good or bad.
     Stopped,
 }
 
@@ -42,7 +42,7 @@ impl From<BuildState> for CommitState {
     }
 }
 
-/// The newest status of a commit, until its forge has it.
+/// The newest status of a commit. The record is kept until the forge has accepted the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingStatus {
     pub pipeline: PipelineName,
@@ -54,7 +54,7 @@ pub struct PendingStatus {
 }
 
 impl PendingStatus {
-    /// Whether it is too old to be tried again.
+    /// Whether the status is too old to be retried.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now.since(self.at) > AGE_MAX
     }
@@ -73,10 +73,10 @@ impl Record for PendingStatus {
     }
 }
 
-/// The reason why a forge did not take a status.
+/// The reason why a forge did not accept a status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusFailure {
-    /// A sentence that holds no secret.
+    /// A one-sentence description that contains no secret.
     pub why: String,
     /// Whether the same status would be refused again.
     pub is_final: bool,
@@ -84,7 +84,7 @@ pub struct StatusFailure {
 
 /// Sends commit statuses to forges.
 pub trait StatusSender: Send + Sync {
-    /// Tries once, for a bounded time.
+    /// Makes one attempt to send the status, with a timeout.
     fn send<'s>(
         &'s self,
         forge: &'s Forge,
@@ -111,7 +111,8 @@ pub fn destination<T: ReadTables>(
         .map(|forge| (forge, repository)))
 }
 
-/// Queues the status of a build that changed. An import has none: nothing tested its commit here.
+/// Queues the commit status for a build that changed. An imported artifact gets no status, because
+/// its commit was not tested here.
 pub(crate) fn queue<T: Tables>(
     tables: &mut T,
     before: Option<&Build>,
@@ -126,8 +127,9 @@ pub(crate) fn queue<T: Tables>(
     {
         return Ok(());
     }
-    // An older build may end after the one that took its place. An import sends no status, so the
-    // older one must end its own.
+    // An older build may end after a newer build of the same commit, and must not overwrite that
+    // build's status. The exception is a newer import: it sends no status, so the older build must
+    // still report its own end.
     let newest: Option<BuildByCommit> =
         tables.get(&BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref))?;
     if let Some(newest) = newest.filter(|newest| newest.build != build.id)

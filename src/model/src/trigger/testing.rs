@@ -12,7 +12,7 @@ use crate::{
     pipeline::{PipelineEdit, Source},
 };
 
-/// Takes every status, and sends it nowhere.
+/// A sender that accepts every status and discards it.
 pub struct AnyStatus;
 
 impl StatusSender for AnyStatus {

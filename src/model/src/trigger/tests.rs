@@ -1,4 +1,5 @@
-//! Forges find their pipelines, listings lead to the right refs, and builds queue their statuses.
+//! Tests that forges are matched to their pipelines, that listings yield the right refs, and that
+//! builds queue their statuses.
 
 use super::{
     refs::{compare, waits},

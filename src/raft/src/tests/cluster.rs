@@ -1,5 +1,5 @@
-//! Three servers: they elect, replicate, survive the loss of the leader, and bring a laggard
-//! forward with a snapshot.
+//! Tests with three servers: they elect a leader, replicate, survive the loss of the leader, and
+//! use a snapshot to bring a lagging server up to date.
 
 use std::{collections::BTreeMap, future::ready, path::PathBuf};
 
@@ -19,7 +19,7 @@ use swell_storage::{
     log::{RaftLog, gate::Passage},
 };
 
-/// So long that a busy machine causes no election.
+/// Long enough that a busy machine causes no election.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub struct Cluster {
@@ -45,7 +45,7 @@ impl Cluster {
         Self { _dir: Some(dir), ..cluster }
     }
 
-    /// The cluster whose servers are in `dir`, which may be empty.
+    /// Starts the cluster whose servers have their data in `dir`, which may be empty.
     pub async fn at(dir: &Path) -> Self {
         Self::open(dir, often_purged).await
     }
@@ -67,7 +67,7 @@ impl Cluster {
             if is_new {
                 cluster.add(id).await;
             } else {
-                // The log has the ports of another process.
+                // The membership in the log has the ports that an earlier process used.
                 let peers = cluster.nodes[&id].peers().unwrap();
                 addresses
                     .iter()
@@ -86,7 +86,7 @@ impl Cluster {
         })
     }
 
-    /// Makes a server that runs a voter.
+    /// Makes a running server a voter.
     pub async fn add(&self, server: u64) {
         self.change(MembersChange::AddLearner {
             server,
@@ -128,12 +128,12 @@ impl Cluster {
         }
     }
 
-    /// Ends a server as a kill does: what its log has not written yet never gets there.
+    /// Stops a server as a kill would: entries that its log has not written yet are lost.
     pub async fn kill(&mut self, id: u64) {
         self.network.stop(id);
         let node = self.nodes.remove(&id).unwrap();
         node.writer_gate().set(Passage::Dead);
-        // It may say that its log failed: that is how it dies.
+        // The shutdown may report that the log failed, since that is how the kill is simulated.
         node.shutdown().await.ok();
     }
 
@@ -148,7 +148,7 @@ impl Cluster {
         others.try_into().unwrap()
     }
 
-    /// Waits until all servers have `name`, and the same repositories.
+    /// Waits until all servers have the repository `name`, and the same set of repositories.
     pub async fn agrees_on(&self, name: &str) {
         self.all_have(name).await;
         let all: Vec<_> = self.nodes.values().map(|node| names(&node.view())).collect();
@@ -175,7 +175,8 @@ impl Cluster {
         (id, self.nodes[&id].clone())
     }
 
-    /// Cuts one server off until the others have purged what it lacks, up to `r99`.
+    /// Cuts one server off while repositories up to `r99` are created, until the others have purged
+    /// entries that it lacks.
     async fn leave_one_behind(&self) -> u64 {
         let (id, leader) = self.leader(None).await;
         applied(&leader, "before").await;
@@ -191,7 +192,7 @@ impl Cluster {
         away
     }
 
-    /// A server that was away comes back, and gets a snapshot.
+    /// Lets a server that was cut off come back and receive a snapshot.
     pub async fn bring_one_forward(&self) {
         self.leave_one_behind().await;
         self.network.heal();
@@ -270,7 +271,7 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     cluster.network.heal();
     cluster.all_have("r99").await;
     assert_eq!(names(&cluster.nodes[&away].view()), names(&leader.view()));
-    // Views show an event before followers are told of it.
+    // Views show an event before subscribers are notified of it.
     let (published, expected) = (cluster.nodes[&away].last_event(), leader.last_event());
     eventually("followers are told of the newest event", || {
         *published.borrow() == *expected.borrow()
@@ -304,7 +305,8 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
         *event = Event { why: Some("another history".to_owned()), previous: head, ..event.clone() };
         head = event.chain_hash();
     }
-    // The other one cannot say where its chain ends, and is asked all the same.
+    // One server has diverged. The other does not know the hash of its chain, and is asked for
+    // events anyway.
     let [diverged, unsure] =
         cluster.others(away).map(|server| cluster.nodes[&server].peers().unwrap());
     unsure.answer(&CHAIN_HEAD, |_, _| ready(None));
@@ -404,7 +406,8 @@ async fn events_around_one_that_was_altered_are_not_given_up() {
     .await;
 }
 
-/// Lets a server return whom the others give only what `answer` makes of all events.
+/// Lets a server return, and asserts that it keeps waiting for its missing events. The other
+/// servers answer its requests only with the result of `answer` on all events.
 async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<Vec<Event>>) {
     let cluster = Cluster::start().await;
     let (away, asked) = (cluster.leave_one_behind().await, tokio::sync::watch::Sender::new(0));
@@ -425,8 +428,8 @@ async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<
     cluster.stop().await;
 }
 
-/// With a leader that resumed its term, the follower would keep `unsynced` where the others have
-/// `next`: two states, unnoticed.
+/// If a restarted leader resumed its term, the follower would keep `unsynced` at the index where
+/// the others have `next`. Their states would diverge unnoticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_killed_before_its_own_sync_does_not_reuse_a_term_and_index() {
     let mut cluster = Cluster::start().await;

@@ -1,4 +1,5 @@
-//! Killed at any moment, around every sync: whatever was acknowledged is there after the restart.
+//! Kills a server at random moments and around every sync. Everything that it acknowledged must be
+//! there after the restart.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -13,18 +14,18 @@ use swell_model::{cluster::Cluster, digest::Digest, tables::Key};
 const DIR: &str = "SWELL_TEST_CRASH_DIR";
 const ROUND: &str = "SWELL_TEST_CRASH_ROUND";
 
-/// Kills that come from outside, at random moments.
+/// Number of kills from outside the process, at random moments.
 const KILLS: u64 = 20;
 
-/// The child stops by itself after this, so that it is never left behind.
+/// The child exits by itself after this time, so that it is never left behind.
 const CHILD_LIFE: Duration = Duration::from_secs(60);
 
 fn options(dir: &Path) -> Options {
     Options { snapshot_every_entries: 20, keep_entries: 5, ..Options::new(dir, 1) }
 }
 
-/// Not a test: what the others start in a process of its own. Proposes, and prints what was
-/// acknowledged.
+/// Not a test, but the child process that the tests start. It proposes commands, and prints those
+/// that were acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "is started by the tests of kills"]
 async fn child() {
@@ -38,7 +39,7 @@ async fn child() {
             for number in 0.. {
                 let name = format!("r{round}-{worker}-{number}");
                 node.propose(create_keyed(&name, &name)).await.unwrap();
-                // One write call a line: a kill leaves no half of one.
+                // Each line is one write call, so a kill never leaves half a line.
                 std::io::stdout().write_all(format!("\nacknowledged {name}\n").as_bytes()).unwrap();
             }
         })
@@ -49,7 +50,8 @@ async fn child() {
     std::process::exit(3);
 }
 
-/// Not a test either: three servers in one process, of which one is brought forward by a snapshot.
+/// Another child process, not a test. It runs three servers, one of which catches up from a
+/// snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "is started by the tests of kills"]
 async fn child_that_is_brought_forward() {
@@ -71,7 +73,8 @@ fn spawn_as(test: &str, dir: &Path, round: &str, crash_at: Option<&str>) -> Chil
     command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap()
 }
 
-/// What the child acknowledged until it was killed after `kill_after` of them, or died by itself.
+/// The names that the child acknowledged until it was killed after `kill_after` of them, or died by
+/// itself.
 fn acknowledged(mut child: Child, kill_after: usize) -> Vec<String> {
     let mut names = Vec::new();
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
@@ -101,14 +104,14 @@ async fn assert_there(dir: &Path, expected: &[String]) {
         assert!(there.contains(name), "{name} was acknowledged and is lost");
     }
     assert_events_lead_to(&node, &view);
-    // Asked again, it gets the first answer.
+    // A retry of the last command gets the original answer.
     if let Some(name) = expected.last() {
         assert!(node.propose(create_keyed(name, name)).await.unwrap().replayed);
     }
     node.shutdown().await.unwrap();
 }
 
-/// The events are one chain without holes, and its head is the one in state.
+/// Asserts that the events form one chain without holes, whose head is the one in state.
 fn assert_events_lead_to(node: &Node, view: &View) {
     let cluster: Cluster = view.get(&Key::all()).unwrap().unwrap_or_default();
     let (mut cursor, mut head, mut count) = (EventSeq::default(), Digest([0; 32]), 0);
@@ -172,8 +175,8 @@ async fn server_killed_around_every_sync_keeps_what_it_acknowledged() {
         all.extend(names);
         assert_there(dir.path(), &all).await;
     }
-    // A snapshot takes the place of state, and the process dies just before and just after it
-    // counts.
+    // A snapshot replaces state, and the process dies just before and just after the replacement
+    // takes effect.
     for point in ["storage::before_install", "storage::after_install"] {
         std::fs::remove_dir_all(dir.path().join("state")).unwrap();
         let child = spawn(dir.path(), point.rsplit('_').next().unwrap(), Some(point));

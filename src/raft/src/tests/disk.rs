@@ -1,4 +1,5 @@
-//! Disks that fail: damage is refused by name, a full disk stops the server and nothing is lost.
+//! Tests failing disks. Damage is refused with the name of the file. A full disk stops the server,
+//! and nothing is lost.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// Where the write-ahead log of the database is.
+/// The path of the database's write-ahead log.
 pub fn write_ahead_log(dir: &Path) -> std::path::PathBuf {
     let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap()
@@ -44,7 +45,7 @@ async fn damaged_or_cut_log_is_refused_by_folder_name() {
     let cut = refused(dir.path()).await.to_string();
     assert!(cut.contains(&folder) && cut.contains("acknowledged entries are missing"), "{cut}");
     assert!(
-        cut.contains("move this server's data folder aside"),
+        cut.contains("move this server's data directory aside"),
         "it never advises to delete data: {cut}"
     );
 }
@@ -58,7 +59,7 @@ async fn state_that_lost_its_tail_catches_up_from_the_log() {
     }
     node.shutdown().await.unwrap();
     drop(node);
-    // As after a power loss: what was not synced is gone.
+    // Simulates a power loss: data that was not synced is gone.
     let path = write_ahead_log(&dir.path().join("state/000001"));
     let good = fs::read(&path).unwrap();
     fs::write(&path, &good[..good.len() / 2]).unwrap();
@@ -67,7 +68,7 @@ async fn state_that_lost_its_tail_catches_up_from_the_log() {
     node.shutdown().await.unwrap();
 }
 
-/// A small disk of its own.
+/// A small, separate file system that a test can fill.
 struct Disk(TempDir);
 
 impl Disk {
@@ -95,7 +96,7 @@ impl Drop for Disk {
     }
 }
 
-/// Fills the disk with a file, but for some space.
+/// Fills the disk with a file until only `mebibytes_left` are free.
 fn fill(path: &Path, mebibytes_left: u64) {
     let mut file = fs::File::create(path).unwrap();
     let mut size = 0;
@@ -105,7 +106,7 @@ fn fill(path: &Path, mebibytes_left: u64) {
     file.set_len((size - mebibytes_left) << 20).unwrap();
 }
 
-/// A command that is rejected, but takes up 400 kB in the log, also once that is compressed.
+/// A command that is rejected, but takes up 400 kB in the log even after compression.
 fn large() -> Proposal {
     let default_branch = (0..6250_u32)
         .map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex())

@@ -1,4 +1,4 @@
-//! The feed of applied changes, to subscribers that are slower than the changes.
+//! Tests the feed of applied changes with subscribers that cannot keep up.
 
 use futures::FutureExt as _;
 use tempfile::TempDir;
@@ -8,7 +8,7 @@ use super::*;
 use crate::{ChangeFeed, FeedItem};
 use swell_model::change::Change;
 
-/// The repositories that the next batch created; `None` where the subscriber has to start over.
+/// The repositories that the next batch created, or `None` if the subscriber has to start over.
 async fn created(feed: &mut ChangeFeed) -> Option<Vec<String>> {
     match timeout(WAIT_MAX, feed.next()).await.unwrap().unwrap() {
         FeedItem::StartOver(_) => None,
@@ -113,7 +113,7 @@ async fn subscriber_that_waits_for_each_batch_is_woken_at_its_rate_and_misses_no
         proposed.unwrap();
         assert_eq!(seen, Some(vec![name]));
     }
-    // 79 wake-ups beyond the burst. A slow machine only makes them longer.
+    // There were 79 wake-ups beyond the burst. A slow machine only makes them take longer.
     assert!(began.elapsed() >= Duration::from_millis(350), "{:?}", began.elapsed());
     node.shutdown().await.unwrap();
 }

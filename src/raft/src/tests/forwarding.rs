@@ -25,7 +25,7 @@ fn has(view: &View, name: &str) -> bool {
     view.get::<Repository>(&key(name)).unwrap().is_some()
 }
 
-/// A command that was applied twice would be rejected: none has a key.
+/// No command has an idempotency key, so a command that was applied twice would be rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_or_read_fails_while_the_leadership_moves() {
     let cluster = Cluster::tuned(|options| options).await;

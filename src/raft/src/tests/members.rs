@@ -1,4 +1,5 @@
-//! Servers come, move and go; one that has lost its log stays out.
+//! Tests servers that are added, change their address and are removed. A server that has lost its
+//! log must stay out.
 
 use std::{fs, process::Command};
 
@@ -95,7 +96,7 @@ async fn server_that_returns_empty_or_older_neither_votes_nor_follows() {
         assert!(matches!(refused(&folder).await, Error::Outdated { .. }));
     }
 
-    // Before any leader has reached it.
+    // A server with an empty log must not vote before a leader has reached it.
     cluster.restart(4).await;
     let candidacy = Candidacy { term: 99, last: None, is_pre_vote: false, is_transfer: false };
     assert!(cluster.network.start(lost).call(4, &VOTE, &candidacy).await.unwrap().is_none());
@@ -114,13 +115,14 @@ async fn server_that_leads_alone_sleeps_and_is_elected_again_when_deposed() {
         cluster.kill(other).await;
     }
     // openraft publishes its metrics whenever it wakes up, and its timer fires several times in an
-    // election time-out.
+    // election timeout.
     let (raft, quiet) = (&leader.consensus().raft, cluster.options(id).election_timeout_min);
     let mut metrics = raft.metrics();
     let asleep = async { while let Ok(Ok(())) = timeout(quiet, metrics.changed()).await {} };
     timeout(WAIT_MAX, asleep).await.expect("consensus never sleeps");
 
-    // A late message of a later term. Without other members, only that timer starts an election.
+    // A delayed message from a later term deposes the leader. Without other members, only
+    // openraft's timer starts a new election.
     let term = leader.status().term + 1;
     let late = AppendEntriesRequest {
         vote: Vote::new_committed(term, 4),

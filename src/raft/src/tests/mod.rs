@@ -1,4 +1,4 @@
-//! The node as its users see it. Each file tries one thing.
+//! Tests of the node through its public interface, with one file for each topic.
 
 #![allow(clippy::unwrap_used)]
 
@@ -65,7 +65,7 @@ fn create_keyed(name: &str, key: &str) -> Proposal {
     Proposal { idempotency_key: Some(key.to_owned()), ..create(name) }
 }
 
-/// Proposes until it is applied, as every client does.
+/// Proposes a command until it is applied, as every client does.
 async fn applied(node: &Node, name: &str) -> Outcome {
     let deadline = Instant::now() + WAIT_MAX;
     loop {

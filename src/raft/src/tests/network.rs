@@ -1,4 +1,4 @@
-//! Streams of appends, to a follower that the test plays.
+//! Tests streams of appends against a fake follower.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use openraft::{

@@ -1,4 +1,5 @@
-//! One server: it answers each command by itself, once, and knows everything again after a restart.
+//! Tests a single server: it answers each command separately, applies it once, and has all of its
+//! state after a restart.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +44,7 @@ async fn restarted_server_keeps_what_it_acknowledged() {
         "{status:?}"
     );
     let second = refused(dir.path()).await.to_string();
-    assert!(second.contains("another swell server uses this folder"), "{second}");
+    assert!(second.contains("another swell server uses this directory"), "{second}");
     node.shutdown().await.unwrap();
     assert!(is_stopped(&node.propose(create("late")).await));
     drop((node, seen));
@@ -181,7 +182,7 @@ async fn lost_state_comes_back_from_the_snapshot_behind_a_purged_log() {
     );
 }
 
-/// The events as in the store, and the chain's head as in state.
+/// The stored events, and the cluster's record with the chain's head.
 fn events_of(node: &Node) -> (Vec<Event>, Cluster) {
     let cluster = node.view().get::<Cluster>(&Key::all()).unwrap().unwrap();
     (node.events().range(EventSeq::default(), 1000).unwrap(), cluster)
@@ -225,8 +226,8 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
     node.shutdown().await.unwrap();
 }
 
-/// As after a power loss that took the events' tail and left state: a start writes them again, from
-/// the log or from a snapshot.
+/// Simulates a power loss that lost the newest events but not state. The next start writes the
+/// events again, from the log or from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_lost_with_the_power_are_written_again() {
     for (names, snapshot_every_entries) in [(3, 20_000), (50, 20)] {
@@ -237,8 +238,8 @@ async fn events_lost_with_the_power_are_written_again() {
         leads(&node).await;
         for number in 0..names {
             node.propose(create(&format!("r{number}"))).await.unwrap();
-            // After a slow first snapshot the second would have the last events, which no power
-            // loss could take then.
+            // Waits for the first snapshot. If it were slow, the second snapshot would cover the
+            // last events, and a power loss could then not lose them.
             if number == snapshot_every_entries + 1 {
                 eventually("a purge", || node.purged().is_some()).await;
             }
@@ -247,7 +248,7 @@ async fn events_lost_with_the_power_are_written_again() {
         assert_eq!(cluster.event_head, events.last().unwrap().chain_hash());
         node.shutdown().await.unwrap();
         drop(node);
-        // The events' log is cut before its last few events.
+        // Truncates the write-ahead log of the events before its last few events.
         let path = write_ahead_log(&dir.path().join("events"));
         let good = std::fs::read(&path).unwrap();
         std::fs::write(&path, &good[..good.len() - 500]).unwrap();
@@ -259,7 +260,7 @@ async fn events_lost_with_the_power_are_written_again() {
     }
 }
 
-/// Not a test: what one client waits for, and what the disk alone takes for that.
+/// Not a test, but a measurement of one client's latency and of the disk's share in it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "prints a measurement: cargo nextest run -p swell-raft --run-ignored only latency_of_one_client --no-capture"]
 async fn latency_of_one_client() {

@@ -1,4 +1,5 @@
-//! Folders whose parts fit together start, others are refused: how far the log was on disk decides.
+//! Tests that a node starts only if the parts of its data directory are consistent. That depends on
+//! how far the log was on disk.
 
 #![allow(clippy::unwrap_used)]
 

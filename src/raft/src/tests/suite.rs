@@ -1,4 +1,4 @@
-//! Our store as openraft uses it, and openraft's own tests of a store.
+//! Tests the store as openraft uses it, and runs openraft's own test suite for stores.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Keeps a cache in step with what happened on other servers: their pushes, and the removal of its
-//! repository. Must not know who asks for the repository.
+//! Keeps a cache in sync with changes made through other servers: their pushes, and the removal of
+//! the repository.
 
 use std::{path::Path, sync::atomic::Ordering};
 
@@ -8,14 +8,14 @@ use crate::RepositoryState;
 use swell_git::{GitError, files};
 use swell_model::{ids::RepositoryName, units::Timestamp};
 
-/// The file in a cache with two numbers: when its repository was created, and the first bundle that
-/// it may lack.
+/// The file in a cache that holds two numbers: the creation time of its repository, and the first
+/// bundle that the cache may lack.
 const POSITION: &str = "groundswell-position";
 
 impl HostedRepositories {
-    /// Takes in the bundles that were pushed to other servers, also those whose refs are gone:
-    /// their commits may still be built. The caller may change the cache. Returns whether it took
-    /// any in, each of which leaves a pack.
+    /// Applies the bundles that were pushed to other servers. This includes bundles whose refs are
+    /// gone, because their commits may still be built. The caller must hold the `changing` lock.
+    /// Returns whether any bundle was applied, each of which leaves a pack.
     pub(super) async fn follow(
         &self,
         name: &RepositoryName,
@@ -28,8 +28,8 @@ impl HostedRepositories {
             return Ok(false);
         }
         let (first, pushed_here) = match position {
-            // Of a removed repository of this name, whose objects anybody could ask for by their
-            // ids.
+            // The cache belongs to a removed repository of the same name. Delete it, because anyone
+            // could fetch its objects by their ids.
             Some((created_at, _)) if created_at != state.created_at => {
                 files::remove(git_dir).await.map(|()| (0, 0))?
             }
@@ -48,7 +48,8 @@ impl HostedRepositories {
             next = state.next_bundle;
             Ok::<_, GitError>(())
         };
-        // The refs decide whether the cache can be used all the same, or must be rebuilt.
+        // Continue after a failure. Updating the refs later shows whether the cache is usable or
+        // must be rebuilt.
         if let Err(error) = taken.await {
             tracing::warn!(%error, repository = %name, "failed to take in pushes to other servers");
         }
@@ -58,10 +59,10 @@ impl HostedRepositories {
         Ok(is_behind && next > first)
     }
 
-    /// Removes the caches of repositories that were removed or renamed. `created_at` may be stale:
-    /// it only picks those to ask about.
+    /// Removes the caches of repositories that were removed or renamed. `created_at` may be stale,
+    /// because it only selects the repositories to check against the cluster's state.
     ///
-    /// Errors: as of [`Self::refresh`].
+    /// Errors: those of [`Self::refresh`].
     pub async fn remove_stale(
         &self,
         created_at: impl Fn(&RepositoryName) -> Option<Timestamp>,
@@ -95,14 +96,15 @@ async fn position(git_dir: &Path) -> Option<(Timestamp, u64)> {
     Some((Timestamp(created_at.parse().ok()?), first.parse().ok()?))
 }
 
-/// Not synced: without the file, bundles are taken in again.
+/// Saves the cache's position without syncing. If the file is lost, bundles are just applied again.
 pub(super) async fn save_position(
     git_dir: &Path,
     created_at: Timestamp,
     first: u64,
 ) -> Result<(), GitError> {
     let path = git_dir.join(POSITION);
-    // A file that stays is no position any more once a line is appended.
+    // If the removal fails, the appended line makes the file unparsable, so no stale position is
+    // read.
     tokio::fs::remove_file(&path).await.ok();
     files::append(&path, format!("{} {first}\n", created_at.0)).await
 }

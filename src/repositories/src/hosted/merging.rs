@@ -1,5 +1,6 @@
-//! Puts one bundle in the place of several. It is made of them in a repository of its own, so that
-//! it has exactly their objects whatever the cache has. Must not know when that is worth it.
+//! Replaces several bundles with one. The merged bundle is built in a temporary repository, so that
+//! it has exactly their objects regardless of what the cache has. The policy for when to merge does
+//! not belong here.
 
 use std::{
     collections::BTreeSet,
@@ -13,18 +14,18 @@ use swell_model::{
     repository::{Bundle, BundleRange, bundles_to_merge},
 };
 
-/// How often the bundles are on the disk at once: unpacked, packed anew, as a bundle, and in the
-/// content store, which may share the disk.
+/// Number of copies of the bundles on disk during a merge: unpacked, repacked, as the merged
+/// bundle, and in the content store, which may share the disk.
 const MERGE_COPIES: u64 = 4;
 
 impl HostedRepositories {
-    /// Merges bundles of a repository where there are many. Returns whether it did: then there may
-    /// be more to merge. Pushes and fetches go on meanwhile; what is pushed then is not merged. One
-    /// call at a time for a repository.
+    /// Merges a repository's bundles if there are many. Returns whether it merged any, in which
+    /// case there may be more to merge. Pushes and fetches continue meanwhile, and new pushes are
+    /// not included. Calls for the same repository must not overlap.
     ///
     /// # Errors
-    /// `State` also where this server does not lead; `NoSpace`; `Failed` where a bundle is damaged.
-    /// The bundles stay then.
+    /// `State`, also if this server is not the leader; `NoSpace`; `Failed` if a bundle is damaged.
+    /// The bundles are then unchanged.
     pub async fn merge_bundles(&self, name: &RepositoryName) -> Result<bool, GitError> {
         let bundles = self.bundles(name).await?;
         let Some(merged) = bundles_to_merge(&bundles) else { return Ok(false) };
@@ -35,7 +36,8 @@ impl HostedRepositories {
         if let Err(error @ GitError::Failed { .. }) = &result
             && with_earlier.len() > merged.len()
         {
-            // What they build on was deleted since, and is only in earlier bundles.
+            // The objects that these bundles build on may have been deleted since, and exist only
+            // in earlier bundles.
             tracing::info!(%error, repository = %name, "merging the earlier bundles of a repository, too");
             result = self.merge(name, with_earlier, false).await;
         }
@@ -49,7 +51,7 @@ impl HostedRepositories {
             .map_err(|error| in_state("reading the bundles of", name, &error))
     }
 
-    /// Merges these bundles, which build on earlier ones or not.
+    /// Merges `bundles`. `has_earlier` says whether they may build on earlier bundles.
     async fn merge(
         &self,
         name: &RepositoryName,
@@ -78,7 +80,8 @@ impl HostedRepositories {
         result
     }
 
-    /// `cache` is a repository with the objects that the bundles build on.
+    /// Writes the merged bundle to `path`. `cache` is a repository with the objects that the
+    /// bundles build on.
     async fn write_merged(
         &self,
         name: &RepositoryName,
@@ -96,8 +99,8 @@ impl HostedRepositories {
         self.git.init(git_dir, "main").await?;
         let mut bases = BTreeSet::new();
         for bundle in bundles {
-            // Objects that differ from those in the cache are made whole by git, which compares
-            // these with their names.
+            // Git completes deltas with base objects from the cache, and verifies those objects
+            // against their ids.
             bases.extend(self.apply_bundle(git_dir, cache.as_deref(), bundle).await?);
         }
         bundle::write_all(&self.git, git_dir, &refs, &bases, path).await

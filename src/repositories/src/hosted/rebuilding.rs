@@ -1,6 +1,6 @@
-//! Finds out whether a cache has lost objects, and makes it anew from the bundles beside the old
-//! one, which stays until the new one is whole: what a damaged bundle lacks may be nowhere else.
-//! Must not know who asks for the repository.
+//! Detects whether a cache has lost objects, and rebuilds it from the bundles. The old cache stays
+//! until the new one is complete, because it may have the only copy of objects from a damaged
+//! bundle.
 
 use std::{
     collections::BTreeSet,
@@ -14,15 +14,15 @@ use crate::RepositoryState;
 use swell_git::{GitError, damage::unfinished_objects, files, leftovers};
 use swell_model::{ids::RepositoryName, repository::CommitId};
 
-/// How often the bundles are on the disk at once: unpacked, and the one that is being unpacked as a
-/// bundle.
+/// Number of copies of the bundles on disk during a rebuild: the unpacked objects, and the bundle
+/// file that is being unpacked.
 const REBUILD_COPIES: u64 = 2;
 
 impl HostedRepositories {
-    /// Makes the cache what `state` says. One that `is_broken`, or on which git fails, is rebuilt;
-    /// where that fails, too, it stays.
+    /// Updates the cache to match `state`. The cache is rebuilt if it `is_broken` or git fails on
+    /// it. If the rebuild fails too, the old cache stays.
     ///
-    /// Errors: where its refs are not those of `state`.
+    /// Fails if the cache's refs could not be made to match `state`.
     pub(super) async fn update_or_rebuild(
         &self,
         name: &RepositoryName,
@@ -35,14 +35,14 @@ impl HostedRepositories {
         }
         let mut updated = self.update(name, git_dir, state).await;
         if let Err(GitError::Failed { .. }) = updated {
-            // Nobody else may change refs now: a lock in the way was left by a killed git, or by a
+            // Nothing else may change refs now. Any lock file was left by a killed git, or by a
             // push that did not end in time.
             leftovers::remove_locks(git_dir).await;
             updated = self.update(name, git_dir, state).await;
         }
         match updated {
-            // Any other error, such as a git that timed out or did not start, says nothing of the
-            // cache.
+            // Any other error, such as a git that timed out or did not start, does not indicate a
+            // damaged cache.
             Err(error @ GitError::Failed { .. }) if !is_broken => {
                 tracing::warn!(%error, repository = %name, "failed to update the cache of the repository");
                 self.rebuild(name, git_dir, state).await
@@ -51,8 +51,8 @@ impl HostedRepositories {
         }
     }
 
-    /// Where a repository is rebuilt. What an attempt that failed has taken in stays there for the
-    /// next one, until the server starts again.
+    /// The directory in which a repository is rebuilt. The bundles that a failed attempt applied
+    /// stay there for the next attempt, until the server restarts.
     pub(super) fn rebuilt(&self, name: &RepositoryName) -> PathBuf {
         self.incoming().join(format!("{name}.rebuilt"))
     }
@@ -86,8 +86,8 @@ impl HostedRepositories {
         self.update(name, &rebuilt, state).await?;
         save_position(&rebuilt, state.created_at, state.next_bundle).await?;
         files::remove(&replaced).await?;
-        // Killed between the two, the server begins with none, and the bundles are known to be
-        // whole.
+        // If the server is killed between the two renames, it restarts without a cache. That is
+        // safe, because the bundles are now known to be intact.
         match tokio::fs::rename(git_dir, &replaced).await {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(GitError::io("set aside", git_dir)(error));
@@ -100,8 +100,8 @@ impl HostedRepositories {
         files::remove(&replaced).await
     }
 
-    /// The objects that are missing or unfinished in a cache that may change meanwhile, one a line.
-    /// What a push brings at that time may be among them.
+    /// Lists the missing or incomplete objects of a cache, one per line. The cache may change
+    /// during the check, so the list may include objects of a concurrent push.
     pub(super) async fn missing_objects(&self, git_dir: &Path) -> Result<String, GitError> {
         let check = self
             .git
@@ -124,7 +124,8 @@ impl HostedRepositories {
         Ok(ids.into_iter().map(|id| format!("{id}\n")).collect())
     }
 
-    /// Whether a cache that nobody changes now lacks any of the objects that a check missed.
+    /// Whether the cache still lacks any of the objects that a check reported as missing. Nothing
+    /// may change the cache during this call.
     pub(crate) async fn is_broken(
         &self,
         git_dir: &Path,
@@ -144,10 +145,10 @@ impl HostedRepositories {
                     String::from_utf8_lossy(&found).lines().any(|line| line.ends_with(" missing"))
                 })
             }
-            // So many are missing.
+            // The list of missing objects exceeded the output limit.
             Err(GitError::TooLarge { .. }) => true,
-            // The check came to no end, which says nothing of the cache; what is missing shows
-            // again.
+            // The check did not finish, which says nothing about the cache. Real damage will show
+            // up again.
             Err(_) => false,
         }
     }

@@ -1,4 +1,4 @@
-//! Pushes that lose their server or their pusher in the middle.
+//! Tests of pushes during which the server or the pusher goes away.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
@@ -9,7 +9,7 @@ use crate::tests::*;
 async fn push_to_a_server_that_dies_can_be_repeated() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
-    // The hook without its server: what it meets when the server dies.
+    // Run the hook without its server, as happens when the server dies.
     let hook = world.path("hosted/.hooks/pre-receive");
     let status = Command::new(&hook)
         .current_dir(&work)
@@ -29,7 +29,8 @@ async fn push_to_a_server_that_dies_can_be_repeated() {
         .expect("the hook hangs")
         .unwrap();
     assert!(!status.success());
-    // Agreed, but git never heard of it: state wins, and the repeated push has nothing to do.
+    // The cluster accepted the push, but git never updated its ref. The cluster's state wins, so
+    // the repeated push has nothing to do.
     ok(&work, &["push", "-q", "swell", "main"]).await;
     std::fs::remove_file(world.path("hosted/shop.git/refs/heads/main")).unwrap();
     let repeated = git(&work, &["push", "swell", "main"]).await;
@@ -54,14 +55,15 @@ async fn git_ends_where_a_push_is_shorter_than_announced() {
             request,
         )
         .await;
-    // Nobody ends it, as after a kill of this server.
+    // Nothing stops git here, just as after this server is killed.
     let answer =
         tokio::time::timeout(std::time::Duration::from_secs(20), response.into_body().collect())
             .await;
     assert!(answer.is_ok(), "git waits for the rest");
 }
 
-/// Processes that were started for this world: their environment or command line names its folder.
+/// The processes that were started for this world, which have its directory in their environment or
+/// command line.
 pub(super) fn processes_in(folder: &Path) -> Vec<String> {
     let names_it =
         |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(folder.to_str().unwrap());
@@ -98,7 +100,7 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
         .process_group(0);
     let mut push = push.spawn().unwrap();
     hold.waits.notified().await;
-    // The pusher's git has a helper process that holds the connection: both go.
+    // Kill the whole group, because a helper process of the pusher's git holds the connection.
     nix::sys::signal::killpg(
         nix::unistd::Pid::from_raw(push.id().unwrap() as i32),
         nix::sys::signal::Signal::SIGKILL,
@@ -116,8 +118,8 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
     }
     *world.cluster.hold.lock().unwrap() = None;
     hold.go.notify_one();
-    // The answer had nobody to go to, yet the ref was agreed: whoever asks next sees it, with its
-    // objects.
+    // The pusher never got the verdict, but the cluster accepted the ref. The next client sees the
+    // ref and its objects.
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
     assert_eq!(ok(&world.path("copy"), &["rev-parse", "HEAD"]).await, tip.as_str());
     let last = world.cluster.order.lock().unwrap()[2].digest;

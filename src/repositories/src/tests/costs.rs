@@ -1,4 +1,4 @@
-//! What requests to a repository cost, counted in what they read and wait for.
+//! Tests of the cost of requests to a repository, measured by what they read and wait for.
 
 use http_body_util::Full;
 
@@ -17,7 +17,7 @@ async fn fetch_reads_no_refs_and_waits_for_nobody_while_no_ref_moves() {
     assert_eq!(world.cluster.refs_read.load(Ordering::Relaxed), refs_read);
     drop(turn);
 
-    // Pushed to another server.
+    // Simulate a push to another server.
     let tip = commit(&work, "second", "x").await;
     ok(&work, &["push", "-q", "swell", "main:other"]).await;
     {
@@ -78,7 +78,7 @@ async fn nothing_is_kept_of_repositories_that_do_not_exist() {
         assert!(matches!(asked, Err(GitError::NoRepository { .. })), "{asked:?}");
     }
     assert_eq!(world.hosted.caches.lock().unwrap().len(), 0);
-    // What was left of one that is gone is removed.
+    // The leftover cache of a removed repository is deleted.
     let left = world.path("hosted/gone.git");
     std::fs::create_dir(&left).unwrap();
     world.hosted.refresh(&"gone".parse().unwrap()).await.unwrap_err();

@@ -1,5 +1,5 @@
-//! Refs are packed only by whoever may change them: any other git's locks could be taken for
-//! leftovers.
+//! Tests that refs are packed only while the `changing` lock is held. The lock files of any other
+//! git could be mistaken for leftovers.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn gc_leaves_the_refs_alone() {
     // Each push leaves a pack, and two are too many.
     let config = "[receive]\n\tunpackLimit = 1\n[gc]\n\tautoPackLimit = 1\n";
     swell_git::files::append(&git_dir.join("config"), config.to_owned()).await.unwrap();
-    // Enough for git to pack them, and too few for us.
+    // These are enough refs for git to pack them, but too few for the server to do so.
     push_topics(&work, 50).await;
     commit(&work, "second", "x").await;
     ok(&work, &["push", "-q", "swell", "main"]).await;

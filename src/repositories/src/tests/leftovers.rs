@@ -1,4 +1,4 @@
-//! What pushes that end badly leave behind: nothing. And what they may take of the disk.
+//! Tests that failed pushes leave nothing behind, and that pushes respect the free disk space.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// What there is of pushes that were not accepted.
+/// Counts the quarantine directories of pushes that were not accepted.
 fn halves(world: &World) -> usize {
     let objects = std::fs::read_dir(world.path("hosted/shop.git/objects"));
     let names = objects.into_iter().flatten().flatten().map(|entry| entry.file_name());
@@ -111,7 +111,7 @@ async fn lock_left_by_a_killed_git_is_removed_without_a_rebuild() {
     let marker = world.path("hosted/shop.git/marker");
     std::fs::write(&marker, "x").unwrap();
     std::fs::write(world.path("hosted/shop.git/refs/heads/main.lock"), "").unwrap();
-    // Agreed, and git could not say so in its refs.
+    // The cluster accepts this push, but git cannot update its locked ref.
     let tip = commit(&work, "second", "x").await;
     git(&work, &["push", "-q", "swell", "main"]).await;
     assert_eq!(world.refs()["refs/heads/main"], tip);
@@ -180,12 +180,13 @@ async fn probe_before_a_large_push_does_not_check_the_cache() {
         .await;
     assert_eq!(response.status(), hyper::StatusCode::OK);
     response.into_body().collect().await.unwrap();
-    // One is the table's, one is ours: whoever attended to a push has gone.
+    // Only the table and this test still hold a reference once the task that handled the push has
+    // ended.
     until("git should end", || Arc::strong_count(&suspect) == 2).await;
     assert!(!suspect.load(Ordering::Relaxed), "the next request would check the whole repository");
 }
 
-/// Bytes that no compression makes smaller, the same in each run.
+/// Incompressible bytes that are the same in each run.
 fn incompressible(size: usize) -> Vec<u8> {
     let blocks = (0_u64..).flat_map(|block| Digest::of(&block.to_le_bytes()).0);
     blocks.take(size).collect()

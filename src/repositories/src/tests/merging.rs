@@ -1,9 +1,10 @@
-//! Merges of bundles that leave earlier ones alone.
+//! Tests of merges that leave the earlier bundles unchanged.
 
 use crate::tests::*;
 
-/// A push each with another version of a file that is worth a delta, the first of a size that is
-/// not merged, and so many of the last that the later ones are. Returns the commits.
+/// Pushes `count` versions of a file that is large enough for deltas, and returns the commits. The
+/// size of the first bundle keeps it from being merged. The last bundle is repeated often enough
+/// that the later ones are merged.
 async fn pushes(world: &World, work: &Path, count: usize) -> Vec<CommitId> {
     let mut commits = Vec::new();
     for number in 0..count {
@@ -31,7 +32,7 @@ async fn large_bundle_is_not_written_again_with_small_ones() {
     assert_eq!((order.len(), &order[0]), (2, &first));
     assert_eq!(std::fs::read_dir(world.path("hosted/.incoming")).unwrap().count(), 0);
 
-    // Git knows what the merged one builds on.
+    // The merged bundle declares its prerequisites to git.
     let merged = world.path("merged.bundle");
     std::fs::write(&merged, &world.cluster.bundles.lock().unwrap()[&order[1].digest]).unwrap();
     ok(&work, &["bundle", "verify", "-q", merged.to_str().unwrap()]).await;

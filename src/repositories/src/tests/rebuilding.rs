@@ -1,4 +1,4 @@
-//! Caches that are damaged while their bundles are, too.
+//! Tests of damaged caches whose bundles are damaged too.
 
 use crate::tests::*;
 
@@ -23,7 +23,7 @@ async fn cache_that_cannot_be_rebuilt_stays_until_it_can() {
     let first = world.cluster.order.lock().unwrap()[0].digest;
     let bundle = replace_bundle(&world, first, b"rotten".to_vec());
 
-    // Git missed an object.
+    // Simulate git reporting a missing object.
     let suspect = world.hosted.cache(&name).suspect;
     suspect.store(true, Ordering::Relaxed);
     world.hosted.refresh(&name).await.unwrap();
@@ -34,7 +34,7 @@ async fn cache_that_cannot_be_rebuilt_stays_until_it_can() {
     .await;
     assert_eq!(ok(&world.path("copy"), &["rev-parse", "HEAD"]).await, tip.as_str());
 
-    // Git cannot move a ref to where another server had it pushed.
+    // Simulate a push to another server, with a commit to which git cannot move the ref here.
     let push_elsewhere = |commit: Option<&str>| {
         let mut repositories = world.cluster.repositories.lock().unwrap();
         let shop = repositories.get_mut("shop").unwrap();
@@ -83,7 +83,7 @@ async fn cache_with_a_file_that_a_power_cut_emptied_is_rebuilt() {
     let blob = ok(&work, &["rev-parse", "HEAD:readme"]).await;
     assert_eq!(empty_loose_objects(&world.path("hosted/shop.git"), &blob), 1);
 
-    // Git could not read an object.
+    // Simulate git reporting an unreadable object.
     world.hosted.cache(&"shop".parse().unwrap()).suspect.store(true, Ordering::Relaxed);
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
     assert_eq!(std::fs::read(world.path("copy/readme")).unwrap(), b"of work");
@@ -96,7 +96,7 @@ async fn packed_refs_that_a_power_cut_shortened_are_restored() {
     ok(&work, &["push", "-q", "swell", "main", "main:topic"]).await;
     let (git_dir, listed) =
         (world.path("hosted/shop.git"), ok(&work, &["ls-remote", "swell"]).await);
-    // Within the last line, and to nothing.
+    // Truncate the file first within its last line, and then to nothing.
     for lost_bytes in [10, usize::MAX] {
         ok(&git_dir, &["pack-refs", "--all"]).await;
         let whole = std::fs::read(git_dir.join("packed-refs")).unwrap();
@@ -106,7 +106,7 @@ async fn packed_refs_that_a_power_cut_shortened_are_restored() {
         )
         .unwrap();
 
-        // As after a start.
+        // Forget the refs, as a restart would.
         world.hosted.cache(&"shop".parse().unwrap()).forget_refs();
         assert_eq!(ok(&work, &["ls-remote", "swell"]).await, listed);
     }

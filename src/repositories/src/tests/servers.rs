@@ -1,4 +1,4 @@
-//! Two servers with a cache each, and one state.
+//! Tests with two servers that each have their own cache, but share the cluster's state.
 
 use super::*;
 use swell_model::units::Timestamp;

@@ -1,10 +1,10 @@
-//! The caches that a runner keeps unpacked, each a folder that never changes. Blocking. Must not
-//! know where they come from.
+//! The caches that a runner keeps unpacked. Each is an immutable directory, called a layer.
+//! Blocking.
 //!
-//! A layer is made in its attempt's folder and renamed here when it is whole. Its file `size` has
-//! the time of its last use, and a hard link in the folder of each attempt that uses it: that
-//! outlives the runner, and ends with the attempt. Nothing is synced, so names hold for one boot of
-//! the machine.
+//! A layer is built in its attempt's directory and is renamed into the store when it is complete.
+//! The modification time of its `size` file is the time of its last use. Each attempt that uses the
+//! layer holds a hard link to that file, which survives a runner restart and disappears with the
+//! attempt. Nothing is synced, so a layer's name is valid for only one boot of the machine.
 
 use std::{
     fs::{self, File},
@@ -20,7 +20,7 @@ use swell_model::{digest::Digest, units::ByteSize};
 use swell_sandbox::shim::boot_id;
 use swell_system::{disk_space, removal::remove_tree};
 
-/// The most layers, however small they are.
+/// Maximum number of layers, however small they are.
 const COUNT_MAX: usize = 1000;
 
 const SIZE_FILE: &str = "size";
@@ -30,12 +30,13 @@ const TREE: &str = "tree";
 pub(crate) struct CacheLayers {
     root: PathBuf,
     bytes_max: u64,
-    /// Keeps a layer from being taken while it is chosen to go.
+    /// Prevents an attempt from taking a layer while layers are being chosen for eviction.
     choosing: Mutex<()>,
 }
 
 impl CacheLayers {
-    /// Names the layers in `root`, which is on the file system of the attempts; creates nothing.
+    /// Refers to the layers in `root`, without creating anything. `root` must be on the same file
+    /// system as the attempts.
     pub fn at(root: PathBuf, size: ByteSize) -> Self {
         Self { root, bytes_max: size.0, choosing: Mutex::default() }
     }
@@ -44,7 +45,8 @@ impl CacheLayers {
         self.root.join(format!("{}-{}", boot_id(), index.hex()))
     }
 
-    /// The files of a cache, if it is here. They stay as long as the folder `attempt` does.
+    /// Returns the directory of a cache if this runner has it. The cache is kept as long as the
+    /// directory `attempt` exists.
     pub fn take(&self, index: Digest, attempt: &Path) -> io::Result<Option<PathBuf>> {
         let (_choosing, folder) =
             (self.choosing.lock().unwrap_or_else(PoisonError::into_inner), self.folder(index));
@@ -57,7 +59,8 @@ impl CacheLayers {
         Ok(Some(folder.join(TREE)))
     }
 
-    /// Has `fill` write a cache of `bytes` into an empty folder, and takes it.
+    /// Calls `fill` to write a cache of `bytes` into an empty directory, and takes the new layer
+    /// for `attempt`.
     pub fn add(
         &self,
         index: Digest,
@@ -79,13 +82,14 @@ impl CacheLayers {
             .and_then(|()| fs::write(part.join(SIZE_FILE), bytes.to_string()));
         let added = filled.and_then(|()| fs::rename(&part, self.folder(index)));
         remove_tree(&part)?;
-        // Another attempt may have been quicker.
+        // The rename fails if another attempt added the same layer first. In that case, take that
+        // layer.
         self.take(index, attempt)?
             .ok_or_else(|| added.err().unwrap_or_else(|| io::ErrorKind::NotFound.into()))
     }
 
-    /// Removes the unused layers beyond the limit, which falls as the disk fills. To be called by
-    /// one at a time.
+    /// Removes unused layers beyond the limit, which drops as the disk fills. Must not be called
+    /// concurrently.
     pub fn shrink(&self) -> io::Result<()> {
         let trash = self.root.with_extension("removed");
         remove_tree(&trash)?;
@@ -94,8 +98,8 @@ impl CacheLayers {
         remove_tree(&trash).and(evicted)
     }
 
-    /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is
-    /// `bytes_max`, and half of the space that would be free without any layer.
+    /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is the
+    /// smaller of `bytes_max` and half of the space that would be free without any layer.
     fn evict_for(&self, bytes: u64, trash: &Path) -> io::Result<()> {
         let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut unused, mut total) = (Vec::new(), 0);

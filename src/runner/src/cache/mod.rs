@@ -1,5 +1,5 @@
-//! The caches of attempts: `steps` looks them up, restores and saves them; `layers` keeps them
-//! here; `remote` moves them.
+//! Build caches. `steps` looks them up, restores them and saves them. `layers` stores them on this
+//! runner. `remote` transfers them to and from the servers.
 
 pub(super) mod layers;
 mod remote;

@@ -1,4 +1,4 @@
-//! Caches on their way between an attempt and the servers. Must not know of folders or of phases.
+//! Transfers caches between an attempt and the servers.
 
 use std::{
     io::{self, Read},
@@ -27,12 +27,11 @@ use swell_model::{
     digest::Digest,
 };
 
-/// How long a call is repeated while no server answers, which is longer than an election takes, and
-/// how often.
+/// How long a call is retried while no server answers. This is longer than a leader election takes.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// Chunks that are under way at a time.
+/// Number of chunks that are transferred concurrently.
 const AT_ONCE: usize = 4;
 
 /// One attempt's client for the caches on the servers. Its calls fail after `deadline`, and once it
@@ -82,7 +81,7 @@ impl Remote {
         }
     }
 
-    /// The disk space of a cache, and its stream. Blocking.
+    /// Returns the disk space that a cache needs, and a stream of its contents. Blocking.
     pub fn download(&self, index: Digest) -> io::Result<(u64, impl Read)> {
         let runtime = Handle::current();
         let index = CacheIndex::from_object(&runtime.block_on(self.get(index))?)?;
@@ -91,7 +90,8 @@ impl Remote {
         Ok((index.disk_bytes, joined(std::iter::from_fn(move || runtime.block_on(objects.next())))))
     }
 
-    /// Saves a cache, and returns its index with the bytes that the servers did not have. Blocking.
+    /// Uploads a cache. Returns the digest of its index, and the number of bytes that the servers
+    /// did not have yet. Blocking.
     pub fn upload(
         &self,
         owner: Digest,
@@ -111,7 +111,8 @@ impl Remote {
         Ok((index, sent))
     }
 
-    /// Returns the digests of all `objects`, and adds the bytes of those that it stored to `sent`.
+    /// Uploads the `objects` that the servers lack, and adds their size to `sent`. Returns the
+    /// digests of all `objects`.
     async fn put_missing(&self, objects: Vec<Vec<u8>>, sent: &mut u64) -> io::Result<Vec<Digest>> {
         let digests: Vec<_> = objects.iter().map(|object| Digest::of(object)).collect();
         let mut missing: std::collections::BTreeSet<Digest> =
@@ -127,7 +128,7 @@ impl Remote {
         Ok(digests)
     }
 
-    /// A stream that fails, as calls do, once the time is up or the attempt is stopped.
+    /// Wraps `stream` so that reads fail after the deadline, or once the attempt is stopped.
     pub fn in_time(&self, stream: impl Read) -> impl Read {
         InTime(self, stream)
     }

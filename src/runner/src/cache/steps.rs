@@ -1,6 +1,6 @@
-//! An attempt asks what it may take from earlier builds, gets its caches as layers under its
-//! checkout, and saves those whose key is new. A cache that cannot be had or saved ends no build:
-//! the log says why. Must not know whose work it may take: the servers decide that.
+//! The cache steps of an attempt. It asks the servers what it may reuse from earlier builds, mounts
+//! its caches as layers under the checkout, and saves the caches whose key is new. A cache that
+//! cannot be fetched or saved does not fail the build, and the log gives the reason.
 
 use std::{
     fs, io,
@@ -35,18 +35,19 @@ use swell_system::files::{FileError, failed};
 
 const LOOK_UP_WITHIN: Duration = Duration::from_secs(40);
 
-/// Time to fetch all caches of an attempt, and to save them: well within the hour for which servers
-/// keep chunks that nothing names.
+/// Timeout for fetching all caches of an attempt, and for saving them. It is well below the hour
+/// for which servers keep unreferenced chunks.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(15 * 60);
 
-/// A shorter secret turns up in gigabytes by chance.
+/// Minimum length of a secret that caches are searched for. A shorter one would appear by chance in
+/// gigabytes of data.
 const SECRET_BYTES_MIN: usize = 8;
 
 impl Run {
-    /// Asks what the build may take from earlier ones, and gets its caches onto this runner. Ends
-    /// it if its inputs are unchanged.
+    /// Asks what the build may reuse from earlier builds, and fetches its caches to this runner.
+    /// Ends the attempt if its inputs are unchanged.
     ///
-    /// Before the checkout, so that sources are newer than all that a cache holds.
+    /// This runs before the checkout, so that the sources are newer than all files in a cache.
     pub(crate) async fn find_earlier_work(
         &mut self,
         mirror: &Mirror,
@@ -106,9 +107,11 @@ impl Run {
             Some(digest) => digest.to_string(),
             None => self.run_blocking(host::fingerprint).await?,
         };
-        // Plain processes see other paths, and all of the machine.
+        // Isolation is part of the key, because unisolated builds see different paths and the whole
+        // machine.
         let system = format!("{image} {}", self.inner.unisolated.is_none());
-        // Tags change without a commit, so no other build is known to have had the same history.
+        // A build that uses git history never matches an earlier one, because tags can change
+        // without a commit.
         let sources = if file.build.history {
             self.job.build.id.to_string()
         } else {
@@ -143,8 +146,8 @@ impl Run {
         Ok(lookup)
     }
 
-    /// Takes the layer of a cache, from the servers if it is not here. Returns the end of the log's
-    /// line about it.
+    /// Takes the layer of a cache, and downloads it first if this runner lacks it. Returns the
+    /// suffix for the cache's log line.
     async fn fetch_cache(
         &mut self,
         offered: OfferedCache,
@@ -180,7 +183,8 @@ impl Run {
         Ok(format!(", from {}", offered.saved_by))
     }
 
-    /// Puts the caches under the fresh checkout, or copies them into it where that cannot be.
+    /// Mounts the caches under the fresh checkout, or copies them into it if mounting is
+    /// impossible.
     pub(crate) async fn restore_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
         let began = Instant::now();
         if let Err(why) = self.mount_caches().await? {
@@ -194,7 +198,8 @@ impl Run {
                 self.inner.options.caps.grant(file),
             );
             let copy = move |remote: &Remote, _: &CacheLayers, folder: &Folder| -> io::Result<()> {
-                // So that the first phase gets the copies handed over too.
+                // Reset the workspace's owner, so that the first phase hands the copied files over
+                // to the container too.
                 chown(folder.workspace(), Some(fs::metadata(folder.path())?.uid()), None)?;
                 trees.iter().try_for_each(|tree| {
                     extract(
@@ -220,8 +225,9 @@ impl Run {
         Ok(())
     }
 
-    /// Makes the workspace an overlay of the caches, unless it is one: a runner that restarts has
-    /// lost its mounts. The inner error says why that cannot be.
+    /// Mounts the workspace as an overlay of the caches, unless it already is one. A restarted
+    /// runner must do this again, because it has lost its mounts. The inner error says why mounting
+    /// is impossible.
     pub(crate) async fn mount_caches(&self) -> Result<Result<(), String>, Stop> {
         let (lower, workspace) = (self.record.caches.layers.clone(), self.folder.workspace());
         if lower.is_empty() {
@@ -237,8 +243,8 @@ impl Run {
         .await
     }
 
-    /// Saves the caches that were not there under their key, unless that was done before. No
-    /// process of the build may live.
+    /// Saves the caches that had no exact match for their key, unless they are already saved. No
+    /// process of the build may still be running.
     pub(crate) async fn save_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
         let (deadline, disk) =
             (Instant::now() + TRANSFER_WITHIN, self.inner.options.caps.grant(file).disk.0);
@@ -251,7 +257,7 @@ impl Run {
                              folder: &Folder|
                   -> io::Result<(u64, u64)> {
                 let read = || Snapshot::of(&folder.workspace(), &paths, disk);
-                // A key of several lines ends in a line break, which `$(cat …)` drops.
+                // Trim the values: a multi-line key ends in a line break, which `$(cat …)` drops.
                 let trimmed = secrets.iter().map(|(name, value)| (name, value.0.trim_ascii()));
                 let (names, values): (Vec<_>, Vec<_>) =
                     trimmed.filter(|(_, value)| value.len() >= SECRET_BYTES_MIN).unzip();
@@ -300,7 +306,7 @@ impl Run {
         }
     }
 
-    /// Blocking work that ends with the attempt, or at `deadline`.
+    /// Runs blocking work that is canceled when the attempt stops, or at `deadline`.
     async fn transfer_cache<T: Send + 'static>(
         &self,
         deadline: Instant,
@@ -314,13 +320,13 @@ impl Run {
     }
 }
 
-/// People know a cache by its first path.
+/// The display name of a cache, which is its first path.
 fn name_of(file: &PipelineFile, place: usize) -> String {
     format!("{:.80}", file.cache[place].paths.first().map_or("", String::as_str))
 }
 
-/// The checkout itself is the upper folder. So no path of a cache is a mount point, which a build
-/// could neither remove nor rename.
+/// Mounts the overlay with the checkout itself as the upper directory. No cache path is then a
+/// mount point, which a build could neither remove nor rename.
 fn mount(lower: &[PathBuf], workspace: &Path, id_base: u32) -> Result<(), FileError> {
     let disk = workspace.parent().unwrap_or(workspace);
     let device =

@@ -1,4 +1,4 @@
-//! Control groups as mount tables and plain files show them.
+//! Tests of control groups against sample mount tables and plain files.
 
 use super::*;
 
@@ -38,7 +38,8 @@ fn path_that_could_hit_others_is_refused() {
     }
 }
 
-/// A version 2 tree made of plain files: what would be written is what the kernel documents.
+/// Uses plain files as a version 2 tree, and compares what is written with the kernel's
+/// documentation.
 #[test]
 fn version_2_limits_are_written_as_documented() {
     let root = tempfile::tempdir().unwrap();

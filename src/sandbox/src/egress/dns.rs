@@ -1,11 +1,12 @@
-//! Answers a container's look-ups from its list alone. No question is ever passed on, so none can
-//! carry data out.
+//! Answers a container's DNS queries from its list of allowed hosts. No query is ever forwarded, so
+//! DNS cannot be used to leak data.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE, rdata::RData};
 
-/// The addresses never change while a container runs.
+/// The TTL of answers, in seconds. It is long because the addresses never change while a container
+/// runs.
 const TTL_S: u32 = 3600;
 
 pub(super) struct Reply {
@@ -14,8 +15,8 @@ pub(super) struct Reply {
     pub unlisted: Option<String>,
 }
 
-/// The reply to `query`, if it is one. A listed name has an IPv4 address and no other record; other
-/// names do not exist.
+/// Builds the reply to `query`, or returns `None` if it is not a valid query. A listed name has an
+/// IPv4 address and no other record. All other names get NXDOMAIN.
 pub(super) fn reply(query: &[u8], addresses: &BTreeMap<String, Ipv4Addr>) -> Option<Reply> {
     let query = Packet::parse(query).ok().filter(|query| !query.has_flags(PacketFlag::RESPONSE))?;
     let question = query.questions.first()?;
@@ -40,7 +41,8 @@ pub(super) fn reply(query: &[u8], addresses: &BTreeMap<String, Ipv4Addr>) -> Opt
         Some(_) => {}
         None => *reply.rcode_mut() = RCODE::NameError,
     }
-    // Programs ask for the names of their own addresses, and mean to reach nothing by that.
+    // Reverse lookups are not recorded: programs make them for their own addresses, not to reach a
+    // host.
     let is_unlisted = address.is_none() && !name.ends_with(".arpa");
     Some(Reply {
         bytes: reply.build_bytes_vec_compressed().ok()?,

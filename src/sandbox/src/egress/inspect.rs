@@ -1,6 +1,6 @@
-//! Holds what a container sends to the name of the host that it connected to, since one address may
-//! serve many names: the name in a TLS handshake, and that of every plain HTTP request. Sees
-//! nothing inside TLS.
+//! Checks that a container's traffic names the host that it connected to, because one address may
+//! serve many hosts. The server name in a TLS handshake and the host of every plain HTTP request
+//! are checked. TLS is not decrypted.
 
 use std::{
     io,
@@ -12,15 +12,15 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWr
 use super::client_hello;
 use swell_model::{build::egress::EgressOutcome, pipeline_file::Destination};
 
-/// The longest ClientHello or head of a request.
+/// Maximum size of a ClientHello or of an HTTP request head, in bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 const HEADERS_MAX: usize = 128;
 
-/// Ports on which nothing but TLS and HTTP passes, so that a lenient server cannot take for a
-/// request what is not one here.
+/// Ports on which only TLS and HTTP are allowed. Otherwise a lenient server could accept as a
+/// request something that this check does not recognize as one.
 const WEB_PORTS: [u16; 2] = [80, 443];
 
-/// Type and major version of a TLS record with a handshake.
+/// The first two bytes of a TLS handshake record: its type and major version.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 
 /// Why a connection ends early.
@@ -38,7 +38,7 @@ fn require(condition: bool) -> Result<(), RelayError> {
     if condition { Ok(()) } else { Err(OTHER_HOST) }
 }
 
-/// A writer whose bytes are counted before they leave.
+/// A writer that counts bytes before it writes them.
 pub(super) struct Counted<'a, W> {
     pub writer: W,
     pub bytes: &'a AtomicU64,
@@ -60,7 +60,8 @@ impl<W: AsyncWrite + Unpin> Counted<'_, W> {
     }
 }
 
-/// Passes `from` on unchanged, up to the first handshake or request that is not for `destination`.
+/// Forwards `from` unchanged, and stops at the first handshake or request that does not name
+/// `destination`.
 pub(super) async fn pass_inspected(
     mut from: impl AsyncBufRead + Unpin,
     to: &mut Counted<'_, impl AsyncWrite + Unpin>,
@@ -82,8 +83,8 @@ pub(super) async fn pass_inspected(
     Ok(to.pass(from).await?)
 }
 
-/// Enough to tell the protocol: the first line that is not empty, or up to the first byte that is
-/// no text.
+/// Reads enough to identify the protocol: the first non-empty line, or everything up to the first
+/// byte that is not text.
 async fn read_start(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, RelayError> {
     let (mut start, mut is_blank) = (Vec::new(), true);
     while !from.fill_buf().await?.is_empty() {
@@ -98,8 +99,8 @@ async fn read_start(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, R
     Ok(start)
 }
 
-/// The records of a ClientHello, which may be split over any number of them. Only an address may go
-/// without a name.
+/// Reads and checks a ClientHello, which may span any number of records. The server name may be
+/// missing only if the destination is an IP address.
 async fn read_hello(
     from: &mut (impl AsyncBufRead + Unpin),
     destination: &Destination,
@@ -147,7 +148,8 @@ async fn pass_request(
         return Ok(to.pass((&mut *from).take(length)).await?);
     }
     loop {
-        // A size and nothing else: servers differ in how they read extensions and trailers.
+        // Accept only a bare chunk size, because servers differ in how they parse chunk extensions
+        // and trailers.
         let line = read_line(from, 18).await?;
         let length = number(&line[..line.len() - 2], 16).ok_or(OTHER_HOST)?;
         to.pass(line.as_slice()).await?;
@@ -171,7 +173,8 @@ async fn read_line(
     require(line.ends_with(b"\r\n")).map(|()| line)
 }
 
-/// The body of a request that is for `destination`, and whose end is beyond doubt.
+/// Returns how the request's body is framed. `None` if the request does not name `destination` or
+/// its framing is ambiguous.
 fn body_after(head: &[u8], destination: &Destination) -> Option<Body> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -186,7 +189,7 @@ fn body_after(head: &[u8], destination: &Destination) -> Option<Body> {
     };
     let names = [destination.host.clone(), destination.to_string()];
     let is_named = matches!(values("host")[..], [host] if names.iter().any(|name| host.eq_ignore_ascii_case(name.as_bytes())));
-    // An absolute target, or that of CONNECT, would name a host too.
+    // Refuse an absolute URL or a CONNECT target, because either would name a second host.
     if !is_named || !request.path?.starts_with('/') {
         return None;
     }

@@ -1,12 +1,11 @@
-//! The only way out of a container, whose network has nothing but loopback: sockets that listen
-//! inside it, served by a process outside. Without that process nothing is reached. Must not know
-//! of builds.
+//! Outbound network access for a container. The container's network has only loopback. Sockets
+//! listen inside it, and a relay process outside serves them. Without the relay, the container
+//! reaches nothing.
 //!
 //! - `namespace`: the container's addresses, and the sockets on them
-//! - `process`: starting the relay without privileges, and taking its ledger
-//! - `relay`: serving the sockets; `dns`: answering look-ups; `upstream`: connecting to a listed
-//!   host
-//! - `inspect`, `client_hello`: holding TLS and HTTP to the name of that host
+//! - `process`: starts the relay without privileges, and collects its ledger
+//! - `relay`: serves the sockets; `dns`: answers DNS queries; `upstream`: connects to a listed host
+//! - `inspect`, `client_hello`: check that TLS and HTTP traffic names that host
 
 mod client_hello;
 mod dns;

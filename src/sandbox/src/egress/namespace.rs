@@ -1,5 +1,5 @@
-//! The inside of a container's network: loopback, an address on it for each listed host, and
-//! sockets on those. No route is ever added.
+//! Sets up a container's network namespace: loopback, an address on it for each listed host, and
+//! listening sockets on those addresses. No route is ever added.
 
 use std::{
     collections::BTreeMap,
@@ -17,16 +17,18 @@ use nix::{
 
 use swell_model::pipeline_file::Destination;
 
-/// Sockets that stay in the container's network, whoever has them. None blocks.
+/// Non-blocking sockets that belong to the container's network namespace, whichever process holds
+/// them.
 pub(super) struct Sockets {
-    /// The address that each listed host has inside.
+    /// The address of each listed host inside the container.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub dns: UdpSocket,
-    /// One for each destination, in their order.
+    /// One listener for each destination, in the same order.
     pub listeners: Vec<TcpListener>,
 }
 
-/// Sets `lo` up in the network namespace of `pid`. Until then nothing in it can use the network.
+/// Brings `lo` up in the network namespace of `pid`. Until then, nothing in the namespace can use
+/// the network.
 pub(crate) fn raise_loopback(pid: Pid) -> io::Result<()> {
     let flags = (libc::IFF_UP | libc::IFF_RUNNING) as libc::c_short;
     within(pid, || {
@@ -67,8 +69,9 @@ pub(super) fn listen(pid: Pid, destinations: &[Destination]) -> io::Result<Socke
     })
 }
 
-/// An address stands for itself. A name gets one of those for benchmarks (RFC 2544): some programs
-/// trust 127.0.0.0/8 more than others.
+/// Assigns each destination an address inside the container. An IP address is kept. A name gets an
+/// address from the benchmarking range (RFC 2544), because some programs give extra trust to
+/// 127.0.0.0/8.
 fn addresses(destinations: &[Destination]) -> io::Result<BTreeMap<String, Ipv4Addr>> {
     let is_free = |address: &Ipv4Addr| {
         destinations.iter().all(|destination| destination.address() != Some(*address))

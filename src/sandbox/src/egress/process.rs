@@ -1,6 +1,6 @@
-//! The relay as a child of the shim. It reads what a hostile program sends, so it has no privileges
-//! and none of the shim's descriptors. It stays out of the container's control group, where running
-//! out of memory would take the ledger with it.
+//! Runs the relay as a child of the shim. The relay parses untrusted input, so it has no privileges
+//! and none of the shim's file descriptors. It stays outside the container's control group, so that
+//! the ledger survives if the container runs out of memory.
 
 use std::{
     fs,
@@ -28,14 +28,14 @@ use super::{
 use swell_model::build::egress::EgressLedger;
 use swell_system::files::{Survives, replace};
 
-/// The ledger's name in a shim's folder.
+/// The name of the ledger file in a shim's directory.
 const LEDGER_FILE: &str = "egress.json";
 const LEDGER_BYTES_MAX: u64 = 64 << 10;
 
-/// Time for the relay to start, and to hand over its ledger.
+/// Timeout for the relay to start, and to hand over its ledger.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// Threads that resolve names.
+/// Maximum number of threads that resolve names.
 const RESOLVERS_MAX: usize = 8;
 
 /// A running relay. It ends when this is dropped or the shim dies.
@@ -45,8 +45,8 @@ pub(crate) struct RelayProcess {
 }
 
 impl RelayProcess {
-    /// Starts the relay, as user and group `id`, for the network of the process `container`. The
-    /// caller has only one thread.
+    /// Starts the relay, as user and group `id`, for the network namespace of the process
+    /// `container`. The caller must be single-threaded.
     pub fn start(container: Pid, spec: &EgressSpec, id: u32) -> io::Result<Self> {
         let sockets = listen(container, &spec.destinations)?;
         let (mut control, theirs) = UnixStream::pair()?;
@@ -64,19 +64,19 @@ impl RelayProcess {
         Ok(Self { pid, control })
     }
 
-    /// Ends the relay, and keeps its ledger in `dir`.
+    /// Stops the relay, and saves its ledger in `dir`.
     pub fn finish(self, dir: &Path) -> io::Result<()> {
         self.control.shutdown(Shutdown::Write)?;
         let mut ledger = Vec::new();
         self.control.take(LEDGER_BYTES_MAX).read_to_end(&mut ledger)?;
-        // It was reaped before if it died early.
+        // If the relay died early, it has already been reaped.
         waitpid(self.pid, None).ok();
         replace(&dir.join(LEDGER_FILE), &ledger, Survives::Crashes)
     }
 }
 
-/// The ledger of the container that ran in the shim's folder `dir`. One that was not kept says that
-/// it is incomplete.
+/// Reads the ledger of the container that ran in the shim's directory `dir`. If none was saved,
+/// returns an empty ledger that is marked incomplete.
 pub fn read_ledger(dir: &Path) -> EgressLedger {
     let kept =
         fs::read(dir.join(LEDGER_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -95,8 +95,8 @@ fn become_relay(
             .chain([0, 1, 2, sockets.dns.as_raw_fd(), control.as_raw_fd()])
             .collect::<Vec<_>>(),
     )?;
-    // SAFETY: takes a number. Its time is not counted as the container's, so it gives way to other
-    // work.
+    // SAFETY: the call takes only a number. The relay lowers its priority because its CPU time is
+    // not charged to the container.
     unsafe { libc::nice(10) };
     unistd::setgroups(&[])?;
     unistd::setgid(Gid::from_raw(id))?;
@@ -111,7 +111,7 @@ fn become_relay(
     control.write_all(b"!")?;
     control.set_nonblocking(true)?;
     let served = runtime.block_on(serve(spec.clone(), sockets, control));
-    // Without waiting for a resolver that hangs.
+    // Do not wait for a hung resolver thread.
     runtime.shutdown_background();
     served
 }
@@ -121,8 +121,8 @@ fn close_all_but(needed: &[RawFd]) -> io::Result<()> {
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
         .collect();
     for fd in open.into_iter().filter(|fd| !needed.contains(fd)) {
-        // SAFETY: their owners are the shim's values, which this process neither uses nor drops.
-        // That includes its log.
+        // SAFETY: these descriptors are owned by values of the shim, including its log. This
+        // process neither uses nor drops those values.
         unsafe { libc::close(fd) };
     }
     Ok(())

@@ -1,6 +1,6 @@
-//! Serves the sockets inside a container and counts what passes. The socket that accepted a
-//! connection decides where it leads, never anything that the container sends. A connection lasts
-//! as long as the container at most.
+//! Serves the sockets inside a container and counts the traffic. A connection's destination depends
+//! only on the socket that accepted it, never on data from the container. No connection outlives
+//! the container.
 
 use std::{
     collections::BTreeMap,
@@ -32,10 +32,11 @@ use swell_model::{
     pipeline_file::Destination,
 };
 
-/// Connections at a time; further ones wait. Their descriptors fit the usual limit of 1,024.
+/// Maximum concurrent connections; further ones wait. Their descriptors fit the usual limit of
+/// 1,024.
 const CONNECTIONS_MAX: usize = 384;
 
-/// Buffer of each direction of a connection.
+/// Buffer size for each direction of a connection.
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// The pause after a socket failed.
@@ -47,14 +48,14 @@ struct Relay {
     ledger: Mutex<EgressLedger>,
 }
 
-/// Bytes of all connections to one destination, also of those that are still open.
+/// Bytes transferred over all connections to one destination, including those that are still open.
 #[derive(Default)]
 struct Traffic {
     sent: AtomicU64,
     received: AtomicU64,
 }
 
-/// Serves until the shim closes its side of `control`, then answers there with the ledger.
+/// Serves until the shim closes its side of `control`, and then writes the ledger to `control`.
 pub(super) async fn serve(
     spec: EgressSpec,
     sockets: Sockets,
@@ -146,14 +147,15 @@ impl Relay {
                     if let RelayError::Refused(outcome) = error {
                         relay.ledger().add(entry(&route.0, outcome));
                     }
-                    // A reset, so that a download that broke off does not look whole.
+                    // Reset the connection, so that an interrupted download does not look complete.
                     inside.set_zero_linger().ok();
                 }
             });
         }
     }
 
-    /// Connects before the container has sent anything: in some protocols the server speaks first.
+    /// Relays one connection. Connects upstream before the container has sent anything, because in
+    /// some protocols the server speaks first.
     async fn carry(
         &self,
         inside: &mut TcpStream,
@@ -176,7 +178,8 @@ impl Relay {
             .await
             {
                 Err(refusal @ RelayError::Refused(_)) => Err(refusal),
-                // A host that no longer reads may have said why, which is still to arrive.
+                // Keep the other direction open: a host that stopped reading may still send an
+                // error message.
                 Ok(()) | Err(RelayError::Broken(_)) => Ok(to.writer.shutdown().await.ok()),
             }
         };

@@ -1,4 +1,4 @@
-//! The network of a container that has one. Plain data; must not know how it is done.
+//! The specification of a container's outbound network access. Plain data.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,11 +8,12 @@ use swell_model::{build::network::NetworkSettings, pipeline_file::Destination};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EgressSpec {
-    /// Each stands once, and is allowed by `settings`.
+    /// The destinations, without duplicates. Each is allowed by `settings`.
     pub destinations: Vec<Destination>,
     pub settings: NetworkSettings,
-    /// HOST:PORT of machines that are protected like this one, on every port.
+    /// HOST:PORT of other machines that get the same protection as this machine, on all their
+    /// ports.
     pub protected: Vec<String>,
-    /// Whether the ledger has `*` for names that are not listed, since they may spell a secret.
+    /// Whether the ledger records unlisted names as `*`, because a name could contain a secret.
     pub hides_names: bool,
 }

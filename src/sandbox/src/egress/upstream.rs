@@ -1,6 +1,5 @@
-//! Connects to a listed host, directly or through the site's proxy. The address that is judged is
-//! the one that is connected to, so a name that changes its address gains nothing. Must not know
-//! what is sent.
+//! Connects to a listed host, directly or through the site's proxy. The relay connects to exactly
+//! the address that it checked, so DNS rebinding has no effect.
 
 use std::{
     io::{self, ErrorKind},
@@ -26,25 +25,26 @@ use swell_model::{
     pipeline_file::Destination,
 };
 
-/// Time for a connection, with its look-ups and its proxy.
+/// Timeout for establishing a connection, including DNS lookups and the proxy.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);
 
-/// Time for one address.
+/// Timeout for connecting to one address.
 const ADDRESS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Time after which the next address is tried beside those that have not answered (RFC 8305, 5).
+/// Delay after which the next address is tried in parallel with the pending ones (RFC 8305, 5).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// Sockets for such tries, beyond one for each connection. With the relay's others they fit the
-/// usual limit of 1,024 descriptors.
+/// Maximum extra sockets for parallel attempts, beyond one for each connection. Together with the
+/// relay's other sockets they fit the usual limit of 1,024 descriptors.
 const SPARE_SOCKETS_MAX: usize = 64;
 
-/// The longest answer of a proxy.
+/// Maximum size of a proxy's response, in bytes.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
 pub(super) struct Upstream {
     settings: NetworkSettings,
-    /// Each machine with its addresses. One that has none is looked up again for each connection.
+    /// Each protected machine with its cached addresses. A machine that did not resolve is looked
+    /// up again for each connection.
     protected: Vec<(String, OnceCell<Vec<IpAddr>>)>,
     spare_sockets: Semaphore,
 }
@@ -125,7 +125,8 @@ impl Upstream {
         Err(failure.unwrap_or(EgressOutcome::Unreachable))
     }
 
-    /// The proxy resolves names, so only what is written can be judged.
+    /// Connects through the proxy. The proxy resolves names, so only the literal host name or
+    /// address can be checked.
     async fn through(
         &self,
         proxy: &Proxy,
@@ -167,8 +168,8 @@ async fn resolve(host_and_port: String) -> Vec<IpAddr> {
     lookup_host(host_and_port).await.into_iter().flatten().map(|socket| socket.ip()).collect()
 }
 
-/// IPv6 and IPv4 addresses in turn, from the family of the first on, and within a family in the
-/// resolver's order (RFC 8305, 4).
+/// Interleaves IPv6 and IPv4 addresses, starting with the family of the first. Each family keeps
+/// the resolver's order (RFC 8305, 4).
 fn alternate_families(addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     let first_is_ipv6 = addresses.first().is_some_and(IpAddr::is_ipv6);
     let (first, second): (Vec<IpAddr>, Vec<IpAddr>) =
@@ -184,8 +185,8 @@ async fn try_address(address: IpAddr, port: u16) -> Option<TcpStream> {
     timeout(ADDRESS_WITHIN, TcpStream::connect((address, port))).await.ok()?.ok()
 }
 
-/// Whether this machine has `address`; in doubt it has. Nothing is sent. Binding alone would
-/// succeed with `ip_nonlocal_bind`.
+/// Whether `address` belongs to this machine. Returns true if in doubt. The check connects a UDP
+/// socket without sending anything, because binding alone would succeed with `ip_nonlocal_bind`.
 fn is_local(address: IpAddr) -> bool {
     let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect((address, 9)));
     !used.is_err_and(|error| {
@@ -193,8 +194,8 @@ fn is_local(address: IpAddr) -> bool {
     })
 }
 
-/// Opens a tunnel with CONNECT. Nothing of the proxy's answer reaches the container: an error page
-/// may quote the password.
+/// Opens a tunnel with CONNECT. The proxy's response never reaches the container, because an error
+/// page may quote the password.
 async fn tunnel(proxy: &Proxy, destination: &Destination) -> io::Result<TcpStream> {
     let mut request = format!("CONNECT {destination} HTTP/1.1\r\nHost: {destination}\r\n");
     if let Some(login) = &proxy.login {
@@ -286,7 +287,7 @@ mod tests {
         let upstream = host.upstream(&[SILENT, REFUSING]);
         let mut reached = Box::pin(host.reach(&upstream, &[SILENT, ANSWERING, REFUSING]));
         assert!(timeout(Duration::from_millis(600), &mut reached).await.is_err());
-        // The kernel repeats its request after a second, and finds the backlog free.
+        // The kernel retransmits the SYN after a second, and then finds room in the backlog.
         host.silent.accept().await.unwrap();
         assert_eq!(reached.await, Ok(SILENT));
     }

@@ -1,6 +1,6 @@
-//! A plain process without control group or namespaces, for machines that forbid both. What it
-//! starts is found by being a descendant of the shim (its subreaper), and after the shim's death by
-//! a mark in the environment.
+//! Runs a command as a plain process, for machines that allow neither control groups nor
+//! namespaces. The shim is the subreaper, so it finds the command's processes among its
+//! descendants. After the shim's death, a marker in their environment identifies them.
 
 use std::{
     collections::BTreeSet,
@@ -22,11 +22,12 @@ use super::{
     spec::ShimSpec,
 };
 
-/// Names the shim's folder to those who look for what a killed shim left.
+/// The environment variable that holds the shim's directory. It identifies the processes that a
+/// killed shim left behind.
 const MARK: &str = "SWELL_SHIM_DIR";
 
-/// The link in the shim's folder to a private one in memory, and the secrets by way of it. Nothing
-/// can be mounted here.
+/// The symlink in the shim's directory that points to a private in-memory directory for the
+/// secrets. A symlink is used because nothing can be mounted in this mode.
 const SECRETS_LINK: &str = "secrets";
 const SECRETS: &str = "secrets/files";
 
@@ -40,8 +41,8 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Resul
     child::start(dir, spec, &environment(dir, spec), || child::limit_open_files(spec.limits.nofile))
 }
 
-/// The command's environment, with the mark by which it is found. Paths of secrets lead to where
-/// they really are.
+/// The command's environment, including the marker. Paths of secrets are rewritten to their actual
+/// location.
 pub(super) fn environment(dir: &Path, spec: &ShimSpec) -> Vec<(String, String)> {
     let mut env = child::environment(spec, &[]);
     env.push((MARK.to_owned(), dir.to_string_lossy().into_owned()));
@@ -63,8 +64,8 @@ pub(super) fn remove_secrets(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped
-/// here. `child` is `None` once it was reaped: its id may be somebody else's by then.
+/// Kills and reaps every descendant of this process. Returns the outcome of `child` if it was
+/// reaped here. Pass `None` once the child has been reaped, because its pid may have been reused.
 pub(super) fn kill_descendants(child: Option<Pid>, max_wait: Duration) -> Option<Outcome> {
     let started = Instant::now();
     let mut ended = None;
@@ -73,7 +74,7 @@ pub(super) fn kill_descendants(child: Option<Pid>, max_wait: Duration) -> Option
     }
     while started.elapsed() < max_wait {
         for pid in children_of(unistd::getpid()) {
-            // Children that we have not waited for: their ids cannot have been reused.
+            // These children have not been reaped, so their pids cannot have been reused.
             kill(pid, Signal::SIGKILL).ok();
         }
         match child::reap_ended() {
@@ -102,8 +103,8 @@ fn all_pids() -> impl Iterator<Item = i32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Without the shim: kills what it had started in `dir`, as far as its environment tells. True when
-/// nothing is left.
+/// Kills the processes that the dead shim of `dir` left behind, as far as their environment
+/// identifies them. Returns true if none is left.
 pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, max_wait: Duration) -> bool {
     let started = Instant::now();
     let mark = format!("{MARK}={}", dir.display());

@@ -1,5 +1,5 @@
-//! Forking and executing a plain command, with the shim able to record it first and to say what
-//! went wrong. Must not know which isolation is wanted: that is the closure it is given.
+//! Forks and executes a command. The shim records the child before the command runs, and learns the
+//! reason if the start fails. The caller supplies the isolation as a closure.
 
 use std::{
     ffi::CString,
@@ -25,21 +25,21 @@ use super::{
 use crate::egress::RelayProcess;
 use swell_model::task::Input;
 
-/// Looked through where the spec's environment has no `PATH`.
+/// The search path that is used if the spec's environment has no `PATH`.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A running command and the ends of its output.
+/// A running command and the read ends of its output.
 pub(super) struct Child {
     pub pid: Pid,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
-    /// Only a container with a network has one.
+    /// The egress relay. Only a container with network access has one.
     pub relay: Option<RelayProcess>,
 }
 
-/// Starts `spec.command` with `env`. `setup` runs in the child, just before the change of
-/// directory, and says in words what failed. The command is executed only after `child.pid` is on
-/// disk; when the shim dies before that, the child ends itself.
+/// Starts `spec.command` with `env`. `setup` runs in the child just before the change of directory,
+/// and returns a message if it fails. The command is executed only after `child.pid` is on disk. If
+/// the shim dies before that, the child exits.
 pub(super) fn start(
     dir: &Path,
     spec: &ShimSpec,
@@ -99,9 +99,9 @@ pub(super) fn start(
     Ok(Child { pid, stdout, stderr, relay: None })
 }
 
-/// Reaps one child that has ended; `None` while all of them run. The `waitpid` of nix would not do:
-/// it reaps a child that a real-time signal ended, and then returns `EINVAL` in place of its
-/// status.
+/// Reaps one child that has exited, or returns `None` if all are still running. The `waitpid` of
+/// nix is unsuitable: for a child killed by a real-time signal, it reaps the child and then returns
+/// `EINVAL` instead of the status.
 pub(super) fn reap_ended() -> nix::Result<Option<(Pid, Outcome)>> {
     loop {
         let mut status = 0;
@@ -126,7 +126,7 @@ fn failure(why: String) -> Failure {
     }
 }
 
-/// In the child: returns only when it failed.
+/// Runs in the forked child, and executes the command. Returns only on failure.
 fn become_command(
     spec: &ShimSpec,
     env: &[(String, String)],
@@ -151,7 +151,7 @@ fn become_command(
     execute(spec, env)
 }
 
-/// Turns this process into `spec.command`; returns only when that failed.
+/// Replaces this process with `spec.command`. Returns only on failure.
 pub(super) fn execute(
     spec: &ShimSpec,
     env: &[(String, String)],
@@ -174,7 +174,8 @@ pub(super) fn execute(
         .map_err(|errno| format!("executing {}: {errno}", program.display()))
 }
 
-/// As a shell does, with the rights that the command will have.
+/// Searches `path` for the program as a shell does, with the permissions that the command will
+/// have.
 fn find_program(name: &str, path: &str) -> Result<PathBuf, String> {
     if name.contains('/') {
         return Ok(PathBuf::from(name));
@@ -187,7 +188,7 @@ fn find_program(name: &str, path: &str) -> Result<PathBuf, String> {
     places.find(executable).ok_or_else(|| format!("`{name}` is not in PATH ({path})"))
 }
 
-/// Sets the limit on open files, softly and hard. Only root may raise it above what the shim has.
+/// Sets the soft and hard limit on open files. Only root may raise it above the shim's own limit.
 pub(super) fn limit_open_files(nofile: Option<u64>) -> Result<(), String> {
     let Some(nofile) = nofile else { return Ok(()) };
     setrlimit(Resource::RLIMIT_NOFILE, nofile, nofile).map_err(|errno| {
@@ -196,7 +197,8 @@ pub(super) fn limit_open_files(nofile: Option<u64>) -> Result<(), String> {
     })
 }
 
-/// The environment that the command gets: the spec's and what every command needs.
+/// The command's environment: the spec's variables, plus defaults for those that every command
+/// needs.
 pub(super) fn environment(spec: &ShimSpec, defaults: &[(&str, &str)]) -> Vec<(String, String)> {
     let given = spec.env.iter().map(|(name, value)| (name.clone(), value.clone()));
     let missing = [("PATH", DEFAULT_PATH)].into_iter().chain(defaults.iter().copied());

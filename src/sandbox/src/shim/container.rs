@@ -1,10 +1,11 @@
-//! An OCI container made with youki's libcontainer: stages its root in a mount namespace of the
-//! shim's own, creates it, raises its loopback and starts it. The one place (with `oci`) that knows
-//! libcontainer.
+//! Runs a command in an OCI container, using youki's libcontainer. The shim stages the root in its
+//! own mount namespace, creates the container, brings up loopback and starts the container. Only
+//! this module and `oci` depend on libcontainer.
 //!
-//! The root lives on a tmpfs that only the shim's mount namespace sees, for two reasons: the
-//! container's root is a nobody who could not walk through `/var/lib/groundswell` to sources below
-//! it, and when the shim dies, however it dies, the mounts die with it.
+//! The root is on a tmpfs that only the shim's mount namespace sees, for two reasons. First, the
+//! container's root user is unprivileged on the host, so it could not traverse
+//! `/var/lib/groundswell` to reach bind sources below it. Second, the mounts disappear with the
+//! shim, however it dies.
 
 use std::{
     collections::HashMap,
@@ -54,11 +55,11 @@ use crate::egress::{RelayProcess, raise_loopback};
 use crate::overlay::Overlay;
 use swell_system::{files::FileError, removal::remove_tree};
 
-/// Places that exist on every system; the first that hides nothing we need gets the staging tmpfs
-/// (seen by the shim only).
+/// Directories that exist on every system. The staging tmpfs, which only the shim sees, is mounted
+/// on the first one that hides nothing that the shim needs.
 const STAGING_PLACES: [&str; 5] = ["/mnt", "/media", "/srv", "/opt", "/home"];
-/// The paths besides `/usr` through which programs are found. Links are copied, and folders are
-/// bound like it.
+/// The paths besides `/usr` in which programs are found. Symlinks are copied, and directories are
+/// bind-mounted like `/usr`.
 const SYSTEM_DIRS: [&str; 9] =
     ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32", "etc/alternatives"];
 
@@ -87,7 +88,7 @@ pub(super) fn start(
     };
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
-    // The last of its ids is not mapped into the container.
+    // The relay uses the last id of the container's range, which is not mapped into the container.
     let (egress, relay_id) =
         (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
     let mut container = create(spec, container, &staged, child_stdout, child_stderr)?;
@@ -107,9 +108,9 @@ pub(super) fn start(
     Ok(Child { pid, stdout, stderr, relay })
 }
 
-/// The reading and the writing end of a pipe that `owner` can open anew, as `> /dev/stderr` does.
-/// By opening it for reading, a build only takes back what it wrote itself: whatever reaches the
-/// shim is masked.
+/// Creates a pipe that `owner` can reopen, as `> /dev/stderr` does, and returns its read and write
+/// ends. A build that reopens it for reading only gets back its own output. Everything that reaches
+/// the shim is still masked.
 fn output_pipe(owner: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
     fchown(&writer, Some(owner), None)?;
@@ -132,10 +133,10 @@ fn create(
     stdout: OwnedFd,
     stderr: OwnedFd,
 ) -> Result<Container, Failure> {
-    // Else the container would have the groups of whoever started us.
+    // Otherwise the container would inherit the supplementary groups of the shim's parent.
     unistd::setgroups(&[])
         .map_err(|errno| failure(format!("giving up supplementary groups: {errno}")))?;
-    // Our own hard limit may be 0, which the container's root could not raise.
+    // The shim's hard limit may be 0, which the container's root could not raise.
     if let Err(errno) = setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS) {
         tracing::warn!(%errno, "failed to turn off core dumps to piped handlers");
     }
@@ -157,8 +158,8 @@ fn create(
         .map_err(|error| failure(chain(&error)))
 }
 
-/// libcontainer's own way of executing, after undoing the shim's own settings: filtered, and bound
-/// to the shim's life.
+/// Wraps libcontainer's default executor. Before the exec, it ties the process to the shim's life,
+/// resets the shim's inherited settings, and installs the seccomp filter.
 #[derive(Clone)]
 struct Execute(DefaultExecutor);
 
@@ -172,8 +173,8 @@ impl Executor for Execute {
     }
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        // Process 1 dies with the shim, and its pid namespace with it: a build whose output nobody
-        // reads is of no use.
+        // Process 1 dies with the shim and takes its pid namespace along, because a build is
+        // useless once nobody reads its output.
         let prepared = prctl::set_pdeathsig(Signal::SIGKILL)
             .and_then(|()| reset_inherited())
             .and_then(|()| filters::install_in_container());
@@ -184,8 +185,8 @@ impl Executor for Execute {
             },
             Err(errno) => errno.to_string(),
         };
-        // The shim no longer listens for errors; the output is where a person will look. 126 as a
-        // shell says it.
+        // The shim no longer listens for errors, so print to the output, where a user will look.
+        // Exit with 126 as a shell does.
         eprintln!("cannot execute the command: {error}");
         std::process::exit(126)
     }
@@ -193,18 +194,18 @@ impl Executor for Execute {
 
 /// The container's root as the shim's mount namespace sees it.
 struct Staged {
-    /// The tmpfs, which also takes secrets and the files of libcontainer.
+    /// The staging tmpfs, which also holds the secrets and libcontainer's files.
     place: &'static Path,
     root: PathBuf,
     binds: Vec<ResolvedBind>,
-    /// The machine's folders that have only their mount points so far.
+    /// The host's `/etc` directories whose mount points exist but which are not mounted yet.
     etc_dirs: Vec<PathBuf>,
 }
 
 impl Staged {
-    /// Mounts the folders of `/etc` here, from where they propagate into the created container.
-    /// libcontainer takes four times as long for each, and reads the table of mounts a dozen times
-    /// before that.
+    /// Mounts the `/etc` directories in the shim's namespace, from where they propagate into the
+    /// created container. libcontainer would take four times as long for each, and would first read
+    /// the mount table a dozen times.
     fn add_etc_dirs(&self) -> Result<(), StageError> {
         self.etc_dirs.iter().try_for_each(|host| {
             let tree = copy_mounts(
@@ -218,7 +219,7 @@ impl Staged {
     }
 }
 
-/// What could not be staged.
+/// Why the container's root could not be staged.
 #[derive(Debug, thiserror::Error)]
 enum StageError {
     #[error("{0}: {1}")]
@@ -227,7 +228,7 @@ enum StageError {
     File(String, io::Error),
     #[error(transparent)]
     Overlay(#[from] FileError),
-    #[error("none of {STAGING_PLACES:?} is a folder that can be covered")]
+    #[error("none of {STAGING_PLACES:?} is a directory that can be covered")]
     NoPlace,
 }
 
@@ -237,12 +238,13 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         move |errno| StageError::Mount(what, errno)
     };
     unshare(CloneFlags::CLONE_NEWNS).map_err(mounting("making a mount namespace"))?;
-    // Slave: what the machine unmounts later disappears here too, so that we keep no disk busy;
-    // nothing goes back.
+    // With slave propagation, later unmounts on the host apply here too, so the shim keeps no disk
+    // busy. Nothing propagates back.
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
         .map_err(mounting("making mounts private"))?;
-    // Opened before anything is covered, and in the namespace in which they will be bound.
+    // Open the sources before the tmpfs covers any path, and in the namespace in which they will be
+    // bound.
     let sources = container.binds.iter().map(open_source).collect::<Result<Vec<_>, _>>()?;
     let system = fs::canonicalize("/usr").unwrap_or_else(|_| "/usr".into());
     let place = STAGING_PLACES
@@ -286,8 +288,8 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
             crate::overlay::hand_over(&point, container.id_base)
                 .map_err(filing("handing over", &bind.source))?;
         }
-        // The mount point, where it is on the root itself; below another bind the container's root
-        // makes it.
+        // Create the mount point if it is on the root file system. If it is below another bind, the
+        // container's root creates it.
         let inside = below(&root, &bind.destination);
         if !container.binds[..index]
             .iter()
@@ -308,14 +310,14 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }
             .mount(&mounted)?;
     }
-    // So that the mounts of `Staged::add_etc_dirs` reach the container.
+    // Share the tmpfs, so that the mounts of `Staged::add_etc_dirs` reach the container.
     mount(none, place, none, MsFlags::MS_SHARED, none).map_err(mounting("sharing a tmpfs"))?;
     Ok(Staged { place, root: mounted, binds, etc_dirs })
 }
 
-/// Makes the folder that takes the writes to an image. All mount points are in it before it is
-/// mounted: they hide whatever the image has in their places, so no link of the image is followed
-/// on this machine.
+/// Creates the overlay's upper directory for an image. All mount points are created in it before
+/// the overlay is mounted. They hide the image's own entries at those paths, so no symlink from the
+/// image is followed on the host.
 fn upper_layer(image: &ImageSpec) -> Result<PathBuf, StageError> {
     remove_tree(&image.scratch).map_err(filing("removing", &image.scratch))?;
     let upper = image.scratch.join("upper");
@@ -355,8 +357,8 @@ fn make_dir(path: &Path) -> Result<(), StageError> {
     fs::DirBuilder::new().mode(0o755).create(path).map_err(filing("creating", path))
 }
 
-/// `path` and what is missing between it and `root`; a link on the way (`/bin` → `usr/bin`) is
-/// refused, not followed.
+/// Creates `path` and its missing parents below `root`. A symlink along the path (`/bin` →
+/// `usr/bin`) is refused, not followed.
 fn make_dirs(root: &Path, path: &Path) -> Result<(), StageError> {
     let mut current = root.to_owned();
     for part in path.strip_prefix(root).unwrap_or(path).components() {
@@ -385,7 +387,7 @@ fn build_root(root: &Path, etc_dirs: &[PathBuf], id_base: u32) -> Result<(), Sta
     lchown(root, Some(id_base), Some(id_base)).map_err(filing("handing over", root))
 }
 
-/// `/usr` and what belongs to it, as this machine lays it out.
+/// The read-only binds for `/usr` and the related system directories, following the host's layout.
 fn host_system(root: &Path) -> Result<Vec<ResolvedBind>, StageError> {
     let read_only =
         |path: PathBuf| ResolvedBind { source: path.clone(), destination: path, read_only: true };

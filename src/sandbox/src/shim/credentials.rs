@@ -1,4 +1,4 @@
-//! The user, groups and capabilities of an instance. Must not know what else confines it.
+//! The user, groups and capabilities of an instance.
 
 use std::{ffi::CString, io};
 
@@ -13,7 +13,7 @@ use super::{
     spec::{Account, ProcessSpec},
 };
 
-/// An identity as numbers, looked up while the machine's name services are in reach.
+/// A numeric identity. It is looked up while the host's name services are still reachable.
 pub(super) struct Credentials {
     name: String,
     uid: Uid,
@@ -58,12 +58,13 @@ impl Credentials {
         Identity { name: &self.name, uid: self.uid.as_raw(), gid: self.gid.as_raw() }
     }
 
-    /// Defaults of the environment. No home of the machine is in an instance's view.
+    /// Default environment variables. `HOME` is `/tmp`, because an instance cannot see the host's
+    /// home directories.
     pub fn variables(&self) -> [(&str, &str); 3] {
         [("HOME", "/tmp"), ("USER", &self.name), ("LOGNAME", &self.name)]
     }
 
-    /// Becomes this identity for good. Root too keeps only the capabilities that are named.
+    /// Switches permanently to this identity. Even root keeps only the listed capabilities.
     pub fn assume(&self) -> Result<(), String> {
         let of_capabilities = |error: CapsError| format!("setting capabilities: {error}");
         let bounding = caps::read(None, CapSet::Bounding).map_err(of_capabilities)?;
@@ -77,7 +78,7 @@ impl Credentials {
         }
         self.switch_user()
             .map_err(|errno| format!("becoming {} ({}): {errno}", self.name, self.uid))?;
-        // Ambient ones outlast the execution of the command; they must be in the other sets first.
+        // Ambient capabilities survive the exec. They must be in the other sets first.
         let sets = [CapSet::Effective, CapSet::Inheritable, CapSet::Permitted, CapSet::Ambient];
         sets.into_iter()
             .try_for_each(|set| caps::set(None, set, &self.capabilities))
@@ -85,7 +86,7 @@ impl Credentials {
     }
 
     fn switch_user(&self) -> nix::Result<()> {
-        // Programs that log to /dev/stdout open their pipes anew.
+        // Change the owner of the pipes, because programs that log to /dev/stdout reopen them.
         unistd::fchown(io::stdout(), Some(self.uid), None)?;
         unistd::fchown(io::stderr(), Some(self.uid), None)?;
         prctl::set_keepcaps(true)?;

@@ -1,5 +1,5 @@
-//! The kernel's filters around an instance or a container: system calls (seccomp) and ports
-//! (Landlock). Must not know what runs in them.
+//! The kernel filters that confine an instance or a container: seccomp for system calls, and
+//! Landlock for ports.
 
 use landlock::{AccessNet, NetPort, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError};
 use libseccomp::{
@@ -16,29 +16,29 @@ use nix::{
 use super::oci;
 use crate::syscalls;
 
-/// The filter of every container, as the build script compiled it: instructions of the type
-/// `sock_filter`.
+/// The seccomp filter of every container, as `sock_filter` instructions that the build script
+/// compiled.
 const CONTAINER_FILTER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/container.bpf"));
 
-/// SMC and Multipath TCP take the ports of TCP, and Landlock does not see them. Programs that try
-/// them fall back to TCP.
+/// The protocol numbers of SMC and Multipath TCP. They use TCP ports but bypass Landlock, so they
+/// are blocked. Programs that try them fall back to TCP.
 const PROTOCOLS_OVER_TCP: [u64; 2] = [256, 262];
 
 /// The addresses that a process may bind.
 #[derive(Clone, Copy)]
 pub(super) enum Binding<'a> {
-    /// These ports, and those that the kernel chooses.
+    /// The listed ports, and ephemeral ports that the kernel chooses.
     Ports(&'a [u16]),
-    /// None, for probes: a Landlock domain of their own would hide the instance's processes from
-    /// them.
+    /// No address at all. This is for probes, because a separate Landlock domain would hide the
+    /// instance's processes from them.
     Nothing,
 }
 
-/// Filters this process and all that it starts, for good. `granted` are system calls beyond those
-/// of builds.
+/// Permanently filters this process and its descendants. `granted` lists system calls that are
+/// allowed in addition to those of builds.
 pub(super) fn install(granted: &[String], binding: Binding<'_>) -> Result<(), String> {
     prctl::set_no_new_privs().map_err(|errno| format!("giving up new privileges: {errno}"))?;
-    // Fails only below a hard limit of 0, which the operator chose.
+    // This fails only if the operator has set a hard limit of 0.
     setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS).ok();
     if let Binding::Ports(ports) = binding {
         restrict_ports(ports).map_err(|error| format!("restricting ports: {error}"))?;
@@ -47,7 +47,7 @@ pub(super) fn install(granted: &[String], binding: Binding<'_>) -> Result<(), St
     restrict_calls(granted).map_err(|error| format!("filtering system calls: {error}"))
 }
 
-/// Filters the system calls of a container's first process and all that it starts, for good.
+/// Permanently filters the system calls of a container's first process and its descendants.
 pub(super) fn install_in_container() -> nix::Result<()> {
     let len = u16::try_from(CONTAINER_FILTER.len() / size_of::<libc::sock_filter>())
         .map_err(|_| Errno::E2BIG)?;
@@ -60,7 +60,8 @@ pub(super) fn install_in_container() -> nix::Result<()> {
     .map(drop)
 }
 
-/// Restricts as much as this kernel can; the agent warns at its start where that is nothing.
+/// Restricts ports as far as this kernel supports it. If it has no support, the agent warns at
+/// startup.
 fn restrict_ports(ports: &[u16]) -> Result<(), RulesetError> {
     let bind = AccessNet::BindTcp | AccessNet::BindUdp;
     let rules =

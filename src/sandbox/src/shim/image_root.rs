@@ -1,9 +1,9 @@
-//! Mounts an OCI image as the root of an instance. What the instance writes to it is kept in
-//! memory, and ends with it.
+//! Mounts an OCI image as the root of an instance. The instance's writes are kept in memory and are
+//! discarded when it exits.
 //!
-//! The image may be hostile, and this runs as root. So everything is prepared in the upper folder,
-//! which hides what the image has in the same places, and no link of the image is followed while
-//! the machine's files are in reach.
+//! The image may be hostile, and this code runs as root. So everything is prepared in the upper
+//! directory, which hides the image's entries at the same paths. No symlink from the image is
+//! followed while the host's files are reachable.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use super::spec::ServiceImage;
 use crate::overlay::Overlay;
 
-/// The most bytes that are read of the image's lists of users and groups.
+/// Maximum bytes that are read from each of the image's passwd and group files.
 const LIST_BYTES_MAX: u64 = 1 << 20;
 
 /// The identity that an instance has on the machine.
@@ -27,8 +27,8 @@ pub(super) struct Identity<'a> {
     pub gid: u32,
 }
 
-/// Mounts `image` below `scratch`, which is empty and in memory, and returns the place. `furnish`
-/// fills the upper folder first.
+/// Mounts `image` below `scratch`, which must be empty and in memory, and returns the mount point.
+/// `furnish` fills the upper directory first.
 pub(super) fn mount(
     image: &ServiceImage,
     scratch: &Path,
@@ -53,7 +53,7 @@ pub(super) fn mount(
         format!("{name}:x:{own_uid}:{own_gid}::/tmp:/usr/sbin/nologin\n{users}"),
     )?;
     fs::write(etc.join("group"), format!("{name}:x:{own_gid}:\n{groups}"))?;
-    // An instance is in the machine's network.
+    // An instance uses the host's network, so copy the host's network files.
     for file in ["hosts", "hostname", "resolv.conf"] {
         fs::write(etc.join(file), fs::read(Path::new("/etc").join(file)).unwrap_or_default())?;
     }
@@ -98,7 +98,7 @@ fn owner(user: &str, users: &str, groups: &str) -> Option<(u32, u32)> {
     Some((uid.min(65_535), gid.unwrap_or(0).min(65_535)))
 }
 
-/// A map of all ids in which `one` and `other` change places.
+/// An id map that swaps `one` and `other` and leaves all other ids unchanged.
 fn swapping(one: u32, other: u32) -> String {
     let (low, high) = (one.min(other), one.max(other));
     let between = (high - low).saturating_sub(1);

@@ -1,5 +1,5 @@
-//! The standard input of a command that a person runs: a pipe or a terminal, fed from the named
-//! pipe [`INPUT_FILE`]. Must not know who writes to that.
+//! The standard input of a command that a user runs. It is a pipe or a terminal, fed from the named
+//! pipe [`INPUT_FILE`].
 
 use std::{fs::File, io, os::fd::OwnedFd, path::Path};
 
@@ -11,8 +11,8 @@ use nix::{
 
 use swell_model::task::Input;
 
-/// The named pipe in a shim's folder from which a command with input reads. Whoever starts the shim
-/// makes it.
+/// The named pipe in a shim's directory that supplies a command's input. The process that starts
+/// the shim creates it.
 pub const INPUT_FILE: &str = "input";
 
 /// Both ends of a command's input.
@@ -21,7 +21,7 @@ pub(super) struct Ends {
     pub command: OwnedFd,
 }
 
-/// Opens a pipe or a terminal. Neither end survives the start of a program.
+/// Opens a pipe or a terminal. Both ends are close-on-exec.
 pub(super) fn open(input: Input) -> nix::Result<Ends> {
     let Input::Terminal { rows, columns } = input else {
         return pipe2(OFlag::O_CLOEXEC).map(|(command, shim)| Ends { shim, command });
@@ -34,7 +34,7 @@ pub(super) fn open(input: Input) -> nix::Result<Ends> {
     Ok(Ends { shim: terminal.master, command: terminal.slave })
 }
 
-/// Makes standard input the controlling terminal of this process, which leads a new session.
+/// Makes standard input the controlling terminal of this process, which must lead a new session.
 pub(super) fn take_terminal() -> nix::Result<()> {
     // SAFETY: plain numbers, as ioctl_tty(2) documents.
     nix::errno::Errno::result(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }).map(drop)
@@ -54,7 +54,8 @@ pub(super) fn forward(dir: &Path, command: OwnedFd) {
             while !rest.is_empty() {
                 match io::Write::write(&mut command, rest) {
                     Ok(count) => rest = &rest[count..],
-                    // The shim reads a terminal without blocking, and so writes to it.
+                    // The shim's end of a terminal is non-blocking for reads, which also applies to
+                    // writes.
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                         std::thread::sleep(std::time::Duration::from_millis(10))
                     }

@@ -1,24 +1,25 @@
-//! `swell shim DIR`: the process that owns one container or one instance, single-threaded and
-//! outliving whoever started it. Must not know of builds, releases or servers: everything it needs
-//! is in `DIR/spec.json`, but for [`ShimSecrets`].
+//! `swell shim DIR`: the single-threaded process that supervises one container or one instance. It
+//! outlives the process that started it. It is independent of builds, releases and servers: all its
+//! input is in `DIR/spec.json`, except for [`ShimSecrets`].
 //!
-//! What is in `DIR` (all readable by its owner only):
+//! The files in `DIR`, all readable only by their owner:
 //!
 //! | file | meaning |
 //! |---|---|
 //! | `spec.json` | what to run: [`ShimSpec`] |
-//! | `shim.lock` | held by the shim as long as it lives: no two run in one folder |
-//! | `shim.pid`, `child.pid` | process id and start time ([`ProcessRef`]) of the shim, before anything else is made, and of the command |
+//! | `shim.lock` | held while the shim runs, so that a directory never has two shims |
+//! | `shim.pid`, `child.pid` | process id and start time ([`ProcessRef`]) of the shim and of the command; the shim's is written before anything is started |
 //! | `spool`, `spool.1` | the output with secrets masked, see `sandbox::spool` |
-//! | `exit.json` | how it ended: [`ExitRecord`], written once, atomically; until then `exit.tmp` keeps its room on the disk |
+//! | `exit.json` | the [`ExitRecord`], written once and atomically; until then `exit.tmp` reserves its disk space |
 //! | `egress.json` | the ledger of a container with a network, written before `exit.json` |
 //! | `shim.log` | the shim's own diagnostics, at most 64 KiB |
-//! | `cgroup.claimed` | the control group is ours: made by this shim, or about to be |
-//! | `confined` | the namespaces of an instance are whole, and probes may join them |
-//! | `secrets` | without isolation: a link to the folder in memory that holds them |
+//! | `cgroup.claimed` | marks that this shim owns the control group, which it has created or is about to create |
+//! | `confined` | marks that an instance's namespaces are set up, so that probes may join them |
+//! | `secrets` | without isolation: a symlink to the in-memory directory that holds the secrets |
 //!
-//! Signals to the shim: SIGTERM or SIGINT stop politely (`stop` in the spec), SIGUSR1 kills at
-//! once; both end with an exit record. SIGKILL leaves things behind that [`reap`] removes.
+//! SIGTERM or SIGINT makes the shim stop the command gracefully (`stop` in the spec). SIGUSR1 makes
+//! it kill the command at once. Both cases end with an exit record. SIGKILL leaves things behind,
+//! which [`reap`] removes.
 //!
 //! Crash points, in the order in which they are passed: `shim::before_pid`, `shim::before_spool`,
 //! `shim::before_child`, `shim::after_create` (containers: created, not started),
@@ -81,13 +82,12 @@ pub use self::{
 };
 use swell_system::error_chain::chain;
 
-/// What the shim writes to its standard output once `shim.pid` is recorded; whoever started it
-/// waits for this line.
+/// The line that the shim prints once `shim.pid` is written. The parent process waits for it.
 pub const READY_LINE: &str = "ready\n";
-/// What a shim is started with. Huge pages would cost it megabytes of memory, and 2.6 ms to clear
-/// and to copy them.
+/// The shim's environment, which turns off huge pages. They would cost the shim megabytes of
+/// memory, and 2.6 ms to clear and copy them.
 pub const ENVIRONMENT: [(&str, &str); 1] = [("MIMALLOC_ALLOW_THP", "0")];
-/// Bound of `shim.log` in bytes.
+/// Maximum size of `shim.log`, in bytes.
 const LOG_BYTES_MAX: usize = 64 * 1024;
 
 /// Runs the shim in `dir` to its end. Call it before any thread exists. The exit code is 0 when an
@@ -105,16 +105,16 @@ pub fn main(dir: &Path) -> ExitCode {
             }
         },
         Err(error) => {
-            // Nobody may listen any more.
+            // Ignore a write error, because the parent may be gone.
             writeln!(io::stdout(), "{}", chain(&error)).ok();
             ExitCode::FAILURE
         }
     }
 }
 
-/// `swell shim DIR COMMAND…`: becomes `command` beside the instance that runs in `dir`, with its
-/// environment and within its bounds. Call it before any thread exists, with pipes for output.
-/// Returns only when it failed.
+/// `swell shim DIR COMMAND…`: executes `command` beside the instance that runs in `dir`, with the
+/// same environment and confinement. Call it before any thread exists, with pipes for output.
+/// Returns only on failure.
 pub fn join(dir: &Path, command: Vec<String>) -> ExitCode {
     let Err(why) = ShimSpec::read(dir).map_err(|error| chain(&error)).and_then(|spec| {
         let spec = ShimSpec { command, ..spec };
@@ -128,20 +128,20 @@ pub fn join(dir: &Path, command: Vec<String>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Why a shim could not even begin; afterwards everything is told in the exit record.
+/// Why a shim failed before it was ready. Later failures go into the exit record.
 #[derive(Debug, thiserror::Error)]
 pub enum ShimError {
-    /// The folder is missing or unreadable.
-    #[error("failed to open the shim folder {}", .0.display())]
+    /// The directory is missing or unreadable.
+    #[error("failed to open the shim directory {}", .0.display())]
     Folder(PathBuf, #[source] io::Error),
-    /// Standard input is a file, but not one of secrets.
+    /// Standard input is a file, but does not contain valid secrets.
     #[error("failed to read secrets from standard input")]
     Secrets(#[source] io::Error),
-    /// Another shim lives here.
+    /// Another shim is running in the directory.
     #[error("another shim runs in {}; adopt it instead of starting a second", .0.display())]
     Locked(PathBuf),
     /// A shim ran here before.
-    #[error("{} was used before; reap it and start in a fresh folder", .0.display())]
+    #[error("{} was used before; reap it and start in a fresh directory", .0.display())]
     Used(PathBuf),
     /// Detaching from the parent failed.
     #[error("failed to detach from the parent process")]
@@ -151,7 +151,7 @@ pub enum ShimError {
     Record(#[from] RecordError),
 }
 
-/// Everything up to the line `ready`: from then on the parent may die.
+/// Does all setup up to printing `ready`. After that, the shim no longer depends on its parent.
 fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
     let dir = dir.canonicalize().map_err(|source| ShimError::Folder(dir.to_owned(), source))?;
     let folder_error = |source| ShimError::Folder(dir.clone(), source);
@@ -173,11 +173,11 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
         .open(dir.join("shim.log"))
         .map_err(folder_error)?;
     log_to(log);
-    // EPERM: started by a shell as the leader of a group already.
+    // EPERM means that the shim already leads a process group, as when a shell starts it.
     unistd::setsid()
         .or_else(|errno| if errno == nix::Error::EPERM { Ok(unistd::getpid()) } else { Err(errno) })
         .map_err(ShimError::Detach)?;
-    // Executed as /proc/self/exe, it would be listed as `exe`.
+    // Set the name, because a process executed as /proc/self/exe would be listed as `exe`.
     prctl::set_name(c"swell-shim").map_err(ShimError::Detach)?;
     prctl::set_child_subreaper(true).map_err(ShimError::Detach)?;
     unistd::chdir("/").map_err(ShimError::Detach)?;
@@ -190,20 +190,20 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
     Ok((dir, lock))
 }
 
-/// From here on every failure ends in the exit record.
+/// Runs the command and cleans up. From here on, every failure goes into the exit record.
 fn run(dir: &Path, secrets: &ShimSecrets) -> Result<(), RecordError> {
     let record = match ShimSpec::read(dir) {
         Ok(spec) => supervise::run(dir, &spec, secrets),
         Err(error) => ExitRecord::not_started(Failure {
             what: "read what to run".to_owned(),
             why: chain(&error),
-            way_out: "this is a defect of the program that wrote spec.json; keep the folder and report it".to_owned(),
+            way_out: "this is a defect of the program that wrote spec.json; keep the directory and report it".to_owned(),
         }),
     };
     swell_system::crash::point("shim::before_exit_record");
     let written = record.write(dir);
     swell_system::crash::point("shim::after_exit_record");
-    // Whether or not anybody will learn how it ended.
+    // Clean up even if the exit record could not be written.
     if let Err(error) = reap::clean(dir) {
         tracing::error!(error = %chain(&error), "failed to remove what is left, reaping tries again");
     }
@@ -220,8 +220,8 @@ fn detach_stdio() -> nix::Result<()> {
     Ok(())
 }
 
-/// Before a command is executed, undoes what it would inherit of the shim: blocked signals,
-/// SIGPIPE, which Rust programs ignore, and the effect of [`ENVIRONMENT`].
+/// Resets the state that a command would otherwise inherit from the shim: the blocked signals, the
+/// ignored SIGPIPE of Rust programs, and the effect of [`ENVIRONMENT`].
 fn reset_inherited() -> nix::Result<()> {
     prctl::set_thp_disable(false)?;
     // SAFETY: restores the default disposition, installs no handler.
@@ -229,7 +229,7 @@ fn reset_inherited() -> nix::Result<()> {
     signal::SigSet::empty().thread_set_mask()
 }
 
-/// Warnings of ours and of libcontainer go to the log, and the log has an end.
+/// Sends warnings from the shim and from libcontainer to `file`, up to the log's size limit.
 fn log_to(file: File) {
     let writer = std::sync::Mutex::new(BoundedLog { file, left: LOG_BYTES_MAX });
     // libcgroups warns of each controller that this machine lacks.
@@ -239,7 +239,7 @@ fn log_to(file: File) {
     let layer =
         tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).with_filter(wanted);
     let subscriber = tracing_subscriber::registry().with(layer);
-    // Set already: main was called twice in one process, as only a test would.
+    // This fails only if main is called twice in one process, which only a test does.
     tracing::subscriber::set_global_default(subscriber).ok();
 }
 

@@ -1,5 +1,5 @@
-//! The OCI runtime configuration of a build's container, and the few files of `/etc` in it. Pure
-//! data but for reading the machine's `/etc`. Source of the defaults: the OCI runtime specification
+//! Builds the OCI runtime configuration of a build's container, and the few files in its `/etc`,
+//! some of which come from the host's `/etc`. Source of the defaults: the OCI runtime specification
 //! 1.2 and the profile of the moby project.
 
 use std::{
@@ -23,8 +23,8 @@ pub(super) struct ResolvedBind {
     pub read_only: bool,
 }
 
-/// What `config.json` says. The filter of system calls is not in it: `filters` has it compiled
-/// already.
+/// The contents of `config.json`. The seccomp filter is left out, because `filters` has a
+/// precompiled one.
 pub(super) fn config(
     spec: &ShimSpec,
     container: &ContainerSpec,
@@ -32,8 +32,8 @@ pub(super) fn config(
     binds: &[ResolvedBind],
 ) -> Value {
     let env = child::environment(spec, &[("HOME", "/tmp")]);
-    // For an empty HOME libcontainer would look up the user, with libraries of the image's choice
-    // in the shim's program.
+    // Never leave HOME empty. libcontainer would then look up the user, which loads libraries from
+    // the image into the shim's executable.
     let env = env
         .iter()
         .map(|(name, value)| {
@@ -80,20 +80,20 @@ pub(super) fn config(
     })
 }
 
-/// With these, root in an image can install packages and become another of its users. They hold
-/// only for the container's own ids.
+/// The capabilities that let root in an image install packages and switch to the image's other
+/// users. They apply only to the container's own ids.
 const ROOT_CAPABILITIES: &[&str] =
     &["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID", "CAP_SETUID"];
 
-/// The command's user, the map of ids, and its capabilities. The user is always `id_base` on the
-/// machine, and the last id is left to the relay.
+/// Returns the command's user, the id map, and the capabilities. The user always maps to `id_base`
+/// on the host, and the last id is reserved for the relay.
 fn identity(container: &ContainerSpec) -> (u32, Value, &'static [&'static str]) {
     let (user, capabilities) = if container.image.is_some() {
         (0, ROOT_CAPABILITIES)
     } else {
         (ContainerSpec::HOST_USER, &[][..])
     };
-    // One range only: for more, libcontainer would need the program newuidmap.
+    // Map only one range, because libcontainer would need the newuidmap program for more.
     (
         user,
         json!([{ "containerID": 0, "hostID": container.id_base - user, "size": ContainerSpec::ID_COUNT - 1 }]),
@@ -108,7 +108,8 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
             json!({ "destination": destination, "type": kind, "source": kind, "options": options }),
         );
     };
-    // Pages of a tmpfs count as the container's memory; the size only makes the error a clear one.
+    // Pages of a tmpfs already count toward the container's memory. The size only produces a
+    // clearer error.
     let tmp_size = format!(
         "size={}",
         spec.limits.memory_bytes.map_or("50%".to_owned(), |bytes| bytes.to_string())
@@ -123,7 +124,7 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
     add("tmpfs", "/dev/shm", &["nosuid", "noexec", "nodev", "mode=1777", "size=65536k"]);
     add("mqueue", "/dev/mqueue", &["nosuid", "noexec", "nodev"]);
     add("tmpfs", "/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
-    // Programs may count on it (FHS 3.0, 5.15), and it is all that there is of /var.
+    // Programs may rely on /var/tmp (FHS 3.0, 5.15). It is the only part of /var that is provided.
     add("tmpfs", "/var/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
     add(
         "tmpfs",
@@ -142,17 +143,18 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
     mounts
 }
 
-/// A hard limit can only be lowered by a container's root.
+/// Caps `wanted` at the shim's hard limit, because a container's root can lower that limit but not
+/// raise it.
 fn within_own_limit(resource: Resource, wanted: u64) -> u64 {
     getrlimit(resource).map_or(wanted, |(_, hard)| hard.min(wanted))
 }
 
-/// The only size of core dumps at which the kernel does not start a piped handler, which would run
-/// as the machine's root.
+/// The only core dump limit at which the kernel does not start a piped handler. Such a handler
+/// would run as the host's root.
 pub(super) const NO_CORE_DUMPS: u64 = 1;
 
-/// Files of the machine's `/etc` that programs need and that tell nothing of the machine's users or
-/// network.
+/// Files from the host's `/etc` that programs need, and that reveal nothing about the host's users
+/// or network.
 const ETC_FILES: &[&str] = &[
     "debian_version",
     "host.conf",
@@ -168,7 +170,8 @@ const ETC_FILES: &[&str] = &[
     "rpc",
     "services",
 ];
-/// Folders, likewise; compilers and interpreters keep configuration there.
+/// Harmless directories from the host's `/etc`. Compilers and interpreters keep configuration
+/// there.
 const ETC_DIRS: &[&str] = &[
     "ca-certificates",
     "crypto-policies",
@@ -182,11 +185,11 @@ const ETC_DIRS: &[&str] = &[
     "texmf",
     "xml",
 ];
-/// Folders by how their names begin: `java-17-openjdk`, `python3.13`.
+/// Name prefixes of further such directories, for example `java-17-openjdk` and `python3.13`.
 const ETC_DIR_PREFIXES: [&str; 2] = ["java", "python"];
 
-/// The folders of the machine's `/etc` that are bound read-only. Private keys in them stay
-/// unreadable: their owner is no user of the container.
+/// The directories of the host's `/etc` that are bound read-only. Private keys in them stay
+/// unreadable, because their owner is not mapped into the container.
 pub(super) fn etc_dirs() -> Vec<PathBuf> {
     let entries = fs::read_dir("/etc").into_iter().flatten().flatten();
     let wanted = entries.filter(|entry| {
@@ -203,8 +206,8 @@ pub(super) fn etc_dirs() -> Vec<PathBuf> {
     dirs
 }
 
-/// Fills the container's `/etc`: copies of harmless files, and made-up ones where the real would
-/// tell who is on the machine.
+/// Fills the container's `/etc` with copies of harmless files, and with synthetic versions of files
+/// that would reveal the host's users.
 pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
     for name in ETC_FILES {
         let host = Path::new("/etc").join(name);
@@ -232,7 +235,7 @@ pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
     symlink("/proc/self/mounts", etc.join("mtab"))
 }
 
-/// Writes the files of `/etc` that describe the container's network, which no image knows.
+/// Writes the files in `/etc` that describe the container's network, which an image cannot provide.
 pub(super) fn write_network_files(etc: &Path) -> io::Result<()> {
     let files = [
         ("hosts", "127.0.0.1 localhost build\n::1 localhost build\n"),

@@ -1,5 +1,5 @@
-//! The way from a command's pipes to its spool, on which secrets are masked: none reaches the disk.
-//! Must not know how the command runs.
+//! Copies output from a command's pipes to its spool. Secrets are masked on the way, so none
+//! reaches the disk.
 
 use std::time::{Duration, Instant};
 
@@ -7,15 +7,15 @@ use super::record::now;
 use crate::spool::{SpoolWriter, Stream};
 use swell_model::scrub::Scrubber;
 
-/// How long the end of a line waits for the rest of a wrapped secret. Readers wait longer before
-/// they show a line without its end.
+/// How long the end of a line is held back in case a wrapped secret continues on the next line.
+/// Readers wait longer than this before they show an unterminated line.
 const NEXT_LINE_WITHIN: Duration = Duration::from_millis(200);
 
 /// The spool of a command, with a scrubber for each of its two streams.
 pub(super) struct Output {
     pub spool: SpoolWriter,
     scrubbers: [Scrubber; 2],
-    /// The stream that retains the end of a line, and until when.
+    /// The stream whose line ending is held back, and the deadline for flushing it.
     waiting: Option<(Stream, Instant)>,
 }
 
@@ -26,10 +26,10 @@ impl Output {
 
     pub fn append(&mut self, stream: Stream, bytes: &[u8]) {
         if self.spool.is_full() {
-            // Only counted.
+            // The spool only counts these bytes, so they need no masking.
             return self.spool.append(now(), stream, bytes);
         }
-        // Or this would stand in the middle of the other stream's line.
+        // Flush the other stream first, or this output would land in the middle of its line.
         if let Some((other, _)) = self.waiting.filter(|(other, _)| *other != stream) {
             self.flush(other);
         }
@@ -39,19 +39,20 @@ impl Output {
         self.spool.append(now(), stream, &masked);
     }
 
-    /// The time for [`Output::flush_if_due`].
+    /// The time at which [`Output::flush_if_due`] should be called.
     pub fn due_at(&self) -> Option<Instant> {
         self.waiting.map(|(_, at)| at)
     }
 
-    /// Completes a line after which nothing came. Call it after the pipes were read.
+    /// Flushes a held-back line ending once its deadline has passed. Call it after reading the
+    /// pipes.
     pub fn flush_if_due(&mut self) {
         if let Some((stream, _)) = self.waiting.take_if(|(_, at)| *at <= Instant::now()) {
             self.flush(stream);
         }
     }
 
-    /// Writes all that is retained, when the command has ended.
+    /// Flushes all held-back output. Call it when the command has exited.
     pub fn finish(&mut self) {
         self.flush(Stream::Stdout);
         self.flush(Stream::Stderr);

@@ -1,6 +1,6 @@
-//! The files that an instance sees: an empty root or an image, into which the system and what its
-//! spec names are mounted. Whatever nobody thought of is therefore absent. Must not know what the
-//! folders are for.
+//! Builds an instance's view of the file system. It starts from an empty root or an image, and
+//! mounts only the system directories and the paths in the spec. Anything that is not listed is
+//! therefore absent.
 
 use std::{
     fs::{self, File},
@@ -28,7 +28,7 @@ use super::{
 };
 use swell_system::files::{FileError, failed};
 
-/// Seen read-only by every instance without an image, where the machine has them.
+/// Paths that every instance without an image sees read-only, if they exist on the host.
 #[rustfmt::skip]
 const SYSTEM: &[&str] = &[
     "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/opt",
@@ -36,14 +36,14 @@ const SYSTEM: &[&str] = &[
     "/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", "/var/lib/ca-certificates",
 ];
 
-/// The same, also in an image.
+/// Paths that every instance sees read-only, even with an image.
 #[rustfmt::skip]
 const KERNEL: &[&str] = &[
     "/sys", "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom",
-    // Root may write to these without any capability.
+    // These must be read-only, because root can write to them without any capability.
     "/proc/sys", "/proc/sysrq-trigger",
 ];
-/// Empty and writable. They are memory, and count toward the instance's limit.
+/// Empty, writable directories. They are in memory and count toward the instance's memory limit.
 const TEMPORARY: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 const LINKS: [(&str, &str); 4] = [
     ("dev/fd", "/proc/self/fd"),
@@ -55,16 +55,16 @@ const NONE: Option<&str> = None;
 
 /// The content of one path in the new root.
 enum Content {
-    /// A copy of mounts of the machine that is attached nowhere yet.
+    /// A detached copy of a host mount tree.
     Tree(File),
-    /// The same, unless an image has something there.
+    /// Like `Tree`, but skipped if an image already has something at the path.
     Alias(File),
     Temporary,
     Hidden,
 }
 
-/// Replaces the root of this process, which has a mount namespace of its own. `scratch` is any
-/// folder; it is not changed.
+/// Replaces the root of this process, which must have its own mount namespace. `scratch` can be any
+/// directory, and is not modified.
 pub(super) fn enter(
     scratch: &Path,
     spec: &ShimSpec,
@@ -78,11 +78,11 @@ pub(super) fn enter(
     private.map_err(io::Error::from).map_err(failed("make private", root))?;
     let contents = contents(process)?;
     switch_root(scratch, process, own).map_err(failed("replace", root))?;
-    // While nothing of the machine is mounted.
+    // Write the secrets while no host path is mounted.
     if secrets.gives_any() {
         let folder = Path::new(SECRETS_FOLDER);
-        // The tool that made an image may have left its own mount point there. If it stays, the
-        // next step says so.
+        // The tool that built the image may have left its own mount point here. If the removal
+        // fails, the next step reports the error.
         fs::remove_dir_all(folder).ok();
         secrets.write(folder, own.uid).map_err(failed("fill", folder))?;
     }
@@ -105,8 +105,8 @@ pub(super) fn enter(
             add_line(&path, &copy, &line).map_err(failed("name the user in", &path))?;
         }
     }
-    // Last, because a link of an image into /proc/1/root would lead root back to the machine's
-    // files.
+    // Mount /proc last, because a symlink in the image to /proc/1/root would lead root back to the
+    // host's files.
     let proc = Path::new("/proc");
     mount_new("proc", proc, "hidepid=invisible").map_err(failed("mount", proc))?;
     place_all(in_proc)?;
@@ -119,7 +119,7 @@ pub(super) fn enter(
         .map_err(failed("make read-only", root))
 }
 
-/// Everything that the new root holds, parents first: the longer path decides.
+/// The contents of the new root, parents first, so that a longer path overrides a shorter one.
 fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     let mut contents = Vec::from(TEMPORARY.map(|path| (Path::new(path), Content::Temporary)));
     let system = SYSTEM
@@ -143,7 +143,7 @@ fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     }
     contents.extend(process.hidden.iter().map(|path| (path.as_path(), Content::Hidden)));
     for (path, source) in &process.writable {
-        // The service may have put a link on the way since the agent looked.
+        // Refuse symlinks: the service may have placed one in the path since the agent checked it.
         let tree = copy_mounts(source, ResolveFlag::RESOLVE_NO_SYMLINKS, libc::MOUNT_ATTR_NODEV);
         contents.push((path, Content::Tree(tree.map_err(failed("open", source))?)));
     }
@@ -151,7 +151,7 @@ fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     Ok(contents)
 }
 
-/// Leaves the machine's files behind. From here on no path, and no link in one, leads to them.
+/// Pivots into the new root. Afterward, no path or symlink leads to the host's files.
 fn switch_root(scratch: &Path, process: &ProcessSpec, own: Identity<'_>) -> io::Result<()> {
     mount_new("tmpfs", scratch, "mode=755")?;
     let furnish = |root: &Path| {
@@ -187,8 +187,8 @@ fn place(path: &Path, content: &Content) -> io::Result<()> {
     }
 }
 
-/// Shows the file at `path` with one more line. Many programs refuse to run as a user without a
-/// name.
+/// Mounts a copy of the file at `path` with one added line. Many programs refuse to run as a user
+/// without a name.
 fn add_line(path: &Path, copy: &Path, line: &str) -> io::Result<()> {
     fs::write(copy, [line.as_bytes(), b"\n", &fs::read(path)?].concat())?;
     attach(&read_only(copy)?, path)

@@ -1,5 +1,5 @@
-//! An instance of a service: a process in the machine's network, with its own control group, user
-//! and view of the files. Must not know who decided what it may do.
+//! Runs an instance of a service: a process in the host's network, with its own control group, user
+//! and view of the file system.
 
 use std::{
     convert::Infallible,
@@ -24,10 +24,10 @@ use super::{
 };
 use crate::cgroup::Cgroup;
 
-/// Exists once the command's namespaces are whole. Before that they show the machine's files, and
-/// nobody may join them.
+/// The marker file that is created once the command's namespaces are set up. Before that they still
+/// show the host's files, so no process may join them.
 const CONFINED_FILE: &str = "confined";
-/// How long a probe waits for that, and how often it looks.
+/// How long a probe waits for the marker file.
 const CONFINED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -90,7 +90,8 @@ pub(super) fn join(
     Cgroup::new(&spec.cgroup)
         .and_then(|cgroup| cgroup.join())
         .map_err(|error| error.to_string())?;
-    // Asked last: then the namespaces are the instance's, and its end will kill this process too.
+    // Check this last. It proves that the namespaces are the instance's, and that the instance's
+    // exit will kill this process too.
     if !instance.is_alive() {
         return Err(GONE.to_owned());
     }
@@ -105,8 +106,8 @@ pub(super) fn join(
     child::execute(spec, &env)
 }
 
-/// Gives up everything that was not granted. The user comes last: from then on its other processes
-/// can reach this one.
+/// Drops every privilege that was not granted. The user is switched last, because that user's other
+/// processes can reach this one from then on.
 fn confine(
     spec: &ShimSpec,
     process: &ProcessSpec,

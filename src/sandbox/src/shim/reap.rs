@@ -1,5 +1,5 @@
-//! Removing what a shim made, from what is on disk alone: at the shim's own end, and after it was
-//! killed. Idempotent.
+//! Cleans up after a shim, using only its files on disk. This runs when the shim exits, and after
+//! it was killed. Idempotent.
 
 use std::{
     io,
@@ -19,12 +19,13 @@ use super::{
 };
 use crate::cgroup::{Cgroup, CgroupError};
 
-/// Exists from just before the control group is made: what is in it is ours to kill.
+/// The marker file that is written just before the control group is created. If it exists, the
+/// group's processes belong to this shim and may be killed.
 pub(super) const CLAIM_FILE: &str = "cgroup.claimed";
 /// How long killed processes may take to die.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Why something was left behind. Calling again is safe and may help.
+/// Why the cleanup is incomplete. Retrying is safe and may succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReapError {
     /// The control group could not be emptied or removed.
@@ -33,10 +34,10 @@ pub enum ReapError {
     /// A record could not be read.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// What was to be run is not known, so neither is what to remove.
+    /// The spec cannot be read, so it is unknown what to remove.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// A folder could not be removed.
+    /// A directory could not be removed.
     #[error("failed to remove {}", .0.display())]
     Remove(PathBuf, #[source] io::Error),
     /// Processes do not die.
@@ -44,13 +45,15 @@ pub enum ReapError {
     Undead(PathBuf),
 }
 
-/// Ends the shim in `dir` if it still lives, and everything it started; removes its control groups.
-/// Mounts need no removing: they exist only in namespaces of the shim and its container. What
-/// remains are the files that say what happened (`spec.json`, `exit.json`, spool, log): remove the
-/// folder when they are no longer wanted. Blocks for up to ten seconds or so when processes hang:
-/// call it from a thread that may.
+/// Kills the shim in `dir` if it is still running, kills everything that it started, and removes
+/// its control groups. Mounts need no cleanup, because they exist only in the namespaces of the
+/// shim and its container.
+///
+/// The files that describe the run remain (`spec.json`, `exit.json`, spool, log). Remove the
+/// directory when they are no longer needed. Blocks for about ten seconds if processes hang, so
+/// call it from a thread that may block.
 pub fn reap(dir: &Path) -> Result<(), ReapError> {
-    // A folder that is gone, or in which nothing was asked, has nothing to reap.
+    // A directory that is gone, or that has no spec, has nothing to reap.
     let Ok(dir) = dir.canonicalize() else { return Ok(()) };
     let shim = read_process(&dir, SHIM_PID_FILE)?;
     if let Some(shim) = shim.filter(|shim| shim.is_alive()) {
@@ -66,11 +69,11 @@ pub fn reap(dir: &Path) -> Result<(), ReapError> {
     clean(&dir)
 }
 
-/// The same without the shim itself: what it does at its own end.
+/// Cleans up without killing the shim. The shim calls this itself before it exits.
 pub(super) fn clean(dir: &Path) -> Result<(), ReapError> {
     let spec = match ShimSpec::read(dir) {
         Ok(spec) => spec,
-        // Never got as far as starting anything, or was refused.
+        // Nothing was started if the spec is missing or invalid.
         Err(SpecError::Read(_, error)) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(SpecError::Invalid(_)) => return Ok(()),
         Err(error) => return Err(error.into()),

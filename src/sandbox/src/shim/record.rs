@@ -1,5 +1,5 @@
-//! What a shim leaves on disk: who it is and how it ended. Atomic, durable, and safe against reused
-//! process ids.
+//! The records that a shim writes to disk: its process ids and the command's exit. They are written
+//! atomically and are safe against pid reuse. The exit record also survives a power loss.
 
 use std::{
     fs::{self, OpenOptions},
@@ -15,47 +15,48 @@ use super::spec::{SPEC_FILE, ShimSpec};
 use swell_model::units::{Millis, Timestamp};
 use swell_system::files::{Survives, beside, replace};
 
-/// The exit record's name in a shim's folder.
+/// The name of the exit record in a shim's directory.
 pub const EXIT_FILE: &str = "exit.json";
-/// What is reserved for it, in bytes. A larger one is written where there is room.
+/// Disk space that is reserved for the exit record, in bytes. A larger record is written if there
+/// is room.
 const EXIT_BYTES: usize = 4096;
-/// The name of the file that says who the shim is.
+/// The name of the file that identifies the shim's process.
 pub const SHIM_PID_FILE: &str = "shim.pid";
-/// The name of the file that says who the command is.
+/// The name of the file that identifies the command's process.
 pub const CHILD_PID_FILE: &str = "child.pid";
 
-/// Why a record could not be kept or read.
+/// Why a record could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// The file system said no.
+    /// A file system call failed.
     #[error("failed to {action} {}", path.display())]
     Io {
         /// A verb for the message, such as `read`.
         action: &'static str,
-        /// On which file.
+        /// The path of the file.
         path: PathBuf,
         source: io::Error,
     },
-    /// It is not what was written: the file was damaged.
-    #[error("{} is damaged; remove the folder after `reap`", path.display())]
+    /// The file is damaged and cannot be parsed.
+    #[error("{} is damaged; remove the directory after `reap`", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
 }
 
-/// A process, told apart from a later one with the same id by when it started (clock ticks since
-/// boot, field 22 of `/proc/PID/stat`, proc(5)) and by the boot.
+/// Identifies a process despite pid reuse, by its start time (clock ticks since boot, field 22 of
+/// `/proc/PID/stat`, proc(5)) and the boot id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessRef {
     /// Process id on the machine.
     pub pid: i32,
-    /// When it started, in clock ticks since boot.
+    /// The start time, in clock ticks since boot.
     pub start_ticks: u64,
     /// Identifies the boot: the content of `/proc/sys/kernel/random/boot_id`.
     pub boot_id: String,
 }
 
 impl ProcessRef {
-    /// The process with this id, if it lives. A zombie does not.
+    /// The process with this id, if it is alive. A zombie does not count as alive.
     pub fn of(pid: Pid) -> Option<Self> {
         let (state, start_ticks) = stat(pid.as_raw())?;
         let boot_id = boot_id();
@@ -67,8 +68,8 @@ impl ProcessRef {
         Self::of(Pid::from_raw(self.pid)).as_ref() == Some(self)
     }
 
-    /// A descendant that a signal such as SIGSTOP has stopped. Only the first hundred are looked
-    /// at, and only children of main threads.
+    /// Finds a descendant that a signal such as SIGSTOP has stopped. Only the first hundred are
+    /// checked, and only children of main threads.
     pub fn stopped_descendant(&self) -> Option<i32> {
         let mut found = vec![self.pid];
         for index in 0..100 {
@@ -84,13 +85,13 @@ impl ProcessRef {
     }
 }
 
-/// What tells this boot of the machine from any other.
+/// The id that distinguishes this boot of the machine from all others.
 pub fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// State and start time. The name, in parentheses, may contain anything: fields are counted from
-/// the last `)`.
+/// Reads a process's state and start time. Fields are counted from the last `)`, because the name
+/// in parentheses may contain anything.
 fn stat(pid: i32) -> Option<(char, u64)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = text.rsplit_once(')')?.1.split_whitespace();
@@ -98,44 +99,44 @@ fn stat(pid: i32) -> Option<(char, u64)> {
     Some((state, fields.nth(18)?.parse().ok()?))
 }
 
-/// The end of a command, as its shim recorded it.
+/// A shim's record of how its command exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExitRecord {
-    /// Code, signal, or why it never ran.
+    /// The exit code, the signal, or the reason why the command never ran.
     pub outcome: Outcome,
-    /// When the command was started, by the machine's clock.
+    /// The wall-clock time at which the command started.
     pub started_at: Timestamp,
-    /// When it had ended, by the same clock.
+    /// The wall-clock time at which the command exited.
     pub ended_at: Timestamp,
-    /// How long it ran, by a clock that nobody sets.
+    /// The run time, measured with a monotonic clock.
     pub took: Millis,
-    /// The kernel killed something in it because the memory limit was reached.
+    /// Whether the kernel killed any of the command's processes at the memory limit.
     pub oom_killed: bool,
     /// A process or thread could not start because of the limit on their number.
     #[serde(default)]
     pub ran_out_of_pids: bool,
-    /// It was killed because its time limit was reached.
+    /// Whether the command was killed at its time limit.
     pub timed_out: bool,
-    /// Somebody asked it to stop.
+    /// Whether the command was asked to stop.
     pub stopped: bool,
-    /// Most memory at once, in bytes, where it could be measured.
+    /// Peak memory usage in bytes, if it could be measured.
     pub memory_peak_bytes: Option<u64>,
     /// Processor time, user and system, where it could be measured.
     pub cpu_time: Option<Millis>,
-    /// Bytes that it printed.
+    /// Bytes that the command printed.
     pub output_bytes: u64,
-    /// Those of them that were not kept.
+    /// Bytes of output that were discarded.
     pub truncated_bytes: u64,
 }
 
-/// The end of a command.
+/// The way in which a command exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It ended by itself with this code.
+    /// The command exited with this code.
     Exited(i32),
-    /// A signal ended it: its number.
+    /// The command was killed by the signal with this number.
     Signaled(i32),
     /// The command could not be started.
     Failed(Failure),
@@ -173,7 +174,7 @@ impl ExitRecord {
         }
     }
 
-    /// Whether it ended with code 0, unasked and in time.
+    /// Whether the command exited with code 0 within its time limit.
     pub fn succeeded(&self) -> bool {
         self.outcome == Outcome::Exited(0) && !self.timed_out
     }
@@ -183,8 +184,8 @@ impl ExitRecord {
     }
 }
 
-/// Takes the room on the disk that an exit record needs, so that a command which fills the disk is
-/// still told from one that vanished.
+/// Reserves disk space for the exit record, so that a command that fills the disk can still be
+/// distinguished from one that vanished.
 pub(super) fn reserve(dir: &Path) -> Result<(), RecordError> {
     let path = beside(&dir.join(EXIT_FILE));
     let failed = |source| RecordError::Io { action: "write", path: path.clone(), source };
@@ -192,7 +193,7 @@ pub(super) fn reserve(dir: &Path) -> Result<(), RecordError> {
     file.and_then(|mut file| file.write_all(&[b' '; EXIT_BYTES])).map_err(failed)
 }
 
-/// The machine's clock. This is not a pure module: the shim is where time enters.
+/// Reads the wall clock. The shim is not a pure module, so it may do that.
 pub(super) fn now() -> Timestamp {
     Timestamp(swell_system::clock::unix_ms())
 }
@@ -205,8 +206,8 @@ pub fn read_exit(dir: &Path) -> Result<Option<ExitRecord>, RecordError> {
 /// Reads `shim.pid` or `child.pid` in `dir`; `None` where there is none yet.
 pub fn read_process(dir: &Path, file: &str) -> Result<Option<ProcessRef>, RecordError> {
     match read_json(&dir.join(file)) {
-        // Not synced when written: a power cut may have emptied it, and it surely ended the
-        // process.
+        // Pid files are not synced, so a power loss may have emptied this one. In that case the
+        // process is certainly gone.
         Err(RecordError::Damaged { .. }) => {
             Ok(Some(ProcessRef { pid: 0, start_ticks: 0, boot_id: String::new() }))
         }
@@ -220,9 +221,10 @@ pub fn write_spec(dir: &Path, spec: &ShimSpec) -> Result<(), RecordError> {
 }
 
 pub(super) fn write_process(path: &Path, pid: Pid) -> Result<(), RecordError> {
-    // Of an own child that has ended already a zombie is left: its start time still names it.
+    // A child that has already exited is still a zombie, so its start time can be read.
     let start_ticks = stat(pid.as_raw()).map_or(0, |(_, ticks)| ticks);
-    // Of no meaning after a power cut: not worth two fsyncs on the way to a build's first command.
+    // A pid is meaningless after a power loss, so do not delay a build's first command with two
+    // fsyncs.
     write_json(
         path,
         &ProcessRef { pid: pid.as_raw(), start_ticks, boot_id: boot_id() },

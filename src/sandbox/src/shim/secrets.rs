@@ -1,5 +1,6 @@
-//! The secrets of a command. They reach the shim as its standard input and the command as files in
-//! memory or as variables, and are never in the shim's folder. Must not know where they come from.
+//! The secrets of a command. The shim reads them from its standard input, and passes them to the
+//! command as in-memory files or as environment variables. They are never stored in the shim's
+//! directory.
 
 use std::{
     collections::BTreeMap,
@@ -24,34 +25,37 @@ use serde::{Deserialize, Serialize};
 use super::record::Failure;
 use swell_model::scrub::Scrubber;
 
-/// The folder in which an isolated command finds its secrets.
+/// The directory in which an isolated command finds its secrets.
 pub const SECRETS_FOLDER: &str = "/run/secrets";
 
-/// Holds the secret variables beside the files, for probes that join the command. No secret's name
-/// begins with a dot.
+/// The file that holds the secret variables for probes that join the command. It cannot collide
+/// with a secret, because no secret's name begins with a dot.
 const VARIABLES_FILE: &str = ".variables";
 
-/// All values that are masked in a command's output, by how the command gets them.
+/// All values that are masked in a command's output, grouped by how the command receives them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ShimSecrets {
-    /// Variables of the command. A container gets none: builds read their secrets from files.
+    /// Environment variables of the command. A container gets none, because builds read their
+    /// secrets from files.
     pub env: BTreeMap<String, String>,
     /// Read-only files in [`SECRETS_FOLDER`], by name.
     pub files: BTreeMap<String, Vec<u8>>,
-    /// Values that it is not given but may come across, such as those of an earlier phase.
+    /// Values that the command does not receive but may come across, such as the secrets of an
+    /// earlier phase.
     pub masked: Vec<Vec<u8>>,
 }
 
 impl ShimSecrets {
-    /// A file in memory, to be a shim's standard input. Unlike a pipe it is whole, whenever its
-    /// writer dies.
+    /// Writes the secrets to an in-memory file for a shim's standard input. Unlike a pipe, the file
+    /// is complete even if its writer dies.
     pub(crate) fn to_input(&self) -> io::Result<File> {
         let file = File::from(memfd_create(c"secrets", MFdFlags::MFD_CLOEXEC)?);
         file.write_all_at(&serde_json::to_vec(self)?, 0)?;
         Ok(file)
     }
 
-    /// Reads this process's standard input, unless that is no file, as when a person starts a shim.
+    /// Reads the secrets from standard input. There are none if it is not a file, as when a user
+    /// starts a shim by hand.
     pub(super) fn from_input() -> io::Result<Self> {
         let (mut input, mut bytes) =
             (File::from(io::stdin().as_fd().try_clone_to_owned()?), Vec::new());
@@ -59,7 +63,7 @@ impl ShimSecrets {
             return Ok(Self::default());
         }
         input.read_to_end(&mut bytes)?;
-        // Without the parser's message, which may quote a value.
+        // Drop the parser's message, because it may quote a secret.
         serde_json::from_slice(&bytes).map_err(|_| io::ErrorKind::InvalidData.into())
     }
 
@@ -98,9 +102,9 @@ impl ShimSecrets {
     }
 }
 
-/// The variables that were written to `folder`, if any. Root reads them in the command's view of
-/// the files, which the command or its image may have changed. So no link is followed, and only a
-/// regular file of the reader's own counts.
+/// Reads the secret variables from `folder`, if there are any. Root reads them in the command's
+/// view of the file system, which the command or its image may have tampered with. So symlinks are
+/// not followed, and only a regular file that the reader owns is accepted.
 pub(super) fn variables_in(folder: &Path) -> BTreeMap<String, String> {
     let how = OpenHow::new()
         .flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC)
@@ -112,7 +116,7 @@ pub(super) fn variables_in(folder: &Path) -> BTreeMap<String, String> {
     own.and_then(|file| serde_json::from_reader(io::BufReader::new(file)).ok()).unwrap_or_default()
 }
 
-/// An environment with secret variables, which replace others of their names.
+/// Adds the secret variables to `env`, replacing variables of the same name.
 pub(super) fn with_variables(
     mut env: Vec<(String, String)>,
     secret: BTreeMap<String, String>,

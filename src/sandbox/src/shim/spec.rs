@@ -1,4 +1,4 @@
-//! What a shim is asked to run: `spec.json`. Plain data; must not know how it is done.
+//! The contents of `spec.json`, which tells a shim what to run. Plain data.
 
 use std::{
     collections::BTreeMap,
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 use crate::{cgroup::Limits, egress::EgressSpec, spool::OutputPolicy};
 use swell_model::{task::Input, units::Millis};
 
-/// The spec's name in a shim's folder.
+/// The name of the spec file in a shim's directory.
 pub const SPEC_FILE: &str = "spec.json";
 
-/// The workspace and `$OUT` of a build: the same on every runner, since paths find their way into
-/// artifacts.
+/// The paths of a build's workspace and `$OUT`. They are the same on every runner, because paths
+/// end up in artifacts.
 pub const BUILD_FOLDERS: [&str; 2] = ["/workspace", "/out"];
 
-/// One command to run, in what surroundings, within which bounds.
+/// One command to run, with its environment, isolation and limits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ShimSpec {
@@ -31,30 +31,30 @@ pub struct ShimSpec {
     pub env: BTreeMap<String, String>,
     /// Working directory, absolute; inside the container for containers.
     pub cwd: PathBuf,
-    /// How it is kept apart from the rest of the machine.
+    /// How the command is isolated from the rest of the machine.
     pub kind: Isolation,
-    /// Resource limits. `Bare` obeys `nofile` only.
+    /// Resource limits. `Bare` applies only `nofile`.
     #[serde(default)]
     pub limits: Limits,
     /// After this long everything is killed and the record says `timed_out`.
     #[serde(default)]
     pub time_limit: Option<Millis>,
-    /// How it is asked to end.
+    /// How the command is asked to stop.
     #[serde(default)]
     pub stop: StopPolicy,
     /// How much output is kept.
     pub output: OutputPolicy,
-    /// Its standard input, which is fed from [`super::INPUT_FILE`]. None: it reads nothing.
-    /// Containers have none.
+    /// The command's standard input, which is fed from [`super::INPUT_FILE`]. With `None` the input
+    /// is empty. Containers never have input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input: Option<Input>,
-    /// Control group, absolute, the same in every hierarchy: `/groundswell/builds/b12-1-build`. Not
-    /// used by `Bare`. Nobody else may use it: at the end everything in it is killed and it is
-    /// removed.
+    /// The absolute path of the control group in every hierarchy, such as
+    /// `/groundswell/builds/b12-1-build`. `Bare` does not use it. The group must not be shared,
+    /// because the shim finally kills all its processes and removes it.
     pub cgroup: String,
 }
 
-/// How a command is kept apart.
+/// How a command is isolated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
@@ -64,8 +64,8 @@ pub enum Isolation {
     /// A process with its own control group, user and view of the files, and with seccomp. For
     /// instances of services.
     Process(ProcessSpec),
-    /// A plain process in its own session and nothing else, for `swell dev` where a machine forbids
-    /// the rest.
+    /// A plain process in its own session, without further isolation. For `swell dev` on machines
+    /// that allow nothing else.
     Bare,
 }
 
@@ -73,21 +73,22 @@ pub enum Isolation {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerSpec {
-    /// None: this machine's own `/usr` and what belongs to it, read-only.
+    /// The image. With `None`, the container gets the host's `/usr` and related directories,
+    /// read-only.
     #[serde(default)]
     pub image: Option<ImageSpec>,
-    /// Folders and files of the machine that are seen inside. The workspace is one of them, at
+    /// Host directories and files that are visible inside. They include the workspace, at
     /// `/workspace`.
     pub binds: Vec<Bind>,
-    /// The machine's user and group id that the command really has; 65,536 ids from there on are
-    /// used, and [`Self::HOST_USER`] before it.
+    /// The host user and group id that the command runs as. The container uses 65,536 ids from here
+    /// on, and [`Self::HOST_USER`] ids below it.
     #[serde(default = "default_id_base")]
     pub id_base: u32,
-    /// Limits of the control group above its own, which it shares with other containers. All of
-    /// them must name the same.
+    /// Limits of the parent control group, which is shared with other containers. All of those
+    /// containers must specify the same limits.
     #[serde(default)]
     pub shared_limits: Option<Limits>,
-    /// Without it the container reaches nothing.
+    /// Outbound network access. Without it, the container reaches nothing.
     #[serde(default)]
     pub egress: Option<Box<EgressSpec>>,
 }
@@ -98,7 +99,7 @@ pub struct ContainerSpec {
 pub struct ImageSpec {
     /// Unpacked layers with ids from 0, the topmost first.
     pub layers: Vec<PathBuf>,
-    /// Folder for what the container writes to its root. It is made anew at each start.
+    /// The directory for the container's writes to its root. It is recreated at each start.
     pub scratch: PathBuf,
 }
 
@@ -107,7 +108,7 @@ fn default_id_base() -> u32 {
 }
 
 impl ContainerSpec {
-    /// Where the container's ids begin on the machine, unless set otherwise.
+    /// The default host id at which the container's ids begin.
     pub const ID_BASE: u32 = 100_000;
     /// How many ids a container has.
     pub const ID_COUNT: u32 = crate::overlay::ID_COUNT;
@@ -134,19 +135,20 @@ impl ContainerSpec {
     }
 }
 
-/// A folder or file of the machine, seen inside a container.
+/// A host directory or file that is visible inside a container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bind {
     /// Absolute path on the machine. Its parents need not be readable by the container's root.
     pub source: PathBuf,
-    /// Absolute path inside. The machine's folders in `/etc`, such as `/etc/ssl`, hide what is
-    /// bound in them.
+    /// Absolute path inside the container. The host's directories in `/etc`, such as `/etc/ssl`,
+    /// hide any bind below them.
     pub destination: PathBuf,
-    /// Whether it cannot be written.
+    /// Whether the bind is read-only.
     pub read_only: bool,
-    /// Hand everything in it to the container's root first, without following links. Only for
-    /// folders that are given up to the container: a workspace, an output folder.
+    /// Whether the container's root first becomes the owner of the whole source tree, without
+    /// following symlinks. Use this only for directories that belong entirely to the container,
+    /// such as a workspace or an output directory.
     #[serde(default)]
     pub owned_by_container: bool,
 }
@@ -156,25 +158,27 @@ pub struct Bind {
 #[serde(deny_unknown_fields)]
 pub struct ProcessSpec {
     pub account: Account,
-    /// Names of groups beside those of the account.
+    /// Names of groups in addition to those of the account.
     pub groups: Vec<String>,
-    /// Names of its only capabilities, also where it is root.
+    /// Names of the only capabilities that the instance keeps, even if it runs as root.
     pub capabilities: Vec<String>,
-    /// Names of system calls beyond those of builds.
+    /// Names of system calls that are allowed in addition to those of builds.
     pub syscalls: Vec<String>,
-    /// The ports that it may bind.
+    /// The ports that the instance may bind.
     pub ports: Vec<u16>,
-    /// Files and folders of the machine that it sees beside the system.
+    /// Host files and directories that the instance can read, in addition to the system.
     pub read_only: Vec<PathBuf>,
-    /// Files and folders that are empty to it, but for longer paths among the others.
+    /// Files and directories that appear empty to the instance. Longer paths from the other lists
+    /// remain visible below them.
     pub hidden: Vec<PathBuf>,
-    /// Folders that it may change, each with its path on the machine, in which no link is followed.
+    /// Writable directories, each with its path on the host. No symlink in the host path is
+    /// followed.
     pub writable: BTreeMap<PathBuf, PathBuf>,
-    /// The folder of its release. It also appears at [`BUILD_FOLDERS`], since tools write their own
-    /// location into what they install.
+    /// The directory of the release. It also appears at [`BUILD_FOLDERS`], because tools embed the
+    /// build path in what they install.
     #[serde(default)]
     pub release: Option<PathBuf>,
-    /// Its root, in place of the machine's system.
+    /// The image that is the instance's root, instead of the host's system.
     #[serde(default)]
     pub image: Option<ServiceImage>,
 }
@@ -196,17 +200,17 @@ pub struct ServiceImage {
 pub enum Account {
     /// A user of the machine, with its groups.
     Named(String),
-    /// An id of user and group that has its name only in the instance's own view.
+    /// A user and group id whose name exists only in the instance's own view of the file system.
     Dynamic { name: String, id: u32 },
 }
 
-/// How a command is asked to end.
+/// How a command is asked to stop.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopPolicy {
-    /// Sent to the command itself, and to each process whose parent ends meanwhile: `TERM`,
-    /// `SIGINT` … In a container the command is process 1, for which the kernel ignores signals
-    /// that it does not handle.
+    /// The stop signal, such as `TERM` or `SIGINT`. It is sent to the command, and to each process
+    /// that is orphaned during the stop. In a container the command is process 1, so the kernel
+    /// ignores the signal unless the command handles it.
     pub signal: String,
     /// After this long everything is killed.
     pub timeout: Millis,
@@ -219,7 +223,7 @@ impl Default for StopPolicy {
 }
 
 impl StopPolicy {
-    /// The signal as the system names it.
+    /// Parses the signal's name.
     pub fn signal(&self) -> Result<Signal, SpecError> {
         let name = self.signal.trim().to_ascii_uppercase();
         let name = if name.starts_with("SIG") { name } else { format!("SIG{name}") };
@@ -232,13 +236,13 @@ impl StopPolicy {
 /// Why a spec cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
-    /// It could not be read.
+    /// The file could not be read.
     #[error("failed to read the spec {}", .0.display())]
     Read(PathBuf, #[source] io::Error),
     /// The file is not a spec as this program writes it.
     #[error("failed to parse the spec {}", .0.display())]
     Parse(PathBuf, #[source] serde_json::Error),
-    /// It asks for what cannot be.
+    /// The spec contains an invalid value.
     #[error("{0}")]
     Invalid(String),
 }
@@ -254,7 +258,7 @@ impl ShimSpec {
         Ok(spec)
     }
 
-    /// Whether it can be run at all.
+    /// Checks that the spec is valid.
     pub fn check(&self) -> Result<(), SpecError> {
         let invalid = |text: String| Err(SpecError::Invalid(text));
         if self.command.first().is_none_or(String::is_empty) {

@@ -1,6 +1,6 @@
-//! The shim's loop: start the command, keep its output, obey signals and deadlines, kill what is
-//! left, measure. One thread, poll(2) on a signalfd and two pipes. Must not know how the command is
-//! isolated beyond which control group it is in.
+//! The shim's main loop. It starts the command, spools its output, handles signals and deadlines,
+//! kills leftover processes, and measures usage. A single thread calls poll(2) on a signalfd and
+//! two pipes.
 
 use std::{
     collections::BTreeSet,
@@ -39,11 +39,11 @@ use swell_model::units::{Millis, Timestamp};
 use swell_system::files::failed;
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait, once all is killed, for the end of the pipes: only an escaped process could
-/// hold them open.
+/// How long to wait for the pipes to close after everything is killed. Only an escaped process
+/// could hold them open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// From now on signals wait for the loop, whatever the shim is doing.
+/// Blocks the handled signals, so that they stay pending until the loop reads them.
 pub(super) fn block_signals() -> nix::Result<()> {
     handled_signals().thread_block()
 }
@@ -54,7 +54,8 @@ fn handled_signals() -> SigSet {
         .collect()
 }
 
-/// Runs what `spec` asks to its end. Whatever happens is in the record.
+/// Runs the command of `spec` to completion. Every outcome, including a failed start, is in the
+/// returned record.
 pub(super) fn run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> ExitRecord {
     try_run(dir, spec, secrets).unwrap_or_else(ExitRecord::not_started)
 }
@@ -92,7 +93,7 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
         (_, _) => bare::start(dir, spec, secrets)?,
     };
     swell_system::crash::point("shim::after_start");
-    // Only now, so that the command does not wait for the patterns to be made.
+    // Build the scrubber's patterns after the start, so that they do not delay the command.
     let output = Output::new(spool, secrets.scrubber());
     let relay = child.relay.take();
     let mut supervisor = Supervisor::new(spec, cgroup, output, child, started)?;
@@ -109,7 +110,8 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
 
 fn create_cgroup(dir: &Path, spec: &ShimSpec) -> Result<Cgroup, CgroupError> {
     let cgroup = Cgroup::new(&spec.cgroup)?;
-    // Somebody else's: refused, and because it is not claimed, not killed at the end either.
+    // Refuse a group that contains foreign processes. It is not claimed, so they are not killed
+    // during cleanup.
     let strangers = cgroup.pids().len();
     if strangers > 0 {
         return Err(CgroupError::InUse { path: spec.cgroup.clone(), count: strangers });
@@ -117,7 +119,7 @@ fn create_cgroup(dir: &Path, spec: &ShimSpec) -> Result<Cgroup, CgroupError> {
     let claim = dir.join(reap::CLAIM_FILE);
     std::fs::write(&claim, "").map_err(failed("claim the control group in", &claim))?;
     cgroup.create()?;
-    // Each time: the group above goes with the last one in it.
+    // Set the parent's limits every time, because the parent group is removed with its last child.
     if let Isolation::Container(container) = &spec.kind
         && let Some(shared) = &container.shared_limits
     {
@@ -143,7 +145,7 @@ struct Supervisor<'a> {
     pipes: Vec<(OwnedFd, Stream)>,
     kill_at: Option<Instant>,
     time_limit_at: Option<Instant>,
-    /// How the command ended, from when it was reaped until `watch` returns it.
+    /// The command's outcome, held from when it is reaped until `watch` returns it.
     ended: Option<Outcome>,
     reaped: bool,
     /// The children that were sent the stop signal.
@@ -182,8 +184,8 @@ impl<'a> Supervisor<'a> {
         })
     }
 
-    /// Until the command itself has ended. After the stop signal, also until what it leaves behind
-    /// has ended or is out of time.
+    /// Runs until the command has exited. After a stop signal, also waits until its orphans have
+    /// exited or the stop timeout has passed.
     fn watch(&mut self, signals: &SignalFd) -> Outcome {
         loop {
             let has_children = self.collect_ended();
@@ -206,19 +208,19 @@ impl<'a> Supervisor<'a> {
             }
             if self.kill_at.is_some_and(|at| at <= now) {
                 self.kill_all();
-                // Again, should the command itself hang in the kernel for now.
+                // Kill again later, in case the command is hung in the kernel right now.
                 self.kill_at = now.checked_add(KILL_TIMEOUT);
                 continue;
             }
             let limit = if self.timed_out { None } else { self.time_limit_at };
             let wake_at = [self.kill_at, limit, self.output.due_at()].into_iter().flatten().min();
             self.wait_for_event(signals, wake_at.map(|at| at.saturating_duration_since(now)));
-            self.apply_routes(signals);
+            self.handle_signals(signals);
         }
     }
 
     fn wait_for_event(&mut self, signals: &SignalFd, wait: Option<Duration>) {
-        // Rounded up, or the loop would spin through the last millisecond.
+        // Round up, or the loop would spin through the last millisecond.
         let wait = wait.map(|wait| wait + Duration::from_millis(1));
         let timeout = wait.map_or(PollTimeout::NONE, |wait| {
             PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX)
@@ -242,7 +244,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Reads each ready pipe once; drops those that ended. True when anything was read.
+    /// Reads each ready pipe once, and drops the pipes that are closed. Returns true if anything
+    /// was read.
     fn read_pipes(&mut self, ready: &[bool]) -> bool {
         let mut buffer = [0; FRAME_BYTES_MAX];
         let mut ready = ready.iter();
@@ -269,7 +272,7 @@ impl<'a> Supervisor<'a> {
         any
     }
 
-    fn apply_routes(&mut self, signals: &SignalFd) {
+    fn handle_signals(&mut self, signals: &SignalFd) {
         while let Ok(Some(info)) = signals.read_signal() {
             let now = Instant::now();
             match Signal::try_from(info.ssi_signo as i32) {
@@ -290,22 +293,23 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// A container ends with its first process, and has the relay of its network as a sibling.
+    /// Whether orphans get the stop signal too. In a container they do not: they die with its first
+    /// process, and the shim's only other child is the relay.
     fn stops_orphans(&self) -> bool {
         !matches!(self.spec.kind, Isolation::Container(_))
     }
 
-    /// Sends the stop signal once to the command, and once to each orphan. So it reaches a program
-    /// behind a wrapper that ends at once, such as a shell script, and a program that stops its own
-    /// workers is not disturbed in that.
+    /// Sends the stop signal once to the command, and once to each orphan. This reaches a program
+    /// whose wrapper exits at once, such as a shell script. It does not disturb a program that
+    /// stops its own workers.
     fn signal_children(&mut self) {
-        // Checked when the spec was read.
+        // The signal was validated when the spec was read.
         let signal = self.spec.stop.signal().unwrap_or(Signal::SIGTERM);
         let command = (!self.reaped).then_some(self.pid);
         let orphans =
             if self.stops_orphans() { bare::children_of(Pid::this()) } else { Vec::new() };
-        // None of them was waited for, so the ids are still their own. A stopped process takes the
-        // signal only when it continues.
+        // None of these has been reaped, so the pids are still valid. SIGCONT is needed because a
+        // stopped process handles the signal only when it continues.
         for pid in command.into_iter().chain(orphans).filter(|pid| self.signaled.insert(*pid)) {
             if let Err(errno) = kill(pid, signal).and_then(|()| kill(pid, Signal::SIGCONT)) {
                 tracing::warn!(%errno, %signal, "failed to signal the command");
@@ -313,8 +317,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Reaps every child that has ended: the command, and orphans that came to us as their
-    /// subreaper. Returns whether any still runs.
+    /// Reaps every child that has exited: the command, and orphans that the shim inherited as
+    /// subreaper. Returns whether any child still runs.
     fn collect_ended(&mut self) -> bool {
         loop {
             match reap_ended() {
@@ -331,7 +335,7 @@ impl<'a> Supervisor<'a> {
     }
 
     fn note_ended(&mut self, outcome: Outcome) {
-        // Another process may get its id from now on.
+        // The pid may be reused from now on.
         self.reaped = true;
         self.ended = Some(outcome);
     }
@@ -387,8 +391,8 @@ impl<'a> Supervisor<'a> {
     }
 }
 
-/// Without a control group: what the kernel counted for reaped children. The peak is that of the
-/// largest one.
+/// The usage that the kernel counted for reaped children, for commands without a control group. The
+/// memory peak is that of the largest child.
 fn usage_of_children() -> Usage {
     let Ok(usage) = getrusage(UsageWho::RUSAGE_CHILDREN) else { return Usage::default() };
     let millis = |time: nix::sys::time::TimeVal| {

@@ -1,4 +1,4 @@
-//! A snapshot is whole or refused, and tells by itself how far it goes.
+//! Tests that a snapshot is either complete or refused, and that it records its own log position.
 
 #![allow(clippy::unwrap_used)]
 
@@ -41,7 +41,7 @@ fn installed_checkpoint_equals_the_original_and_two_snapshots_are_kept() {
     for index in 1..=4 {
         put(&state, index);
         let begun = snapshots.begin(&state.current()).unwrap();
-        // What is applied after the checkpoint is not in the snapshot.
+        // Entries that are applied after the checkpoint are not in the snapshot.
         put(&state, 100 + index);
         snapshots.finish(&begun).unwrap();
         let db = state.current();
@@ -79,7 +79,7 @@ fn snapshot_taken_while_a_table_is_flushed_can_be_installed() {
     let state = StateStore::open(&dir.path().join("state")).unwrap();
     let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
     let db = state.current();
-    // A checkpoint flushes one table after another, and comes to this one after that of
+    // A checkpoint flushes the tables in order, and reaches this table after the table of
     // repositories.
     let flushed = db.family(Table::ArchiveEntries.name()).unwrap();
     let mut in_background = FlushOptions::default();
@@ -109,7 +109,8 @@ fn second_snapshot_after_a_small_change_hashes_only_the_new_files() {
     let dir = TempDir::new().unwrap();
     let state = StateStore::open(&dir.path().join("state")).unwrap();
     let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
-    // A checkpoint writes what is in memory to a table file of its own. So few are not merged yet.
+    // Each checkpoint flushes the memory table to a new table file. So few files are not compacted
+    // yet.
     for index in 1..=2 {
         put(&state, index);
         snapshots.finish(&snapshots.begin(&state.current()).unwrap()).unwrap();
@@ -127,7 +128,7 @@ fn second_snapshot_after_a_small_change_hashes_only_the_new_files() {
     assert!(tables(&after).intersection(&tables(&before)).count() > 0, "they share files");
     assert_eq!(snapshots.files_hashed() - hashed_before, (new + others) as u64);
     after.verify().unwrap();
-    // The same name, but another file: its hash is not taken over.
+    // A different file with the same name must be hashed again.
     let shared = tables(&after).intersection(&tables(&before)).next().unwrap().clone();
     let copy = dir.path().join("copy.sst");
     fs::copy(after.file(&shared), &copy).unwrap();

@@ -1,5 +1,5 @@
-//! Golden bytes: what former programs wrote must still be read, and is still written the same. And:
-//! bytes are ordered as keys are.
+//! Tests against golden bytes: data from earlier versions must still be read, and must still be
+//! written in the same way. Also tests that encoded keys sort as keys do.
 
 #![allow(clippy::unwrap_used)]
 
@@ -50,8 +50,8 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// One line a table: its name, a key, a value. Add lines for new formats (`print_golden` prints
-/// them); after the first release, never change one.
+/// Each line has a table's name, a key and a value. Add lines for new formats (`print_golden`
+/// prints them). After the first release, never change a line.
 const GOLDEN: &str = include_str!("golden.txt");
 
 /// Decodes as the table's record and encodes again.

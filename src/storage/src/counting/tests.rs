@@ -103,7 +103,7 @@ fn bytes_are_those_that_state_keeps() {
     assert_eq!(kept.len() as u64, counted);
 }
 
-/// Targets at 1×; pipelines with a queued build are half as many.
+/// Number of targets at scale 1. There are half as many pipelines with a queued build.
 const TARGETS: u32 = 20;
 
 /// A fleet of `scale` times [`TARGETS`] that runs one release and is about to get another, and a
@@ -134,7 +134,7 @@ fn world(scale: u32) -> (World, PipelineFile) {
     (world, file)
 }
 
-/// Prepares a world for a command and returns it.
+/// Prepares a world for a command, and returns the command's action.
 type Prepare = fn(&mut World, &PipelineFile) -> Action;
 
 fn queued(world: &mut World) -> swell_model::ids::BuildId {
@@ -215,7 +215,7 @@ fn restart() -> EnvironmentAction {
     }
 }
 
-/// Returns the selector of that target.
+/// Gives one target a unique label, and returns the selector that matches it.
 fn label_one_target(world: &mut World) -> BTreeMap<String, String> {
     let labels = BTreeMap::from([("role".into(), "database".into())]);
     world.ok(FleetAction::Join { info: TargetInfo { labels: labels.clone(), ..info(3) } });
@@ -597,7 +597,8 @@ fn bytes(counts: Counts) -> u64 {
     counts.read_bytes + counts.written_bytes
 }
 
-/// A few bytes more are no growth: a number takes another byte, a name a digit more.
+/// Whether the cost grew with the fleet. A few more bytes do not count, since a number may take
+/// another byte or a name another digit.
 fn grows(small: Counts, large: Counts) -> bool {
     operations(large) > operations(small) || bytes(large) > bytes(small) * 21 / 20
 }
@@ -658,7 +659,7 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
 const STEPS: [&str; 4] =
     ["verdict", "change of every target", "end of a rollout", "return of every target"];
 
-/// The batches of one target.
+/// The commands that change a batch of only one target.
 const BATCHES: [&str; 2] = ["wave start", "return of one target"];
 
 #[test]
@@ -697,7 +698,8 @@ const REMOVALS: [&str; 5] = [
 const RESTARTS: [&str; 4] =
     ["restart of one target", "healing", "move of instances", "step of a restart"];
 
-/// The fleets above fit into one chunk, and do not show what grows with the number of chunks.
+/// The fleets of the tests above fit into one chunk, so they do not show costs that grow with the
+/// number of chunks.
 #[test]
 fn only_steps_of_a_rollout_restarts_and_removals_cost_more_with_each_chunk_of_targets() {
     let worlds = [1, 3].map(|chunks| {

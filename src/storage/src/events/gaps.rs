@@ -1,19 +1,19 @@
-//! Which events a server does not have. Knows nothing of the database.
+//! Tracks the ranges of events that a server does not have.
 
 use serde::{Deserialize, Serialize};
 
 use swell_model::event::EventSeq;
 
-/// Events that are not here: all after one, up to and including another.
+/// A range of missing events: all events after `after`, up to and including `up_to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The last event before the gap; `0.0` where it begins with the first of all.
+    /// The last event before the gap, or `0.0` if the gap begins with the very first event.
     pub after: EventSeq,
     /// The last event in the gap.
     pub up_to: EventSeq,
 }
 
-/// Gaps in order; they neither touch nor overlap.
+/// An ordered list of gaps that neither touch nor overlap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Gaps(Vec<Gap>);
 
@@ -45,13 +45,13 @@ impl Gaps {
         self.0 = self.0.iter().flat_map(rests).filter(|gap| gap.after < gap.up_to).collect();
     }
 
-    /// The gaps, or their parts, that follow `after`.
+    /// The gaps that follow `after`. A gap that contains `after` is shortened.
     pub fn beyond(mut self, after: EventSeq) -> Vec<Gap> {
         self.remove(Gap { after: EventSeq::default(), up_to: after });
         self.0
     }
 
-    /// The gap in which the event after `after` would stand.
+    /// The gap that contains the position right after `after`.
     pub fn at(&self, after: EventSeq) -> Option<Gap> {
         self.0.iter().copied().find(|gap| gap.after <= after && after < gap.up_to)
     }
@@ -61,7 +61,7 @@ impl Gaps {
         self.0.iter().copied().find(|gap| gap.after > after)
     }
 
-    /// The end of the last gap; `0.0` where there is none.
+    /// The end of the last gap, or `0.0` if there is no gap.
     pub fn end(&self) -> EventSeq {
         self.0.last().map_or(EventSeq::default(), |gap| gap.up_to)
     }

@@ -1,13 +1,15 @@
-//! The database `events/`: what happened, by sequence number, by subject, and those of the audit.
-//! Append-only, outside state and its snapshots. Knows nothing of who reads.
+//! The database `events/`: the event log by sequence number, with an index by subject and an index
+//! of audited events. It is append-only, and is not part of state or its snapshots.
 //!
 //! Events are written before the state that they belong to, without a sync. A server that dies in
-//! between applies the same entries again and writes the same bytes; what state does not show yet
-//! is not read either. After a power loss the tail may be missing although state is further:
-//! [`EventStore::last_written`] shows it, and the node applies from an older state again.
+//! between applies the same entries again and writes the same bytes. Readers do not see an event
+//! until state includes it. After a power loss, the newest events may be missing although state
+//! includes them. [`EventStore::last_written`] reveals this, and the node then applies the log
+//! again from an older state.
 //!
-//! What a server never had (it installed a snapshot) or no longer has (the cluster agreed to forget
-//! it) is a [`Gap`]. Readers never pass over one unaware.
+//! A [`Gap`] records events that a server never had, because it installed a snapshot, or no longer
+//! has, because the cluster agreed to forget them. A reader that follows the log never skips a gap
+//! unknowingly.
 
 mod gaps;
 
@@ -43,25 +45,25 @@ const AUDITED: &str = "audited";
 const META: &str = "meta";
 const GAPS: &[u8] = b"gaps";
 
-/// The most events that one read returns.
+/// Maximum number of events that one read returns.
 pub const EVENTS_READ_MAX: usize = 10_000;
 
-/// Most events take fewer bytes of a batch, with their keys in the indexes.
+/// Estimated bytes of one event in a write batch, including its index keys. Most events take fewer.
 const EVENT_BYTES_USUAL: usize = 768;
 
-/// How many events are forgotten in one write.
+/// Number of forgotten events that one write removes.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
 /// Why events cannot be read.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EventsError {
-    /// What follows the cursor is not here: forgotten, or never received. Other servers or the
-    /// archive may have it.
+    /// This server lacks the events after the cursor: they were forgotten, or never received. Other
+    /// servers or the archive may have them.
     #[error(
         "events up to {resume_after} are not kept on this server; read the present state, then follow from there"
     )]
     Gone {
-        /// The oldest event after the gap; `None` where none was appended since.
+        /// The oldest event after the gap, or `None` if none has been appended since.
         first_kept: Option<EventSeq>,
         /// The cursor that continues after the gap.
         resume_after: EventSeq,
@@ -84,9 +86,10 @@ struct Shared {
     db: OpenDatabase<DB>,
     path: PathBuf,
     gaps: Mutex<Gaps>,
-    /// The newest event that state shows.
+    /// The newest event that state includes. Readers see no later event.
     visible: Mutex<EventSeq>,
-    /// The last event that the cluster agreed to forget. Held while a gap is filled.
+    /// The last event that the cluster agreed to forget. The lock is held while a gap is being
+    /// filled.
     forgotten: Mutex<EventSeq>,
     /// Whether another server may have the missing events.
     is_fetching: AtomicBool,
@@ -111,7 +114,7 @@ impl Shared {
         self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Changes the gaps together with what `batch` writes.
+    /// Changes the gaps atomically with the writes of `batch`.
     fn change_gaps(
         &self,
         mut batch: WriteBatch,
@@ -139,7 +142,7 @@ impl Shared {
     }
 }
 
-/// Twelve bytes, ordered as sequence numbers are.
+/// Encodes `seq` as twelve bytes that sort as sequence numbers do.
 fn key_of_seq(seq: EventSeq) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&seq.index.to_be_bytes());
@@ -164,11 +167,11 @@ fn next(seq: EventSeq) -> EventSeq {
 }
 
 impl EventStore {
-    /// Opens the database in `path`, and makes an empty one where there is none. Shows nothing
-    /// until [`EventStore::show_up_to`].
+    /// Opens the database in `path`, or creates an empty one. No event is visible until
+    /// [`EventStore::show_up_to`] is called.
     ///
     /// # Errors
-    /// When it is damaged, in use, or may not be written.
+    /// When the database is damaged, in use, or not writable.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         files::create_dir(path)?;
         let mut options = rocks::options();
@@ -197,16 +200,16 @@ impl EventStore {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// How many clones of this there are, this one included.
+    /// Number of clones of this store, including this one.
     pub fn holders(&self) -> usize {
         Arc::strong_count(&self.shared)
     }
 
-    /// Writes `events`, in the page cache when this returns. Writing the same ones again changes
-    /// nothing.
+    /// Writes `events`, which are in the page cache when this returns. Writing the same events
+    /// again changes nothing.
     ///
     /// # Errors
-    /// When they could not be written: the node must stop.
+    /// When the events could not be written. The node must then stop.
     pub fn append<'e>(
         &self,
         events: impl IntoIterator<Item = &'e Event>,
@@ -227,7 +230,7 @@ impl EventStore {
         if batch.is_empty() { Ok(()) } else { shared.write(batch) }
     }
 
-    /// Lets readers see events up to `last`: those that belong to state that is committed.
+    /// Makes the events up to `last` visible to readers. Their state must already be committed.
     pub fn show_up_to(&self, last: EventSeq) {
         *self.shared.visible.lock().unwrap_or_else(PoisonError::into_inner) = last;
     }
@@ -237,10 +240,10 @@ impl EventStore {
         *self.shared.visible.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest event that was written, or the end of a gap after it.
+    /// The newest event that was written, or the end of the last gap if that is later.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the database cannot be read.
     pub fn last_written(&self) -> Result<EventSeq, StorageError> {
         let shared = &*self.shared;
         let mut iterator = shared.db.raw_iterator_cf(shared.family(BY_SEQ)?);
@@ -269,11 +272,11 @@ impl EventStore {
         Ok(first.filter(|first| *first <= visible))
     }
 
-    /// The oldest events after `after`, at most `limit` and at most [`EVENTS_READ_MAX`]. Empty
-    /// where nothing followed yet.
+    /// The oldest events after `after`, at most `limit` and at most [`EVENTS_READ_MAX`]. Empty if
+    /// no event has followed yet.
     ///
     /// # Errors
-    /// [`EventsError::Gone`] where what follows `after` is not kept.
+    /// [`EventsError::Gone`] if this server lacks the events right after `after`.
     pub fn range(&self, after: EventSeq, limit: usize) -> Result<Vec<Event>, EventsError> {
         let shared = &*self.shared;
         let gaps = shared.gaps();
@@ -295,7 +298,7 @@ impl EventStore {
             let (_, value) = item.map_err(shared.failed("read"))?;
             events.push(self.decode(&value)?);
         }
-        // The first ones may have been forgotten since the check above.
+        // The first events may have been forgotten since the check above.
         self.check_kept(&shared.gaps(), after)?;
         Ok(events)
     }
@@ -308,12 +311,12 @@ impl EventStore {
         Err(EventsError::Gone { first_kept: self.first_after(gap.up_to)?, resume_after: gap.up_to })
     }
 
-    /// The events about `subject` that this server has: at most `limit` (and [`EVENTS_READ_MAX`]),
-    /// after `after` and oldest first, or before `after` and newest first where `backwards` is set.
-    /// Leaves out what stands in a gap.
+    /// The events about `subject` that this server has, at most `limit` and at most
+    /// [`EVENTS_READ_MAX`]. They follow `after`, oldest first. With `backwards` they precede
+    /// `after`, newest first. Skips gaps.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// When the database cannot be read.
     pub fn by_subject(
         &self,
         subject: &Subject,
@@ -339,11 +342,11 @@ impl EventStore {
         self.indexed(BY_SUBJECT, prefix.len(), options, mode, limit)
     }
 
-    /// The oldest events after `after` that the audit lists, at most `limit` and at most
-    /// [`EVENTS_READ_MAX`]. Leaves out what stands in a gap.
+    /// The oldest audited events after `after`, at most `limit` and at most [`EVENTS_READ_MAX`].
+    /// Skips gaps.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// When the database cannot be read.
     pub fn audited(&self, after: EventSeq, limit: usize) -> Result<Vec<Event>, StorageError> {
         let end = next(self.last());
         if next(after) >= end {
@@ -355,8 +358,8 @@ impl EventStore {
         self.indexed(AUDITED, 0, options, IteratorMode::Start, limit)
     }
 
-    /// Up to `limit` events before `before`, newest first: all, or only those that the audit lists.
-    /// Skips gaps.
+    /// Up to `limit` events before `before`, newest first. With `only_audited`, returns only
+    /// audited events. Skips gaps.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -377,8 +380,9 @@ impl EventStore {
         )
     }
 
-    /// A position from which on every event happened after `at`, at most one log entry too late.
-    /// Searches by halves: the time of events never runs backwards.
+    /// Finds a position from which on every event is later than `at`. The position is at most one
+    /// log entry past the first such event. A binary search works, because the time of events never
+    /// runs backward.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -395,7 +399,8 @@ impl EventStore {
         Ok(start_of(low + 1))
     }
 
-    /// The events whose sequence numbers stand in the keys of an index, after `prefix` bytes.
+    /// Reads the events that an index lists. Each key of the index has the sequence number after
+    /// `prefix` bytes.
     fn indexed(
         &self,
         index: &str,
@@ -415,7 +420,7 @@ impl EventStore {
             let seq =
                 key.split_at_checked(prefix).map(|(_, seq)| shared.seq_of(seq)).transpose()?;
             let seq = seq.ok_or_else(|| shared.unusable("a key of an index is cut short"))?;
-            // Forgotten between the two reads.
+            // The event may have been forgotten between the two reads.
             let Some(value) = shared
                 .db
                 .get_cf(shared.family(BY_SEQ)?, key_of_seq(seq))
@@ -432,13 +437,15 @@ impl EventStore {
         codec::decode(value).map_err(|error| self.shared.unusable(error))
     }
 
-    /// Removes every event up to `last`, which a segment of the archive or another server keeps.
-    /// Reading them is answered with [`EventsError::Gone`] from the first moment. Forgetting again
-    /// what is forgotten does nothing. Stops early where `go_on` says so; what is left goes with
-    /// the next call.
+    /// Removes every event up to `last`. A segment of the archive or another server must keep these
+    /// events.
+    ///
+    /// Reads of the events fail with [`EventsError::Gone`] from the start of the call. Forgetting
+    /// the same events again does nothing. The removal stops early if `go_on` returns false, and
+    /// the next call removes the rest.
     ///
     /// # Errors
-    /// When it cannot be written. Call it again: it goes on where it was.
+    /// When the database cannot be written. Another call resumes where this one stopped.
     pub fn forget_up_to(
         &self,
         last: EventSeq,
@@ -446,7 +453,8 @@ impl EventStore {
     ) -> Result<(), StorageError> {
         let shared = &*self.shared;
         *shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner) = last;
-        // First the gap: a reader sees all of the rest, or that it is gone.
+        // The gap is recorded first, so that a reader either sees all of these events or learns
+        // that they are gone.
         shared.change_gaps(WriteBatch::default(), |gaps| {
             gaps.add(Gap { after: EventSeq::default(), up_to: last })
         })?;
@@ -477,11 +485,11 @@ impl EventStore {
         Ok(())
     }
 
-    /// Notes that events up to `last` were never received: state came as a snapshot that goes
-    /// further than what was written here.
+    /// Records that the events up to `last` were never received, because state came from a snapshot
+    /// that is ahead of this event log.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the database cannot be written.
     pub fn skip_to(&self, last: EventSeq) -> Result<(), StorageError> {
         let after = self.last_written()?;
         if last <= after {
@@ -491,24 +499,25 @@ impl EventStore {
         self.shared.change_gaps(WriteBatch::default(), |gaps| gaps.add(Gap { after, up_to: last }))
     }
 
-    /// The gaps whose events were not forgotten: other servers may have them.
+    /// The gaps whose events were not forgotten, and that other servers may therefore be able to
+    /// fill.
     pub fn missing(&self) -> Vec<Gap> {
         self.shared.gaps().beyond(self.forgotten())
     }
 
-    /// The end of the gap in which the event after `after` would stand, if there is one.
+    /// The end of the gap that contains the position right after `after`, if there is such a gap.
     pub fn gap_end(&self, after: EventSeq) -> Option<EventSeq> {
         self.shared.gaps().at(after).map(|gap| gap.up_to)
     }
 
-    /// The last event that was given to [`EventStore::forget_up_to`] since the database was opened;
-    /// `0.0` before that.
+    /// The last event that was passed to [`EventStore::forget_up_to`] since the database was
+    /// opened, or `0.0` if there was no call.
     pub fn forgotten(&self) -> EventSeq {
         *self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets whether readers of missing events are told to wait for them, instead of to go on
-    /// without.
+    /// Sets whether readers of missing events are told to wait for them, instead of to continue
+    /// without them.
     pub fn set_fetching(&self, is_fetching: bool) {
         self.shared.is_fetching.store(is_fetching, Ordering::Relaxed);
     }
@@ -519,11 +528,11 @@ impl EventStore {
             && self.missing().iter().any(|gap| gap.up_to > after)
     }
 
-    /// Writes `events`, which follow `after` without a hole, into a gap. Does nothing where some of
-    /// them were forgotten meanwhile.
+    /// Fills part of a gap with `events`, which must directly follow `after`. Does nothing if some
+    /// of them have been forgotten in the meantime.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// When the events cannot be written.
     pub fn fill(&self, after: EventSeq, events: &[Event]) -> Result<(), StorageError> {
         let forgotten = self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(last) = events.last().filter(|_| *forgotten <= after) else { return Ok(()) };
@@ -532,11 +541,11 @@ impl EventStore {
             .change_gaps(WriteBatch::default(), |gaps| gaps.remove(Gap { after, up_to: last.seq }))
     }
 
-    /// Removes the events after `last`, those of one batch at most: their entries reached neither
-    /// state nor the log, and never will.
+    /// Removes the events after `last`, which are at most those of one batch. Their entries reached
+    /// neither state nor the log, and never will.
     ///
     /// # Errors
-    /// When they cannot be read or removed.
+    /// When the events cannot be read or removed.
     pub fn discard_after(&self, last: EventSeq) -> Result<(), StorageError> {
         let (shared, from, mut batch) =
             (&*self.shared, key_of_seq(next(last)), WriteBatch::default());
@@ -556,18 +565,18 @@ impl EventStore {
     /// Syncs everything that was appended.
     ///
     /// # Errors
-    /// When the disk refuses; the node must stop.
+    /// When the sync fails. The node must then stop.
     pub fn sync(&self) -> Result<(), StorageError> {
         self.shared.db.flush_wal(true).map_err(self.shared.failed("sync"))
     }
 
-    /// Returns the folder of the event log.
+    /// Returns the directory of the event log.
     pub fn path(&self) -> &Path {
         &self.shared.path
     }
 }
 
-/// The subject as the start of a key, then the sequence number.
+/// The key in the index by subject: the encoded subject, followed by the sequence number.
 fn subject_key(subject: &Subject, seq: EventSeq) -> Vec<u8> {
     let mut bytes = encode_key(&key(subject.to_string().as_str()));
     bytes.extend(key_of_seq(seq));

@@ -1,4 +1,4 @@
-//! Events come back in order, and a gap is never passed over.
+//! Tests that events are read back in order, and that a gap is never skipped silently.
 
 #![allow(clippy::unwrap_used)]
 
@@ -170,8 +170,8 @@ fn snapshot_leaves_a_gap_that_is_never_passed_over() {
     );
 }
 
-/// Values as they are on disk, one a line. Add lines for new formats; never change one once a
-/// release wrote it.
+/// Values as they are on disk, one on each line. Add lines for new formats, and never change a line
+/// once a release has written that format.
 const GOLDEN: &str = include_str!("golden.txt");
 
 #[test]

@@ -1,5 +1,4 @@
-//! What the log holds, on disk and queued: shared by those who read and whoever writes. Knows
-//! nothing of threads.
+//! The contents of the log, on disk and queued. Readers and the writer share them.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +27,7 @@ pub struct State {
     pub purged: Option<Vec<u8>>,
     pub first: u64,
     pub next: u64,
-    /// Queued and not yet written; always the end of the log.
+    /// The entries that are queued but not yet written. They are always the end of the log.
     pub tail: BTreeMap<u64, Arc<[u8]>>,
     /// How many changes are queued and not yet answered.
     pub queued: usize,
@@ -39,8 +38,8 @@ pub enum Change {
     Vote(Vec<u8>),
     /// Removes the entries of this range from the end of the log.
     Truncate(Range<u64>),
-    /// Removes the entries of this range from the start of the log, and keeps the id of the last of
-    /// them.
+    /// Removes the entries of this range from the start of the log, and stores the id of the last
+    /// removed entry.
     Purge(Range<u64>, Vec<u8>),
 }
 
@@ -48,8 +47,9 @@ pub struct Shared {
     pub db: OpenDatabase<DB>,
     pub path: PathBuf,
     pub state: Mutex<State>,
-    /// Held by whoever writes, and taken before `state`. After a failed write or sync nothing is
-    /// known about the disk, so nothing is acknowledged any more.
+    /// The error of a failed write or sync. After such a failure the disk's contents are unknown,
+    /// so nothing more is acknowledged. The writing thread holds this lock, and takes it before
+    /// `state`.
     pub failed: Mutex<Option<StorageError>>,
     pub flushed: FlushedLog,
     #[cfg(feature = "testing")]
@@ -64,7 +64,7 @@ pub struct FlushedLog {
 }
 
 impl FlushedLog {
-    /// Index of the last entry that is on disk or was purged; `None` where there never was one.
+    /// Index of the last entry that is on disk or was purged, or `None` if there never was one.
     pub fn last(&self) -> Option<u64> {
         self.end().checked_sub(1)
     }
@@ -104,7 +104,7 @@ impl Shared {
         Ok(u64::from_be_bytes(bytes))
     }
 
-    /// Makes `entries` readable as the end of the log; the change that writes them.
+    /// Makes `entries` readable as the end of the log, and returns the change that writes them.
     pub fn appended(
         &self,
         state: &mut State,
@@ -131,15 +131,15 @@ impl Shared {
         Ok(Change::Append(entries))
     }
 
-    /// Reads every entry, so that damage and holes are found now; returns the range of the indexes
-    /// held.
+    /// Reads every entry, so that damage and holes are found early. Returns the range of indexes in
+    /// the log.
     pub fn verify(&self, first: u64) -> Result<Range<u64>, StorageError> {
         let failed = |error| StorageError::rocks("read", &self.path, error);
         rocks::verify(self.db.raw_iterator_cf_opt(self.family(META)?, rocks::once()), || true)
             .map_err(failed)?;
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(ENTRIES)?, rocks::once());
-        // From the purge point, never from the first key: nothing looks at the tombstones before
-        // it.
+        // Seeks to the purge point instead of the first key, which avoids scanning the tombstones
+        // of purged entries.
         iterator.seek(first.to_be_bytes());
         let mut held: Option<Range<u64>> = None;
         while let Some(key) = iterator.key() {

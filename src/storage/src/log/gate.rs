@@ -1,5 +1,5 @@
-//! Lets a test hold back the log's writer, so that entries are replicated and not yet on disk, and
-//! kill it there. For tests only.
+//! Lets a test pause the log's writer, so that entries are replicated but not yet on disk, and then
+//! kill the writer in that state. For tests only.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
@@ -15,7 +15,7 @@ pub enum Passage {
     Dead,
 }
 
-/// Stands before every write of the log. Cheap to clone.
+/// A gate that the writer must pass before every write to the log. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct WriterGate {
     inner: Arc<(Mutex<Passage>, Condvar)>,

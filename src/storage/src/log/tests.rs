@@ -1,4 +1,5 @@
-//! What was acknowledged is there, in order, without holes; what is damaged is refused by name.
+//! Tests that acknowledged entries are stored in order and without holes, and that damage is
+//! refused with the name of the file.
 
 #![allow(clippy::unwrap_used)]
 
@@ -66,7 +67,7 @@ async fn reopened_log_keeps_what_was_appended_truncated_and_purged() {
     let log = RaftLog::open(dir.path()).unwrap();
     assert_eq!((log.bounds(), log.vote()), ((3..11, Some(vec![2])), Some(vec![7])));
     assert_eq!(first_bytes(&log), [3, 4, 5, 6, 7, 8, 9, 10]);
-    // As after a snapshot was installed that goes further than the log.
+    // This happens when an installed snapshot is ahead of the log.
     log.purge(50, vec![50]).await.unwrap();
     assert_eq!((log.bounds(), log.flushed().last()), ((51..51, Some(vec![50])), Some(50)));
     append(&log, 51..53).await;
@@ -80,7 +81,8 @@ async fn log_that_is_purged_again_and_again_keeps_few_files() {
     let log = RaftLog::open(dir.path()).unwrap();
     let db = &log.shared().db;
     let mut files = Vec::new();
-    // A file for every ten entries. Every fifth also has a purge, which leaves fifteen entries.
+    // Creates a file for every ten entries. Every fifth file also has a purge, which leaves fifteen
+    // entries.
     for end in (10..=1500).step_by(10) {
         append(&log, end - 10..end).await;
         if end % 50 == 0 {

@@ -1,5 +1,4 @@
-//! Writes changes of the log, syncs them, and answers whoever waits. Knows nothing of where they
-//! are queued.
+//! Writes changes to the log, syncs them, and answers the waiting callers.
 
 use std::sync::{Arc, PoisonError};
 
@@ -9,8 +8,8 @@ use tokio::sync::mpsc;
 use super::contents::{Change, ENTRIES, META, PURGED, Shared, VOTE};
 use crate::StorageError;
 
-/// Bytes at which a group is written, so that the first change in it does not wait for a huge
-/// write.
+/// Size in bytes at which a group is closed and written, so that its first change does not wait for
+/// a huge write.
 const GROUP_BYTES: usize = 4 << 20;
 
 /// Called once a change is on disk, or failed to get there. Must not block.
@@ -21,9 +20,9 @@ pub(super) struct Request {
     pub done: Done,
 }
 
-/// Writes what is queued, a group at a time, until nobody can queue more.
+/// Writes queued changes, one group at a time, until all senders are dropped.
 pub(super) fn run(shared: &Shared, mut requests: mpsc::Receiver<Request>) {
-    // Every vote and every answer to a heartbeat waits for it.
+    // Every vote and every answer to a heartbeat waits for this thread.
     swell_system::priority::raise();
     while let Some(first) = requests.blocking_recv() {
         let mut bytes = first.size();
@@ -104,7 +103,8 @@ fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
             Change::Vote(_) => {}
         }
         match &request.change {
-            // A truncated entry may have been queued again meanwhile: only what was written leaves.
+            // The index may have been truncated and queued again with another entry, so only the
+            // entry that was written is removed from the tail.
             Change::Append(appended) => {
                 for (index, bytes) in appended {
                     if state.tail.get(index).is_some_and(|queued| Arc::ptr_eq(queued, bytes)) {

@@ -1,4 +1,5 @@
-//! State in RocksDB behaves as state in memory does, and survives what it must.
+//! Tests that state in RocksDB behaves like state in memory, and that it survives restarts and
+//! crashes.
 
 #![allow(clippy::unwrap_used)]
 
@@ -104,7 +105,7 @@ fn rejected_command_and_dropped_transaction_leave_nothing() {
     assert_eq!(state.view().applied(), 2);
 }
 
-/// What is refused while it is applied is in the log already: a failure of the tables would stop
+/// A command is already in the log when it is applied. If it made the tables fail, it would stop
 /// every server, at every start.
 #[test]
 fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables() {
@@ -209,7 +210,7 @@ fn installed_snapshot_replaces_state_while_readers_keep_the_old_one() {
     );
     put(&state, 10, "more");
     drop(state);
-    // As a crash between copying and renaming leaves it.
+    // A crash between copying and renaming leaves such a directory.
     fs::create_dir(ours.join("coming-3")).unwrap();
     let state = StateStore::open(&ours).unwrap();
     assert_eq!(
@@ -235,7 +236,7 @@ fn second_open_of_a_folder_is_refused_as_in_use() {
     let dir = TempDir::new().unwrap();
     let _first = StateStore::open(dir.path()).unwrap();
     let second = StateStore::open(dir.path()).err().unwrap();
-    assert!(second.to_string().contains("another swell server uses this folder"), "{second}");
+    assert!(second.to_string().contains("another swell server uses this directory"), "{second}");
 }
 
 #[test]
@@ -291,7 +292,7 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
     let dir = TempDir::new().unwrap();
     let db = StateStore::open(dir.path()).unwrap().current();
     let mut next = 0;
-    // Moves `count` records through the queue, and returns how many deleted ones a scan skips then.
+    // Moves `count` records through the queue, and returns how many tombstones a scan then skips.
     let mut skipped_after = |count: u64| {
         let mut tx = db.transaction();
         for _ in 0..count {
@@ -317,7 +318,7 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
     }
 }
 
-/// What is done to both kinds of tables.
+/// An operation that is applied to both kinds of tables.
 #[derive(Debug, Clone)]
 enum Step {
     Put(u64, u8),

@@ -14,7 +14,7 @@ use crate::{
     servers::{Servers, Setup},
 };
 
-/// Prometheus from the system's packages, until it is dropped.
+/// A running Prometheus from the system's packages, stopped on drop.
 struct Prometheus(Child);
 
 impl Prometheus {

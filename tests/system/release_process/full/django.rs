@@ -15,11 +15,12 @@ INSTALLED_APPS = ["shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "USER": "postgres",
                          "PORT": os.environ["DB_PORT"], "NAME": os.environ["SWELL_ENVIRONMENT"]}}
 "#;
-/// Counts each start of the migration in the database, which Django's own table would hide.
+/// A migration command that records each of its starts in the database. Django's own table would
+/// hide a repeated start.
 const MIGRATE: &str = "from django.db import connection as c; from django.core.management import call_command as m; \
                        c.cursor().execute('insert into starts values (1)'); m('migrate')";
 
-/// A PostgreSQL server, which ends with this.
+/// A PostgreSQL server that is stopped on drop.
 struct Postgres {
     folder: tempfile::TempDir,
     port: u16,
@@ -79,7 +80,7 @@ fn migration(after: &str, sql: &str) -> String {
     )
 }
 
-/// Takes the messages of a chat's webhook.
+/// Starts a fake chat webhook. Returns its port and the messages that it receives.
 fn chat() -> (u16, mpsc::Receiver<String>) {
     let (listener, (sender, messages)) =
         (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
@@ -155,8 +156,8 @@ fn approve_in_the_dashboard(client: &Client, rollout: &str) {
     assert!(Command::new("node").arg(script).args([link, rollout]).status().unwrap().success());
 }
 
-/// Asserts that Ada gets nothing into production by herself, and that each refusal says what is
-/// needed. `waiting` is her rollout of shop@2, and shop@1 runs there.
+/// Asserts that Ada cannot get anything into production on her own, and that each refusal says what
+/// is needed. `waiting` is her pending rollout of shop@2, while production runs shop@1.
 fn assert_no_way_around(client: &Client, repo: &Repo, waiting: &str) {
     let refused = |line: &str, needed: &str| {
         let (status, said) = as_developer(client, "ada", line);

@@ -1,5 +1,5 @@
-//! Certificates from pebble, which really asks a gateway, and a gateway that restarts behind its
-//! socket.
+//! Tests certificates from the ACME server pebble, which sends real challenges to a gateway, and a
+//! gateway that restarts while its listening socket stays open.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -13,7 +13,7 @@ use crate::harness::free_port;
 
 const NAME: &str = "shop.example.test";
 
-/// pebble and its DNS server, until this is dropped.
+/// A running pebble with its DNS server. Both are stopped on drop.
 struct Authority {
     processes: [Child; 2],
     directory: SocketAddr,
@@ -22,7 +22,8 @@ struct Authority {
 }
 
 impl Authority {
-    /// Its certificates last 40 seconds. It asks for challenges on `http_port`, each time.
+    /// Starts an authority whose certificates last 40 seconds. It validates a new challenge on
+    /// `http_port` for every order.
     fn start(shop: &Shop, http_port: u16) -> Self {
         let [directory, management, dns, dns_management] = [(); 4].map(|()| free_port());
         shop.sh("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -keyout pebble.key -out pebble.pem \
@@ -60,7 +61,7 @@ impl Authority {
         authority
     }
 
-    /// Lets every name lead to `gateway`.
+    /// Makes every DNS name resolve to `gateway`.
     fn point_to(&self, shop: &Shop, gateway: SocketAddr) {
         shop.sh(&format!(
             r#"curl -sf --noproxy '*' -d '{{"ip":"{}"}}' http://{}/set-default-ipv4"#,
@@ -118,7 +119,7 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
     let (client, [http, https]) = (&shop.client, [(); 2].map(|()| free_port().port()));
     let at = |gateway: u8, port: u16| SocketAddr::from(([127, 0, 0, gateway], port));
     client.ok(&["env", "create", "staging"]);
-    // The third does not serve the host, and the fourth is of another environment.
+    // The third gateway does not serve the host, and the fourth belongs to another environment.
     for (number, host, environment) in [
         (2, NAME, "production"),
         (3, NAME, "production"),

@@ -1,12 +1,13 @@
-//! Images as the roots of services. umoci makes them, of this machine's Python and shell.
+//! Tests images as the root file systems of services. umoci builds the images from this machine's
+//! Python and shell.
 
 use nix::sched::{CloneFlags, unshare};
 
 use super::*;
 use crate::harness::mount;
 
-/// Makes the layout `oci` with the tag `python`. Its Python is in a place where this machine has
-/// none.
+/// Creates the OCI layout `oci` with the tag `python`. The image has its Python at a path where
+/// this machine has none.
 const PYTHON_IMAGE: &str = r#"
     mkdir -p root/usr/local/bin root/usr/local/lib root/etc root/home/app root/bin
     cp -L /usr/bin/python3 root/usr/local/bin; cp -L /bin/sh /bin/chown root/bin
@@ -58,7 +59,8 @@ fn ready_image_is_deployed_with_a_canary_and_rolled_back() {
     assert!(shop.get("/").ends_with("/usr/local/bin/python3 True"), "{}", shop.get("/"));
     assert_eq!(ask(dev.gateway, HOST, "/file//usr/bin/git").unwrap().0, 404);
 
-    // The name moves, and the release keeps its image until another is made.
+    // The name now points to another image, but the release keeps its image until a new release is
+    // built.
     import("two");
     dev.ok(&["reconfigure", "shop", "--set", "A=1"]);
     shop.assert_deployed(&shop.ended());
@@ -95,7 +97,7 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
     }
     let (mut dev, shop) = start(1);
     dev.stop();
-    // Only this thread, and the cluster that it starts, lose their Python.
+    // Hides Python only from this thread and from the cluster that it starts.
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(&["--make-rprivate", "/"]);
     mount(&[
@@ -109,8 +111,8 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
             "[service.web]\nimage = 'python'\n{lines}\n{QUICK}\n[deploy.production]\nbake = '0s'"
         ))
     };
-    // Each of these links would lead root to this machine's files, if /proc were there when it
-    // prepares the instance's root.
+    // Each of these links would lead root to this machine's files, if /proc were mounted while root
+    // prepares the instance's file system.
     let outside = dev.folder.path().join("outside");
     shop.sh(&format!("mkdir outside more/etc more/var; for link in etc/group etc/resolv.conf var/lib run out; do ln -s /proc/1/root{} more/$link; done", outside.display()));
     shop.import("python", "--config.exposedports 80/tcp");

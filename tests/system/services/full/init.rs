@@ -1,5 +1,5 @@
-//! `swell init`, a commit and a push, and a project is served. No line is edited. The packages come
-//! from this machine's registries.
+//! Tests that `swell init`, a commit and a push are enough to serve a project, without editing a
+//! line. The packages come from this machine's registries.
 
 use super::*;
 use crate::harness::{copy, example};
@@ -33,7 +33,7 @@ fn django_is_served_and_its_early_answers_arrive() {
         return;
     };
     assert!(said.contains("add the host name that your users will type"), "{said}");
-    // Django refuses a POST without its CSRF cookie, and does not read it.
+    // Django refuses a POST without its CSRF cookie, and does not read the request's body.
     fs::write(dev.folder.path().join("upload"), vec![b'x'; 5_000_000]).unwrap();
     for expect in ["Expect:", "Expect: 100-continue"].repeat(30) {
         let mut curl = Command::new("curl");

@@ -1,8 +1,8 @@
-//! A replaced instance runs until no gateway routes to it, also without servers.
+//! Tests that a replaced instance runs until no gateway routes to it, even without servers.
 
 use super::*;
 
-/// Release 2 was just switched to from 1, and since then there has been no server.
+/// A target that has just switched from release 1 to release 2, and has had no server since.
 fn switched_without_servers() -> World {
     let mut world = World::serving(1);
     world.desire(Desired::Release(Box::new(release(2, false))));
@@ -11,7 +11,7 @@ fn switched_without_servers() -> World {
             Next::Do(step) => world.take(step),
             Next::Wait(at) => world.now = at.unwrap_or(world.now),
         }
-        world.apply_routes();
+        world.complete_pending();
     }
     world.has_server = false;
     world.steps.clear();
@@ -22,7 +22,8 @@ fn is_up(world: &World, id: u64) -> bool {
     matches!(world.observed[&id].process, Process::Up { stopping: false, .. })
 }
 
-/// Both instances run on, and the replaced one leaves once a server is back.
+/// Asserts that both instances keep running, and that the replaced one leaves once a server is
+/// back.
 #[track_caller]
 fn assert_departs_only_with_a_server(mut world: World) {
     world.rest();
@@ -49,7 +50,7 @@ fn drain_begins_when_departure_is_confirmed() {
     let stops_at = world.reconcile().unwrap();
     assert_eq!(stops_at, world.now + Stop::default().drain.0);
     assert_eq!(world.steps, [Step::Drain(1)]);
-    // Nor does it begin anew for every confirmation.
+    // The drain does not start over with each confirmation.
     world.now += 1;
     assert_eq!(world.reconcile(), Some(stops_at));
 }
@@ -78,7 +79,7 @@ fn drained_instance_stays_away_after_agent_restart() {
     world.has_server = false;
     world.now += Stop::default().drain.0;
     world.reconcile();
-    world.apply_routes();
+    world.complete_pending();
     world.restart_agent();
     world.rest();
     assert_eq!(world.steps, [Step::Drain(1), Step::Stop(1), Step::Forget(1)]);

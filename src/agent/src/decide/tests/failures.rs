@@ -1,4 +1,4 @@
-//! Instances hang, die, are killed or fail their probes.
+//! Tests of instances that hang, die, are killed or fail their probes.
 
 use super::*;
 
@@ -7,7 +7,8 @@ fn instance_that_does_not_die_holds_nobody_up() {
     let mut world = World::new();
     world.desire(Desired::Release(Box::new(release(2, true))));
     world.rest();
-    // The old api leaves and cannot be cleared away; meanwhile its successor dies, then the worker.
+    // The old api leaves but cannot be cleaned up. Meanwhile its successor dies, and then the
+    // worker.
     world.desire(Desired::Release(Box::new(release(3, true))));
     for _ in 0..1_000 {
         match next(&world.view()) {
@@ -16,13 +17,13 @@ fn instance_that_does_not_die_holds_nobody_up() {
             Next::Wait(_) if world.publish() => {}
             Next::Wait(at) => {
                 world.now = at.unwrap_or(world.now);
-                world.apply_routes();
+                world.complete_pending();
             }
         }
     }
     let staying = world.journal.staying();
     staying.iter().for_each(|id| world.die(*id));
-    // Nor can one of those be started again.
+    // One of the dead instances cannot be restarted either.
     world.undead = [1, staying[0]].into();
     world.steps.clear();
     world.now += 120_000;
@@ -31,16 +32,16 @@ fn instance_that_does_not_die_holds_nobody_up() {
         world.steps,
         [Step::Forget(1), Step::Restart(staying[0]), Step::Restart(staying[1])]
     );
-    // And a release that is desired comes.
+    // A newly desired release is still fetched.
     world.desire(Desired::Release(Box::new(release(4, false))));
     world.reconcile();
     assert!(world.steps.contains(&Step::Fetch), "{:?}", world.steps);
-    // Where it needs the port of the one that does not die, that is reported.
+    // If the release needs the port of the hung instance, a failure is reported.
     world.observed.get_mut(&1).unwrap().failed_steps = STUCK_AFTER_FAILED_STEPS;
-    world.apply_routes();
+    world.complete_pending();
     world.reconcile();
     assert_eq!(progress(&world.view()).0, Progress::Failed);
-    // In the end it is tried again.
+    // The release is eventually retried.
     world.mend();
     world.rest();
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
@@ -56,7 +57,7 @@ fn failed_release_is_tried_again_while_old_one_serves() {
         if let Some(at) = world.reconcile() {
             world.now = at;
         }
-        world.apply_routes();
+        world.complete_pending();
         assert!(world.serving_api());
     }
     let starts = world.steps.iter().filter(|step| matches!(step, Step::Start { .. })).count();
@@ -88,14 +89,14 @@ fn killed_instance_is_started_again_and_tells_nothing_of_its_release() {
         (&world.steps[..], progress(&world.view()).0),
         (&[Step::Restart(1)][..], Progress::Healthy)
     );
-    // One that does not come back tells something.
+    // An instance that does not come back counts as unhealthy.
     world.broken.insert(1);
     world.kill(1);
     world.rest();
     assert_eq!(progress(&world.view()).0, Progress::Unhealthy);
 }
 
-/// Release 2 is to take the place of 1, and its instance has just been started.
+/// A target on which release 2 is to replace release 1, just after the new instance has started.
 fn starting_the_next_release() -> World {
     let mut world = World::serving(1);
     world.desire(Desired::Release(Box::new(release(2, false))));
@@ -175,7 +176,7 @@ fn service_in_place_whose_old_instance_is_gone_is_started_though_its_sibling_fai
             break;
         }
         world.now = at.unwrap_or(world.now);
-        world.apply_routes();
+        world.complete_pending();
     }
     world.die(5);
     world.steps.clear();

@@ -1,8 +1,10 @@
-//! Generated histories: instances die, probes fail, agents restart, servers go away and come back,
-//! and what is desired changes. Whatever happened, in the end just what is desired runs; what
-//! serves is not stopped before its successor is proven; and nothing is stopped that a gateway may
-//! send requests to. An instance that is to run beside the desired release stays in the routes
-//! while it answers.
+//! Property tests over generated histories, in which instances die, probes fail, agents restart,
+//! servers come and go, and the desired state changes. Every history must satisfy these properties:
+//!
+//! - In the end, exactly the desired instances run.
+//! - A serving instance is not stopped before its successor is proven.
+//! - No instance is stopped while a gateway may send requests to it.
+//! - An instance that is to run beside the desired release stays in the routes while it answers.
 
 use proptest::prelude::*;
 
@@ -12,7 +14,7 @@ use super::*;
 enum Happens {
     /// The number of a release, whether it has a worker, and what is to run beside it.
     Desired(Option<(u64, bool, Earlier)>),
-    /// Only what is to run beside the desired release changes.
+    /// Changes only the release that runs beside the desired one.
     Beside(Earlier),
     /// The release of a warm instance is desired again.
     GoesBack(Earlier),
@@ -26,21 +28,22 @@ enum Happens {
     Hangs(usize),
     Applies,
     TimePasses,
-    /// Enough for a switch.
+    /// Enough time passes for a switch.
     MuchTimePasses,
     AgentRestarts,
     ServersGo,
     ServersReturn,
 }
 
-/// The release of the instance at this place in the journal, if there is one.
+/// An index into the journal's instances. It selects the release of that instance, if there is one.
 type Earlier = Option<usize>;
 
 fn earlier() -> impl Strategy<Value = Earlier> {
     proptest::option::weighted(0.7, 0..3_usize)
 }
 
-/// Desires release `number`, which never changes: whether it has a worker is part of its number.
+/// Makes release `number` the desired one. The number determines the release's services, so they
+/// never change.
 fn desire(world: &mut World, number: u64, earlier: Earlier) {
     let release = match number % 2 == 1 {
         true if number > 5 => release_with_two_in_place(number),
@@ -98,7 +101,7 @@ proptest! {
                 }
                 Happens::RestartAsked => world.journal.begin_restart(1, |_| true),
                 Happens::MuchTimePasses => for _ in 0..8 {
-                    world.apply_routes();
+                    world.complete_pending();
                     if let Some(at) = world.reconcile() { world.now = at }
                 },
                 Happens::Broken(number) => drop(world.broken.insert(number)),
@@ -112,7 +115,7 @@ proptest! {
                     if let Some(id) = id { world.kill(id) }
                 }
                 Happens::Hangs(index) => world.undead.extend(world.journal.instances.get(index).map(|instance| instance.id)),
-                Happens::Applies => world.apply_routes(),
+                Happens::Applies => world.complete_pending(),
                 Happens::TimePasses => {
                     if let Some(at) = world.reconcile() { world.now = at }
                 }

@@ -1,4 +1,4 @@
-//! Releases are fetched, started, replaced and removed from the disk.
+//! Tests of how releases are fetched, started, replaced and removed from the disk.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn rollback_reuses_instance_that_is_still_draining() {
         if let Some(at) = world.reconcile() {
             world.now = at;
         }
-        world.apply_routes();
+        world.complete_pending();
     }
     world.steps.clear();
     world.desire(Desired::Release(Box::new(release(1, false))));

@@ -1,4 +1,5 @@
-//! The `api` of an earlier release stays warm beside the desired one, returns, or leaves.
+//! Tests in which the `api` of an earlier release stays warm beside the desired one, returns, or
+//! leaves.
 
 use InstanceState::{Draining, Serving, Starting, Unhealthy, Warm};
 
@@ -43,8 +44,8 @@ fn fail_probes(world: &mut World, id: u64, count: u32) {
     (*passing_since, *failures) = (None, count);
 }
 
-/// Takes steps and lets time pass `until`, and asserts before each step that the old `api` is in
-/// the routes.
+/// Takes steps and advances time until `until` holds. Asserts before each step that the old `api`
+/// is in the routes.
 fn run_with_old_api_routed(world: &mut World, until: impl Fn(&World) -> bool) {
     for _ in 0..1_000 {
         if until(world) {
@@ -56,14 +57,14 @@ fn run_with_old_api_routed(world: &mut World, until: impl Fn(&World) -> bool) {
             Next::Wait(_) if world.publish() => {}
             Next::Wait(at) => {
                 world.now = at.unwrap_or(world.now);
-                world.apply_routes();
+                world.complete_pending();
             }
         }
     }
     panic!("does not get there: {:?}", world.steps);
 }
 
-/// The target is on its way back to release 1, whose worker does not start.
+/// A target that is rolling back to release 1, whose worker does not start.
 fn going_back_in_vain() -> World {
     let mut world = warm(true);
     world.broken.insert(1);
@@ -161,7 +162,7 @@ fn warm_instance_gives_way_to_a_restart() {
 fn going_back_switches_to_the_warm_instance_at_once_also_after_an_agent_restart() {
     let mut world = warm(false);
     world.restart_agent();
-    world.apply_routes();
+    world.complete_pending();
     desire(&mut world, release(1, false));
     world.reconcile();
     assert_eq!(world.steps, [Step::Return(OLD), Step::Switch, Step::Drain(2)]);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Objects may be deleted at once, and no disk is full.
+/// Options under which objects can be deleted immediately and no disk counts as full.
 pub(super) fn options() -> EmbeddedOptions {
     EmbeddedOptions {
         lease: Millis(0),
@@ -23,7 +23,8 @@ pub(super) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
     }
 }
 
-/// Uses an empty store through two of its servers. No copy is under way once a call has returned.
+/// Checks the contract on an empty store, through two of its servers. No replication may still be
+/// running after a call has returned.
 pub(super) async fn check(one: &dyn ContentStore, two: &dyn ContentStore) {
     let unknown = Digest::of(b"unknown");
     assert!(matches!(

@@ -1,4 +1,5 @@
-//! Copies on several servers, of which some are silent, full, emptied, damaged or leaving.
+//! Tests of replication across servers, some of which are unreachable, full, emptied, damaged or
+//! leaving.
 
 use std::{collections::BTreeSet, sync::Mutex};
 
@@ -20,7 +21,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// So many voters, of which only `running` answer. Nobody repairs yet.
+    /// Creates `count` voters, of which only those in `running` answer. Repair is not started.
     async fn new(count: u64, running: &[u64]) -> Self {
         let (dir, network, voters) = (
             tempfile::tempdir().unwrap(),
@@ -109,7 +110,8 @@ async fn disks_of_two_servers_keep_the_contract() {
 #[tokio::test]
 async fn server_that_never_answers_is_not_waited_for() {
     let cluster = Cluster::new(3, &[1, 2, 3]).await;
-    // A request that was waited for would have been given up, and its handler dropped.
+    // If the store had waited for one of these requests, the request would have timed out and its
+    // handler would have been dropped.
     let waiting = Arc::new(());
     for name in ["content/copy", "content/lease", "content/stat"] {
         let waiting = Arc::downgrade(&waiting);
@@ -189,7 +191,7 @@ async fn missing_replicas_are_not_zero_from_the_moment_that_a_server_is_seen_to_
     cluster.maintain();
     until("all have reported", async || cluster.at(1).usage_by_server().len() == 3).await;
     cluster.until_missing_replicas(1, 0).await;
-    // The next count takes long, as that of a large store does.
+    // Make the next count slow, as it would be in a large store.
     let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new(
         "content/has-each",
         swell_peers::Channel::Bulk,

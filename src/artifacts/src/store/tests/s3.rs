@@ -1,4 +1,4 @@
-//! The store against a real S3 server, whose requests can fail half-way.
+//! Tests of the store against a real S3 server, with faults injected into requests.
 
 use std::sync::{
     Mutex,
@@ -25,9 +25,9 @@ use swell_peers::testing::Network;
 enum Fault {
     /// Answers 500 and does nothing.
     Refuse,
-    /// Does it and answers 500.
+    /// Carries out the request, but answers 500.
     LoseAnswer,
-    /// Ends the answer's body in the middle.
+    /// Truncates the response body.
     Cut,
 }
 
@@ -146,7 +146,7 @@ async fn bucket_that_fails_half_way_keeps_the_contract() {
         number += 1;
         match number % 16 {
             3 => Some(Fault::Refuse),
-            // This server does not complete an upload twice, as Amazon's does.
+            // Unlike Amazon S3, this server cannot complete the same upload twice.
             11 if !request.starts_with("POST") => Some(Fault::LoseAnswer),
             _ => (request.contains("GetObject") && number % 2 == 1).then_some(Fault::Cut),
         }

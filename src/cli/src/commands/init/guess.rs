@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use serde_json::Value;
 
-/// Copies the workspace without its downloads.
+/// Shell command that copies the workspace to `$OUT`, without `.git` and the downloads in `.cache`.
 const COPY_ALL: &str = "tar -c --exclude=./.cache --exclude=./.git . | tar -x -C $OUT";
 
 /// A repository, and the package managers of this machine.
@@ -21,21 +21,22 @@ pub struct Guess {
     pub build: Option<String>,
     pub test: Option<String>,
     pub package: String,
-    /// Each as `HOST:PORT`.
+    /// The hosts that the build may reach, each as `HOST:PORT`.
     pub network: BTreeSet<String>,
     pub build_env: Vec<(String, String)>,
-    /// The file that says which downloads are in `.cache`.
+    /// The file that determines which downloads are in `.cache`, used as the cache key.
     pub cache_key: Option<&'static str>,
     pub command: Vec<String>,
     pub env: Vec<(String, String)>,
     pub health_path: Option<String>,
     pub health_host: Option<String>,
-    /// The lines that a person should check, each by its beginning and with advice.
+    /// The lines that the user should check. Each entry has the start of a line and advice about
+    /// it.
     pub edits: Vec<(String, String)>,
 }
 
 impl Guess {
-    /// The guesses, for a person.
+    /// Summarizes the guesses for the user.
     pub fn summary(&self) -> Vec<String> {
         let hosts = Vec::from_iter(self.network.iter().cloned()).join(", ");
         let health = self
@@ -60,7 +61,7 @@ impl Guess {
         self.build_env.push((name.to_owned(), value.into()));
     }
 
-    /// Asks for a look at the command unless `source` reads the variable `PORT`.
+    /// Asks the user to check the command, unless `source` mentions the variable `PORT`.
     fn check_port(&mut self, source: &str) {
         if !source.contains("PORT") {
             self.edit(
@@ -72,8 +73,9 @@ impl Guess {
 }
 
 impl Project<'_> {
-    /// Python comes before Node.js, which many Python projects have for their pages. A Makefile
-    /// comes last, since it says least.
+    /// Guesses the project's type and settings. Python is tried before Node.js, because many Python
+    /// projects also use Node.js for their front end. A Makefile is tried last, because it reveals
+    /// the least.
     pub fn guess(&self) -> Guess {
         let kinds = [
             (
@@ -100,13 +102,13 @@ impl Project<'_> {
         self.root.join(path).exists()
     }
 
-    /// The text of a file; empty if there is none.
+    /// Reads a file as text. Returns an empty string if the file does not exist.
     pub(super) fn read(&self, path: &str) -> String {
         fs::read_to_string(self.root.join(path)).unwrap_or_default()
     }
 
-    /// The paths of the files that end in `ending`, in `folder` and at most `depth` folders below.
-    /// Installed packages are left out.
+    /// The paths of the files whose names end in `ending`, in `folder` and at most `depth` levels
+    /// below it. Installed packages are skipped.
     fn files(&self, folder: &str, ending: &str, depth: u32) -> Vec<String> {
         let entries = fs::read_dir(self.root.join(folder)).into_iter().flatten().flatten();
         let names =
@@ -181,7 +183,8 @@ impl Project<'_> {
             ["requirements.txt", "pyproject.toml"].into_iter().find(|file| self.has(file));
         let packages = match guess.cache_key {
             Some("requirements.txt") => "-r requirements.txt".to_owned(),
-            // Not the project itself: most applications cannot be built as a package.
+            // Install only the dependencies, because most applications cannot be built as a
+            // package.
             Some(_) => {
                 self.declared_packages().map_or(".".to_owned(), |packages| packages.join(" "))
             }
@@ -227,7 +230,7 @@ impl Project<'_> {
         Some(listed.map(|package| format!("'{}'", package.replace('\'', "\""))).collect())
     }
 
-    /// Fills in what Django's settings say. Returns the module of its WSGI application.
+    /// Fills in `guess` from Django's settings. Returns the module of the WSGI application.
     fn django(&self, guess: &mut Guess) -> Option<String> {
         let wsgi =
             self.files("", "/wsgi.py", 1).into_iter().next().filter(|_| self.has("manage.py"))?;
@@ -477,7 +480,7 @@ fn unknown() -> Guess {
     guess
 }
 
-/// A project that is compiled into the one program `built`.
+/// The guess for a project that compiles to the single executable `built`.
 fn program(kind: &'static str, build: &str, built: &str) -> Guess {
     let package = format!(
         "install -D {built} $OUT/bin/app && for folder in static public templates; do [ ! -d $folder ] || cp -r $folder $OUT/; done"
@@ -491,7 +494,8 @@ fn program(kind: &'static str, build: &str, built: &str) -> Guess {
     }
 }
 
-/// `guess`, serving the files of `folder`. Hidden ones are left out, but for `.well-known`.
+/// Extends `guess` to serve the files in `folder`. Hidden files are left out, except for
+/// `.well-known`.
 fn files_of(folder: &str, guess: Guess) -> Guess {
     let package = format!(
         "cd {folder} && cp -r * $OUT/ && rm -f $OUT/swell.toml && ([ ! -d .well-known ] || cp -r .well-known $OUT/)"
@@ -517,8 +521,8 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-/// The best of the paths that `source` passes to one of `calls`: one for health checks, else `/`,
-/// else the first without a parameter.
+/// Chooses a probe path among the routes that `source` passes to one of `calls`. Prefers a health
+/// check route, then `/`, then the first route without a parameter.
 fn health_path(source: &str, calls: &[&str]) -> Option<String> {
     let after_calls = calls.iter().flat_map(|call| source.split(call).skip(1));
     let texts = after_calls

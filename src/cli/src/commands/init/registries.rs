@@ -1,6 +1,6 @@
-//! Finds the hosts that a project's packages come from. Many sites have mirrors, so no host is
-//! assumed: each comes from a lock file or from the package manager itself. A build does not see
-//! this machine's settings, so those that matter are written into its environment.
+//! Finds the hosts that a project's packages come from. Many sites use mirrors, so no host is
+//! assumed. Each host comes from a lock file or from the package manager itself. A build does not
+//! see this machine's settings, so the relevant ones are written into the build's environment.
 
 use std::{
     fs,
@@ -12,12 +12,14 @@ use reqwest::Url;
 
 use super::guess::{Guess, Project};
 
-/// Prints pip's index, its own default, and the host from which that default serves its files.
+/// Python code that prints pip's configured index, its default index, and the host that serves the
+/// default index's files.
 const ASK_PIP: &str = "from pip._internal.commands import create_command as c; from pip._internal.models.index import PyPI as p; \
                        o = c('install').parse_args([])[0]; print(o.index_url, p.simple_url, p.file_storage_domain, o.cert or '-', *o.extra_index_urls)";
 
 /// Runs a package manager, and returns its output if it succeeds. It runs outside the repository,
-/// whose settings could make it send this user's variables anywhere.
+/// because the repository's settings could make it send the user's environment variables to any
+/// host.
 pub fn ask(line: &[&str]) -> Option<String> {
     let output = Command::new(line.first()?)
         .args(&line[1..])
@@ -29,7 +31,8 @@ pub fn ask(line: &[&str]) -> Option<String> {
 }
 
 impl Guess {
-    /// Lets the build reach `url`. Returns it without its login, which must not be committed.
+    /// Allows the build to reach `url`. Returns the URL without its credentials, which must not be
+    /// committed.
     fn reach(&mut self, url: &str) -> Option<String> {
         let mut url = Url::parse(url.trim_start_matches("git+").trim_start_matches("sparse+"))
             .ok()
@@ -49,8 +52,8 @@ impl Guess {
         Some(url.into())
     }
 
-    /// Has the build use `url`. Some mirrors have a token in their path, so a person is asked to
-    /// look at a long part of it.
+    /// Sets `variable` to `url` for the build. Some mirrors have a token in their path, so a long
+    /// path segment makes this ask the user to check the URL.
     fn set_url(&mut self, variable: &str, url: String) {
         if url.split('/').skip(3).any(|part| part.len() >= 16 && !part.contains(['-', '.', ' '])) {
             self.edit(
@@ -80,7 +83,8 @@ impl Guess {
         );
     }
 
-    /// Passes on a bundle of authorities that is in the system's folder, which builds see too.
+    /// Passes a CA bundle on to the build if the file is below `/etc/ssl/`, which builds can also
+    /// read.
     fn trust(&mut self, variable: &str, file: Option<&str>) {
         if let Some(file) = file.filter(|file| file.starts_with("/etc/ssl/")) {
             self.set_for_build(variable, file);
@@ -140,8 +144,8 @@ impl Project<'_> {
         }
     }
 
-    /// Cargo keeps a folder `HOST-HASH` for each index that it has used, with the address of its
-    /// downloads.
+    /// Adds Cargo's registry hosts. Cargo keeps a directory `HOST-HASH` for each index that it has
+    /// used, and that directory has the download URL.
     pub(super) fn add_cargo_registry(&self, guess: &mut Guess) {
         let home = (self.ask)(&["printenv", "CARGO_HOME"])
             .map_or_else(|| self.home().join(".cargo"), PathBuf::from);

@@ -1,4 +1,5 @@
-//! The files that `swell init` writes for small projects, at a site with mirrors.
+//! Tests the files that `swell init` writes for small projects on a machine that uses package
+//! mirrors.
 
 use super::*;
 use swell_model::pipeline_file::PipelineFile;
@@ -6,8 +7,8 @@ use swell_model::pipeline_file::PipelineFile;
 /// Paths with their contents.
 type Files<'f> = &'f [(&'f str, &'f str)];
 
-/// The guess for a project with `files`. Its pipeline file is valid, and has every line that it
-/// asks a person to check.
+/// Makes the guess for a project with `files`. Asserts that the pipeline file is valid and contains
+/// every line that the user is asked to check.
 fn guess(files: Files<'_>) -> (Guess, String) {
     let root = tempfile::tempdir().unwrap();
     for (path, content) in files {

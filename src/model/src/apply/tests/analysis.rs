@@ -1,4 +1,4 @@
-//! What the leader concludes from users' requests, as gateways record them.
+//! Tests the verdicts that the leader derives from users' requests, as gateways record them.
 
 use swell_analysis::{Arm, Finding, Outcome, Recorder, Symptom, Totals, User};
 
@@ -23,13 +23,13 @@ use crate::{
 const GOOD: Outcome = Outcome { failed: false, latency_us: Some(50_000) };
 const FAILED: Outcome = Outcome { failed: true, ..GOOD };
 
-/// The requests at a gateway. Each user asks once in a while, and the old release always answers
-/// well.
+/// The requests at a gateway. Each user sends a request now and then, and the old release always
+/// succeeds.
 #[derive(Clone, Copy)]
 struct Load {
     per_second: u64,
     users: u64,
-    /// The new release's answer to its request of this number.
+    /// The new release's response to its nth request.
     new: fn(u64) -> Outcome,
 }
 
@@ -37,10 +37,10 @@ const FINE: Load = Load { per_second: 400, users: 100_000, new: |_| GOOD };
 const HALF_FAIL: Load = Load { new: |number| if number % 2 == 0 { FAILED } else { GOOD }, ..FINE };
 const IDLE: Load = Load { per_second: 1, ..FINE };
 
-/// Too few users for the sequential test to tell: two of forty get the canary.
+/// Too few users for the sequential test to reach a verdict: only two of forty get the canary.
 const FEW_USERS_FAIL: Load = Load { users: 40, ..HALF_FAIL };
 
-/// What the gateway reports after `seconds` of the present round.
+/// The gateway's report after `seconds` of the current round.
 fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
     let split = deploy.split();
     let at = split.at_gateway("");
@@ -73,7 +73,7 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
     report
 }
 
-/// The readings of a leader that has had only `report` of the gateway `edge` for `seconds`.
+/// The leader's readings after `seconds`, if `report` from the gateway `edge` is its only report.
 fn readings(deploy: &SecondDeploy, report: &TrialReport, seconds: u64) -> Readings {
     let (key, mut traffic) =
         (TrialKey::of(&deploy.world.deployment()).unwrap(), TrialTraffic::default());
@@ -322,7 +322,7 @@ fn full_round_is_followed_by_another() {
     let split = deploy.split();
     let at = split.at_gateway("");
     let mut recorder = Recorder::new(at.shares, at.round.unwrap().limits, 0, Totals::default(), 0);
-    // Both releases fail alike.
+    // Both releases fail at the same rate.
     (0..20_000_u64).for_each(|request| {
         recorder.record(User::of(&split.salt(), &request.to_le_bytes()), FAILED, request * 10)
     });
@@ -380,4 +380,15 @@ fn failures_of_a_release_stop_counting_when_it_loses_its_traffic() {
     recent.merge(minute(&deploy.old, 0));
     deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
     assert_eq!(deploy.world.deployment().failing, None);
+}
+
+#[test]
+fn completed_rollback_ends_the_failing_of_the_release_that_it_replaced() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let (good, bad) = (world.deployed(1, &file), world.deployed(2, &file));
+    world.ok(failing_change(&world.deployment(), &minute(&bad, 500)).unwrap());
+    let rollback = world.start(&good, crate::rollout::Purpose::Rollback).unwrap();
+    world.complete(rollback);
+    assert_eq!(world.deployment().failing, None, "status must not advise a second rollback");
+    assert!(failing_change(&world.deployment(), &minute(&good, 500)).is_some());
 }

@@ -1,4 +1,4 @@
-//! Leaving state for the archive, and forgetting events.
+//! Tests moving records from state to the archive, and archiving events.
 
 use crate::{
     apply::testing::*,
@@ -44,7 +44,7 @@ fn segment(kind: ArchiveKind, count: u64) -> SegmentSummary {
     }
 }
 
-/// Removes builds as a segment has them now.
+/// Builds the action that archives `entries`, at the current revisions of their records.
 fn remove(world: &World, entries: &[ArchiveEntry]) -> ArchiveAction {
     let sealed = |entry: &ArchiveEntry| {
         let revision = match decide_entry(&world.tables, entry, entry.due_at).unwrap() {
@@ -57,7 +57,7 @@ fn remove(world: &World, entries: &[ArchiveEntry]) -> ArchiveAction {
     ArchiveAction::ArchiveRecords { entries: entries.iter().map(sealed).collect(), segment }
 }
 
-/// Archives whatever is due, as the leader does, until nothing is.
+/// Archives due records, as the leader does, until none is due.
 fn archive(world: &mut World) {
     let settings = ArchiveSettings { wait: Millis(0), ..ArchiveSettings::default() };
     for _ in 0..100 {
@@ -84,7 +84,8 @@ fn ended_records_leave_state_after_the_pipelines_history_and_what_is_referred_to
     let releases: Vec<_> = (1..=60).map(|number| world.deployed(number, &file)).collect();
     archive(&mut world);
     assert_eq!((count::<Build>(&world), count::<RolloutHead>(&world)), (60, 60), "nothing is due");
-    // Long after: everything ended is due, and comes back every day while something refers to it.
+    // Much later, every ended record is due. A record that is still referenced becomes due again
+    // every day.
     for _ in 0..5 {
         world.now = Timestamp(world.now.0 + 200_000_000);
         let digests = expired_artifacts(&world.tables, world.now, 100).unwrap();
@@ -241,8 +242,8 @@ fn longer_history_holds_for_what_ended_before() {
     assert_eq!(count::<Build>(&world), 1);
 }
 
-/// A world in which only the age of its artifact keeps the oldest of four releases, and that
-/// release.
+/// Returns a world with four releases, and the oldest release. Only the retention age of its
+/// artifact keeps that release in state.
 fn with_age_beyond_history() -> (World, Release) {
     let (mut world, file) = World::with_fleet(1, FILE);
     world.retain(Retention { age: Millis(1_000_000_000), ..history(1000) });
@@ -270,7 +271,7 @@ fn release_stays_in_state_while_the_age_keeps_its_artifact() {
         decide_entry(&world.tables, &entry, entry.due_at).unwrap(),
         EntryDecision::Archive { revision: 0 }
     );
-    // The artifact is still there, as when later releases have it too.
+    // The artifact has not been deleted, as happens when later releases use it too.
     world.now = entry.due_at;
     archive(&mut world);
     assert_eq!(count::<Release>(&world), 3);
@@ -317,7 +318,7 @@ fn records_wait_until_a_segment_is_full_or_the_first_waited_long_enough() {
     );
 }
 
-/// Lets state name segments of builds, as if records had been archived.
+/// Lists segments of builds in state, as if records had been archived.
 fn name_segments(world: &mut World, count: u64, bytes: u64) {
     for number in 0..count {
         let summary = SegmentSummary { bytes, ..segment(ArchiveKind::Builds, 10) };
@@ -377,7 +378,7 @@ fn merge_takes_at_least_two_segments_and_an_index_counts_all_of_their_records() 
     assert_eq!(world.refused(merge(&[0], false, 10)), "invalid");
     assert_eq!(world.refused(merge(&[0, 1], true, 19)), "invalid");
     world.ok(merge(&[0, 1], true, 20));
-    // A record that both hold is written once.
+    // A record that is in both segments is written only once.
     world.ok(merge(&[2, 3], false, 19));
     let left = segments_of(&world.tables, ArchiveKind::Builds).unwrap();
     assert_eq!(left.iter().map(|segment| segment.summary.count).collect::<Vec<_>>(), [19, 20]);

@@ -1,4 +1,5 @@
-//! Attempts of builds: what is recorded of their phases and ends, and what becomes of the artifact.
+//! Tests attempts of builds: how their phases and ends are recorded, and what happens to the
+//! artifact.
 
 use crate::{
     apply::{

@@ -1,5 +1,5 @@
-//! Going back in place: within the rollback's availability, one zone after the other, and with
-//! targets that do not come back.
+//! Tests in-place rollbacks: the limit on unavailable targets, one zone at a time, and targets that
+//! do not recover.
 
 use crate::{
     apply::{
@@ -18,7 +18,7 @@ use crate::{
     units::Millis,
 };
 
-/// A pipeline that is changed in place, and deployed as `deploy` says.
+/// A pipeline file whose service starts in place, with the deploy settings `deploy`.
 pub(super) fn in_place(deploy: &str) -> PipelineFile {
     let text = FILE.replace("waves = [1, \"50%\", \"100%\"]\n", deploy);
     PipelineFile::parse(
@@ -27,8 +27,7 @@ pub(super) fn in_place(deploy: &str) -> PipelineFile {
     .unwrap()
 }
 
-/// Six targets of two zones that are changed in place, all on a bad release whose rollout was
-/// aborted.
+/// Six targets in two zones, all changed in place to a bad release whose rollout was then aborted.
 pub(super) fn rolling_back() -> (World, RolloutId, ReleaseId) {
     let file = in_place(
         "strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\nrollback = { max_unavailable = 2 }\n",
@@ -99,7 +98,7 @@ fn in_place_rollback_is_refused_beyond_its_bounds() {
     assert_eq!(world.refused(revert(id, [0, 1])), "too_many_unavailable", "they are of two zones");
     world.ok(revert(id, [0, 2]));
     assert_eq!(world.refused(revert(id, [4])), "too_many_unavailable");
-    // Repairing is free.
+    // Reverting a target that is already broken does not count against the limit.
     let bad = world.rollout(id).head.release;
     world.report(1, Some(&bad), Progress::Unhealthy, false);
     world.ok(revert(id, [1]));
@@ -295,7 +294,7 @@ fn target_that_a_preempted_rollout_left_changing_counts_through_every_further_pr
     assert!(matches!(verdict(&next), Some((Verdict::Fail, _))), "{next:?}");
 }
 
-/// Four targets of which an in-place rollout was changing `broken` when a rollback took its place.
+/// Four targets with an in-place rollout that was changing `broken` when a rollback preempted it.
 fn preempted(broken: u32) -> (World, RolloutId, RolloutId, ReleaseId) {
     let file = in_place(&format!(
         "strategy = \"rolling\"\nmax_unavailable = {broken}\nrollback = {{ max_unavailable = 1 }}\n"

@@ -1,4 +1,5 @@
-//! A batch reads only some chunks of its rollout, and is judged as if it had read all.
+//! Tests that a batch, which reads only some chunks of its rollout, has the same result as if it
+//! had read all chunks.
 
 use proptest::{collection::vec, prelude::*, sample::select};
 use roaring::RoaringBitmap;
@@ -21,8 +22,8 @@ use crate::{
 const ANY_ZONES: &str = "";
 const ONE_ZONE: &str = "spread = \"zone\"\n";
 
-/// A rollout that changes two of `count` targets at a time, in place. Each is alone in its chunk.
-/// Also returns the stable release.
+/// An in-place rollout that changes two of `count` targets at a time. Each target is alone in its
+/// chunk. Also returns the stable release.
 fn rolling(count: u32, spread: &str) -> (World, RolloutId, ReleaseId) {
     let file = in_place(&format!(
         "strategy = \"rolling\"\nmax_unavailable = 2\nrollback = {{ max_unavailable = 2 }}\n{spread}"
@@ -42,7 +43,7 @@ fn assign(id: RolloutId, chunk: u32) -> RolloutAction {
     RolloutAction::AssignTargets { rollout: id, targets: set([target(chunk)]), left_out: set([]) }
 }
 
-/// Lets the target of `chunk` report on what it is assigned.
+/// Lets the target in `chunk` report on its assigned release.
 fn report(world: &mut World, chunk: u32, progress: Progress, serving: bool) {
     let release = world.assigned(target(chunk));
     world.report(target(chunk), release.as_ref(), progress, serving);
@@ -111,7 +112,7 @@ const TARGETS: u32 = 6;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Changes or reverts the first, and leaves out the second.
+    /// Changes or reverts the targets of the first set, and leaves out those of the second.
     Batch(RoaringBitmap, RoaringBitmap),
     Report(u32, Progress, bool),
     Leave(u32),
@@ -135,8 +136,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Applies `batch`, and the same to a copy whose head does not know its unsettled chunks, so that
-/// all are read.
+/// Applies `batch` to the world and to a copy, and compares the results. The copy's rollout head
+/// does not list its unsettled chunks, so the copy reads all chunks.
 fn assert_same_as_with_all_chunks(world: &mut World, id: RolloutId, batch: RolloutAction) {
     let mut whole = world.clone();
     whole.put(&RolloutHead { unsettled_chunks: None, ..world.rollout(id).head });

@@ -1,4 +1,5 @@
-//! The largest values that commands may carry: as much is accepted, and no more.
+//! Tests the limits on values in commands: the maximum is accepted, and anything larger is
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ use crate::{
     units::Timestamp,
 };
 
-/// Applies `accepted` on a new fleet each, and sees that each of `refused` is invalid there.
+/// Asserts that each of `accepted` applies to a fresh fleet, and that each of `refused` is rejected
+/// as invalid.
 fn check<A: Into<Action>>(
     accepted: impl IntoIterator<Item = A>,
     refused: impl IntoIterator<Item = A>,

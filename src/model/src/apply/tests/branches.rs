@@ -1,4 +1,4 @@
-//! Branches that are not like the others: protected ones, and the default one.
+//! Tests the special rules for protected branches and for the default branch.
 
 use crate::{
     apply::testing::{FILE, World, artifact, commit, name},

@@ -1,4 +1,4 @@
-//! Builds: attempts, phases, ends, and what a commit that is known leads to.
+//! Tests builds: attempts, phases, ends, and requests for a commit that already has a build.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +138,7 @@ fn commit_is_built_once_and_queued_build_is_superseded_by_a_newer_push() {
     let second = world.request(2);
     assert_eq!(state(&world, first), BuildState::Superseded);
     assert_eq!(state(&world, second), BuildState::Queued);
-    // What gave way was not built: pushed again elsewhere, it is.
+    // The superseded commit was never built, so a push to another branch builds it.
     assert_ne!(other_branch(&mut world, 1), first);
     assert_eq!(world.refused(push_to(&"x".repeat(300), 3)), "invalid");
 }
@@ -320,7 +320,7 @@ fn older_build_that_ends_later_does_not_replace_a_newer_one_automatically() {
         panic!("not a build")
     };
     take(&mut world, newer, 1);
-    // The older one is still queued while the newer one runs.
+    // The older build is still queued while the newer one runs.
     for phase in Phase::ALL {
         world.ok(BuildAction::RecordPhase { build: newer, attempt: 1, phase: phase_record(phase) });
     }
@@ -389,7 +389,7 @@ fn automatic_deploy_to_nobody_leaves_nothing_behind() {
     );
 }
 
-/// The indexes as the builds in state say that they must be.
+/// Asserts that the indexes agree with the builds in state.
 fn check_indexes(world: &World) {
     let builds: Vec<Build> = world.tables.scan(&Scan::all(), 1000).unwrap();
     let open: Vec<&Build> = builds.iter().filter(|build| !build.state.is_end()).collect();
@@ -531,7 +531,7 @@ fn pipeline_with_too_many_open_builds_gets_no_more_until_one_ends() {
         world.try_apply(manual.clone()),
         Err(Rejection::TooManyOpenBuilds { max: OPEN_BUILDS_MAX, .. })
     ));
-    // A push that is refused is not considered: the pipeline looks at it again.
+    // A rejected push is not recorded as considered, so the pipeline tries it again.
     assert!(world.try_apply(push_to("main", 2)).is_err());
     let seen: Option<ConsideredRef> =
         world.tables.get(&considered_key(&name("shop"), "refs/heads/main")).unwrap();

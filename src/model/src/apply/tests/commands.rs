@@ -1,4 +1,5 @@
-//! What holds for every command: answers to retries, epochs, time, the chain of events, `If-Match`.
+//! Tests the rules for every command: answers to retries, epochs, time, the chain of events, and
+//! `If-Match`.
 
 use crate::{
     actor_failure::{ActorFailure, actor_failure_key},
@@ -331,8 +332,8 @@ fn merged_bundle_takes_the_place_of_those_whose_objects_it_has() {
     };
     assert_eq!(world.refused(merge(0..1)), "invalid", "one bundle is merged already");
     world.ok(merge(2..4));
-    // Second servers that were slower: what these merged lacks objects of the bundle that is there
-    // now.
+    // Merges by slower servers are rejected: their bundles lack objects of the bundle that now
+    // exists.
     for late in [2..4, 0..3, 0..4, 3..5, 3..6, 0..6] {
         assert_eq!(world.refused(merge(late.clone())), "invalid", "{late:?}");
     }

@@ -1,5 +1,5 @@
-//! Decisions of people about deploys: the release when they name none, promotions, and settings
-//! without a build.
+//! Tests deploys that users request: the default release, promotions, and new settings without a
+//! build.
 
 use crate::{
     apply::testing::*,

@@ -1,5 +1,4 @@
-//! What the events of a rollout tell people and programs: the waves, the reason of each step, and
-//! how far it has come.
+//! Tests the contents of a rollout's events: the waves, the reason for each step, and the progress.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +23,8 @@ fn events(world: &World, kind: EventKind) -> Vec<&Event> {
         .collect()
 }
 
-/// The data of the newest event of `kind` that is not about where it happened, and why it happened.
+/// The data and the reason of the newest event of `kind`. The data leaves out the pipeline, the
+/// environment and the release.
 fn said(world: &World, kind: EventKind) -> (BTreeMap<DataKey, &str>, Option<&str>) {
     let newest = events(world, kind).pop().unwrap();
     let place = [DataKey::Pipeline, DataKey::Environment, DataKey::Release];
@@ -42,7 +42,7 @@ fn begun() -> (World, RolloutId) {
     (world, id)
 }
 
-/// Lets the present gate fail for `evidence`.
+/// Fails the current gate with `evidence`.
 fn fail(world: &mut World, id: RolloutId, evidence: Evidence) {
     let rollout = world.rollout(id);
     world.ok(rollout.verdict_of(rollout.gate, Verdict::Fail, evidence));

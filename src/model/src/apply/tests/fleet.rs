@@ -1,5 +1,5 @@
-//! Targets that join, leave and are cordoned, also while a rollout is at work; their ports; and
-//! what they are told.
+//! Tests targets that join, leave and are cordoned, also during a rollout, with their ports and
+//! their desired state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the leader concludes from the answers to HTTP and Prometheus gates.
+//! Tests the verdicts that the leader derives from the responses to HTTP and Prometheus gates.
 
 use super::{
     analysis::{action, concluded},
@@ -52,7 +52,8 @@ fn answers(deploy: &SecondDeploy, answers: &[Result<f64, QueryError>]) -> GateRe
     GateReading::Query(reading)
 }
 
-/// Ten values of each release. The new one's are `factor` times those of the old one.
+/// Ten values for each release. The new release's values are `factor` times those of the old
+/// release.
 fn series(factor: f64) -> GateReading {
     let old: Vec<f64> = (100..110).map(f64::from).collect();
     GateReading::Series(Ok((old.iter().map(|value| value * factor).collect(), old)))

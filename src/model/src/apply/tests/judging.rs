@@ -1,4 +1,4 @@
-//! What gates conclude where the fleet is large, and where targets fail, leave, die or return.
+//! Tests the verdicts of gates in large fleets, and when targets fail, leave, die or return.
 
 use crate::apply::tests::{
     builds::failed,
@@ -16,8 +16,8 @@ use crate::{
     units::Millis,
 };
 
-/// `count` targets that run a release, and a rollout to one whose file says `deploy` instead of its
-/// waves.
+/// `count` targets that run a release, and a rollout to a second release whose pipeline file has
+/// `deploy` in place of the usual waves.
 fn rollout(count: u32, deploy: &str) -> (World, RolloutId, ReleaseId) {
     let text = FILE.replace("waves = [1, \"50%\", \"100%\"]\n", deploy);
     let file = PipelineFile::parse(&text).unwrap();
@@ -28,7 +28,7 @@ fn rollout(count: u32, deploy: &str) -> (World, RolloutId, ReleaseId) {
     (world, id, release)
 }
 
-/// Applies what the leader decides while all targets are connected.
+/// Applies the leader's next decision, with all targets connected.
 fn step(world: &mut World, id: RolloutId, elapsed_secs: u64) {
     world.ok(decide(world, id, &world.members(), &set([]), elapsed_secs).action.unwrap());
 }
@@ -134,7 +134,7 @@ fn target_missed_by_its_wave_is_changed_and_judged_with_a_later_one() {
         world.ok(decide(&world, id, &(&all - &off), &off, LATE).action.unwrap());
     }
     assert_eq!((world.rollout(id).wave, world.rollout(id).sets.left_out), (1, off.clone()));
-    // It is back: the second wave tells it, and does not pass without it.
+    // The target is back. The second wave assigns it the release, and does not pass without it.
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert!(off.is_subset(&world.rollout(id).sets.changed));
     for target in world.rollout(id).plan.waves[1].targets.clone() {

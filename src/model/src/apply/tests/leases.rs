@@ -1,4 +1,4 @@
-//! Ports of targets that run out of them, leave an environment, or return to one.
+//! Tests port leases of targets that run out of ports, leave an environment, or return to one.
 
 use crate::{
     apply::{
@@ -46,7 +46,7 @@ fn join_with_one_pair(target: u32, role: &str) -> FleetAction {
     }
 }
 
-/// Leases another pipeline all ports of `target` but its first pair.
+/// Leases all ports of `target` except its first pair to another pipeline.
 pub(super) fn use_up_ports(world: &mut World, target: u32) {
     for number in 1..50_u16 {
         let (pipeline, service, port) = (name("blog"), name("web"), name(&format!("p{number}")));

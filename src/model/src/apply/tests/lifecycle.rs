@@ -1,4 +1,4 @@
-//! Edit, rename, undeploy, drain and removal.
+//! Tests editing, renaming, undeploying, draining and removing resources.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ fn stops(targets: u64, serving_after: u64) -> Consequence {
     }
 }
 
-/// Applies an action after its dry run, and returns the consequences that were announced.
+/// Applies an action after its dry run, and returns the consequences that were predicted for it.
 fn change(world: &mut World, action: impl Into<Action>) -> Vec<Consequence> {
     let action = action.into();
     dry_run(&world.tables, action.clone(), Principal::system("test"), None).unwrap();
@@ -98,7 +98,7 @@ fn blockers(world: &mut World, action: impl Into<Action>) -> Vec<Blocker> {
     blockers
 }
 
-/// A fleet of two that went back from `shop@2` to `shop@1`.
+/// A fleet of two targets that was rolled back from `shop@2` to `shop@1`.
 fn rolled_back() -> (World, PipelineFile) {
     let (mut world, file) = World::with_fleet(2, FILE);
     let first = world.deployed(1, &file);

@@ -1,5 +1,5 @@
-//! Targets that are lost, removed, or at an address that another one has: what gateways may route
-//! to.
+//! Tests where gateways may route when targets are lost, are removed, or claim another target's
+//! address.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ fn join_is_refused_at_an_address_whose_ports_another_target_has() {
     };
     assert_eq!(world.refused(FleetAction::Join { info: at(20_050, 20_200) }), "address_in_use");
     world.ok(FleetAction::Join { info: at(20_100, 20_200) });
-    // The target itself may say something new of itself.
+    // The target that owns the address may join again with new properties.
     world.ok(FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(2) } });
     assert_eq!(
         world.refused(FleetAction::Join {
@@ -146,10 +146,10 @@ fn removed_target_leaves_nothing_behind() {
         (names.len(), addresses.len(), observations.len(), routed(&world).len()),
         (2, 2, 2, 2)
     );
-    // What its agent still reports is left out, and the others' reports count.
+    // Late reports from the removed target's agent are ignored, while those of other targets count.
     world.report(2, Some(&release), Progress::Healthy, true);
     assert_eq!(world.tables.scan::<Observation>(&Scan::all(), 9).unwrap().len(), 2);
-    // Its name and address are free, with a number of its own.
+    // The name and the address are free again. A target that joins with them gets a new number.
     world.ok(FleetAction::Join { info: info(2) });
     assert_eq!((world.get::<TargetByName>(key("web-2")).index, targets(&world)), (3, 3));
 }

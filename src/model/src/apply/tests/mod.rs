@@ -1,4 +1,5 @@
-//! The rules, one file for each resource: what is carried out, and what is refused with which code.
+//! Tests of the rules, with one file for each topic: which commands are applied, and which are
+//! rejected with which code.
 
 #![allow(clippy::unwrap_used)]
 

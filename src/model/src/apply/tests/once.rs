@@ -25,7 +25,7 @@ use crate::{
     units::ByteSize,
 };
 
-/// Enough for several builds at once.
+/// Resources that are enough for several builds at once.
 const LARGE: Resources = Resources { cpu_millis: 8000, memory: ByteSize(16 << 30) };
 
 fn join_as_vm(secret: u64, key: u64, once: bool) -> IdentityAction {

@@ -1,5 +1,5 @@
-//! Between a rollout's start and its first wave: the plan that the leader makes, what it is held
-//! to, and who waits meanwhile.
+//! Tests the time between a rollout's creation and its first wave: the leader's plan, the checks on
+//! that plan, and which rollouts wait meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ fn start(
     id
 }
 
-/// The code of what a rollout was refused for.
+/// The code of the rejection with which a rollout was canceled.
 fn refused_for(world: &World, id: RolloutId) -> &'static str {
     match world.rollout(id).head.end_reason {
         Some(EndReason::Rejected(rejection)) => rejection.code(),
@@ -81,7 +81,7 @@ fn deploy_is_not_planned_while_agents_return_to_a_new_leader() {
     let awaits = |world: &World, led_for| awaits_as(world, &world.rollout(id), led_for);
     let young = Millis::from_secs(10);
     assert!(!awaits(&world, young));
-    // A server that starts again is connected to nobody, then to the first.
+    // A restarted server first has no connected agents, and then only the first one.
     for connected in [RoaringBitmap::new(), [0].into()] {
         world.connect(1, &connected);
         assert!(awaits(&world, young));
@@ -170,7 +170,7 @@ fn another_release_has_other_waves() {
     assert_ne!(plan_of(&world, &first), plan_of(&world, &second));
 }
 
-/// The plan by which a deploy of `release` would begin now.
+/// The plan that a deploy of `release` would get now.
 fn plan_of(world: &World, release: &ReleaseId) -> Plan {
     let mut world = world.clone();
     let id = start(&mut world, release, Purpose::Deploy, None);
@@ -178,7 +178,8 @@ fn plan_of(world: &World, release: &ReleaseId) -> Plan {
     *plan
 }
 
-/// A pipeline file by which one zone is changed in place at a time, and one region after the other.
+/// A pipeline file that changes targets in place, one zone at a time and one region after the
+/// other.
 fn guarded() -> PipelineFile {
     let text =
         FILE.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"");
@@ -278,8 +279,8 @@ fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_
     assert_eq!(refused_for(&world, second), "shared_target");
 }
 
-/// Lets the leader carry out a rollout whose targets are healthy at once. Checks that each step
-/// stops targets of one zone, and no more than allowed.
+/// Lets the leader run a rollout whose targets become healthy at once. Checks that each step stops
+/// targets of only one zone, and no more of them than allowed.
 fn carry_out(world: &mut World, id: RolloutId) {
     while !world.rollout(id).state.is_end() {
         assert!(world.index < 5000, "the rollout does not get there");
@@ -414,7 +415,7 @@ fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
     let waits = decide(&world, forward, &all, &none, 0);
     assert_eq!(waits.waits_for, Some(WaitReason::Rollback(canceled)), "{waits:?}");
     assert_eq!(world.refused(change.clone()), "illegal_transition");
-    // What is deployed next waits for the rollback, and does not take its place.
+    // The next deploy waits for the rollback, and does not replace it.
     let later = start(&mut world, &third, Purpose::Deploy, None);
     assert_eq!(world.rollout(later).blocked, Some(BlockReason::Rollout(canceled)));
     world.ok(RolloutAction::Abort { rollout: canceled, why: Some("by mistake".into()) });
@@ -461,7 +462,7 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     assert_eq!(next, left_out);
     world.ok(left_out);
     assert!(decide(&world, id, &all, &none, 0).waits_for.is_some_and(|waits| waits.needs_person()));
-    // Its convergence, and its bakes at 5 % and at 25 % of the traffic.
+    // Passes the convergence gate, and the bakes at 5 % and at 25 % of the traffic.
     for _ in 0..3 {
         world.ok(RolloutAction::Promote {
             rollout: id,
@@ -501,7 +502,7 @@ fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch
     for (commit, at_once) in [(1, 20), (2, 2)] {
         let release = world.release(commit, &file);
         let stored: Artifact = world.get(key(artifact(commit).digest.hex().as_str()));
-        // A second for each target.
+        // At this size, delivering the artifact takes a second for each target.
         world.put(&Artifact { size: ByteSize(100_000_000), ..stored });
         let id = world.start(&release, Purpose::Deploy).unwrap();
         let action = decide(&world, id, &set(0..20), &set([]), 0).action.unwrap();

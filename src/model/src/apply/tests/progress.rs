@@ -1,5 +1,4 @@
-//! What the reports of targets add up to in a rollout: its counts, and the evidence of its
-//! failures.
+//! Tests how a rollout aggregates the reports of targets into counts and into evidence of failures.
 
 use crate::{
     apply::{
@@ -24,7 +23,7 @@ fn changed(count: u32) -> (World, RolloutId, ReleaseId) {
     (world, id, release)
 }
 
-/// Lets `target` report that it could not run what it is assigned, for `reason`.
+/// Lets `target` report that it could not run its assigned release, for `reason`.
 fn fail(world: &mut World, target: u32, reason: &str) {
     let failure = TargetFailure {
         service: None,
@@ -48,7 +47,8 @@ fn fail(world: &mut World, target: u32, reason: &str) {
     world.ok(action);
 }
 
-/// The failures that the rollout keeps: target, whether it was going back, and reason.
+/// The failures that the rollout keeps, each as the target, whether it was being reverted, and the
+/// reason.
 fn kept(world: &World, id: RolloutId) -> Vec<(u32, bool, String)> {
     world
         .rollout(id)

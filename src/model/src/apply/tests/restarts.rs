@@ -1,4 +1,4 @@
-//! Restarts that people ask for: their batches, their ends, and rollouts that come between.
+//! Tests restarts that users request: their batches, their ends, and rollouts that interrupt them.
 
 use roaring::RoaringBitmap;
 
@@ -25,8 +25,8 @@ fn restart(target: Option<&str>) -> EnvironmentAction {
     }
 }
 
-/// Four targets in two zones that run in place. Their stable release allows `max_unavailable` of
-/// one zone to stop.
+/// Four targets in two zones with an in-place service. The stable release allows `max_unavailable`
+/// targets of one zone to stop at a time.
 fn running(max_unavailable: impl std::fmt::Display) -> World {
     let (mut world, file) = World::with_fleet(4, FILE);
     world.deployed(1, &file);

@@ -1,4 +1,5 @@
-//! What is kept: artifacts that anything could go back to, and routes to whatever answers.
+//! Tests that artifacts are kept while a rollback could need them, and that routes are kept to
+//! instances that respond.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ use crate::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// Keeps as little as may be.
+/// The shortest retention that is allowed.
 const SHORT: Retention = Retention { releases: 3, age: Millis(0), history: Millis(1000) };
 
 fn digest(world: &World, release: &ReleaseId) -> Digest {
@@ -96,7 +97,7 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
         world.start(&releases[0], Purpose::Rollback).unwrap_err().code(),
         "artifact_deleted"
     );
-    // Quarantined ones cannot be gone back to, and do not take the place of those that can.
+    // Quarantined releases are no rollback candidates, and do not displace the releases that are.
     let mut deployment = world.deployment();
     for release in &releases[3..] {
         let (release, rollout) = (release.clone(), id);
@@ -150,7 +151,8 @@ fn search_for_evictable_artifacts_reads_no_more_than_it_needs() {
     world.retain(SHORT);
     (1..=6).for_each(|commit| drop(world.release(commit, &file)));
     world.now = Timestamp(world.now.0 + 3_600_000);
-    // The cluster's record, and at a water mark an entry of the index with its artifact.
+    // The search reads the cluster's record. At a water mark it also reads one index entry and its
+    // artifact.
     for (level, found, reads) in [(Level::Normal, 0, 1), (Level::Low, 1, 3)] {
         world.ok(ArtifactAction::RecordLevel { level });
         let tables = CountedReads::new(&world.tables);
@@ -234,7 +236,7 @@ fn artifact_expires_once_no_release_needs_it_and_no_retention_keeps_it() {
         "needed",
         "the newest stays, however old it is"
     );
-    // The same bytes again: the younger release keeps them.
+    // The same artifact is imported again, so the newer release keeps it from expiring.
     let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
@@ -452,8 +454,8 @@ fn artifact_is_deleted_from_the_moment_at_which_it_expires() {
     world.ok(delete(vec![oldest.digest]));
 }
 
-/// A world in which the age was raised to `age` after the oldest artifact was built, and that
-/// artifact, which nothing needs.
+/// Returns a world whose retention age was raised to `age` after the oldest artifact was built.
+/// Also returns that artifact, which nothing needs.
 fn with_age_raised(age: Millis) -> (World, Artifact) {
     let (mut world, file) = World::with_fleet(1, FILE);
     world.retain(SHORT);

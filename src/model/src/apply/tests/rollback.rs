@@ -1,5 +1,5 @@
-//! Back: failing verdicts, aborts from every state, rollbacks asked for by a person, and
-//! quarantine.
+//! Tests rolling back: failing verdicts, aborts from every state, rollbacks that a user requests,
+//! and quarantine.
 
 use roaring::RoaringBitmap;
 
@@ -242,7 +242,8 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
     let quarantined: Vec<_> =
         world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third.clone(), second.clone()]);
-    // Aborting the rollback before it moved anyone still takes the canary back to what is stable.
+    // Aborting the rollback before it has changed any target still returns the canary to the stable
+    // release.
     let mut other = world.clone();
     other.ok(abort(back));
     assert_eq!(
@@ -415,7 +416,7 @@ fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
         others.clone().all(|target| world.assigned(target) == Some(second.clone())),
         "they serve"
     );
-    // Whatever a person decides next is for all of them.
+    // The next deploy applies to all targets, whichever release they were left on.
     let third = world.deployed(3, &file);
     assert!((0..10).all(|target| world.assigned(target) == Some(third.clone())));
 }
@@ -444,7 +445,7 @@ fn rollback_knows_a_canary_through_every_further_rollback() {
         (world.rollout(back).before, world.deployment().retained),
         (before.to_vec(), Vec::new())
     );
-    // It fails with targets left: each stays on what it was assigned.
+    // The rollback fails before it has reached all targets. Each target keeps its assigned release.
     world.ok(change(back));
     let assigned = assigned_sets(&world.deployment(), Some(&world.rollout(back)), &world.members());
     let rest = &others - &RoaringBitmap::from([moved]);

@@ -1,4 +1,5 @@
-//! Rollouts forward: waves, gates, pauses, what blocks them, and what is refused.
+//! Tests rollouts that move forward: waves, gates, pauses, what blocks them, and which commands are
+//! rejected.
 
 use std::sync::Arc;
 
@@ -103,7 +104,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
         evidence: evidence(Verdict::Pass),
     };
     assert_eq!(world.refused(again), "illegal_transition");
-    // A pass that was reached before the failure was known is late.
+    // A passing verdict is out of date if the leader reached it before the failure was known.
     for progress in [Progress::Unhealthy, Progress::Starting] {
         world.report(first.min().unwrap(), Some(&release), progress, false);
         assert_eq!(
@@ -138,7 +139,7 @@ fn in_place_change_is_refused_beyond_max_unavailable_or_one_zone() {
     assert_eq!(world.refused(tell(&[4])), "too_many_unavailable");
     world.report(0, Some(&release), Progress::Healthy, true);
     world.ok(tell(&[4]));
-    // What serves nothing is repaired outside the budget.
+    // A target that serves nothing can be changed without counting against `max_unavailable`.
     world.report(1, None, Progress::Unhealthy, false);
     world.ok(tell(&[1]));
     assert_eq!(world.rollout(id).sets.down_before, RoaringBitmap::from_iter([1]));

@@ -35,7 +35,7 @@ fn cron(expression: &str) -> PipelineAction {
     })
 }
 
-/// Requests the first commit again. None if that is refused.
+/// Requests another build of the first commit. Returns `None` if the request is rejected.
 fn repeat(world: &mut World, because: Cause) -> Option<BuildId> {
     let mut action = request(1);
     if let BuildAction::Request { cause, again, .. } = &mut action {

@@ -1,5 +1,5 @@
-//! How traffic moves during a rollout: with each step, and back when the release fails, is suspect
-//! or is aborted.
+//! Tests how traffic moves during a rollout: forward with each step, and back when the release
+//! fails, is suspect or is aborted.
 
 use swell_analysis::Weight;
 
@@ -20,7 +20,8 @@ use crate::{
     units::Millis,
 };
 
-/// [`FILE`] with another `[deploy.production]`, which bakes for 10 s unless it says otherwise.
+/// [`FILE`] with `deploy` as its `[deploy.production]`. The bake lasts 10 s unless `deploy` sets
+/// it.
 pub(super) fn text(deploy: &str) -> String {
     let (head, _) = FILE.split_once("waves = ").unwrap();
     format!("{head}{deploy}\n{}", if deploy.contains("bake") { "" } else { "bake = '10s'" })
@@ -34,7 +35,7 @@ pub(super) struct SecondDeploy {
     pub new: ReleaseId,
 }
 
-/// A rollout to `count` targets that has begun and changed none.
+/// A rollout to `count` targets that has begun but has not changed any target.
 pub(super) fn second_deploy(count: u32, deploy: &str) -> SecondDeploy {
     SecondDeploy::in_world(World::with_fleet(count, FILE).0, &text(deploy))
 }
@@ -68,7 +69,7 @@ impl SecondDeploy {
         self.split().weight().to_string()
     }
 
-    /// Changes the targets of the present wave, and passes its convergence.
+    /// Changes the targets of the current wave, and passes its convergence gate.
     pub fn converge(&mut self) {
         self.world.change_wave(self.id);
         for target in self.world.wave_targets(self.id) {
@@ -89,7 +90,7 @@ impl SecondDeploy {
         self.head().paused.map(|pause| pause.reason)
     }
 
-    /// The release that `target` keeps running beside its own.
+    /// The release that `target` keeps running beside its assigned release.
     pub fn beside(&self, target: u32) -> Option<ReleaseId> {
         let desired =
             desired(&self.world.tables, &self.world.get(key(target)), self.world.index).unwrap();
@@ -424,7 +425,7 @@ fn rollback_takes_the_traffic_from_a_release_on_trial_when_it_is_asked_for() {
     let mut deploy = baking("");
     let back = deploy.ask_rollback(deploy.old.clone());
     assert_eq!(deploy.traffic(), "0%");
-    // The leader had decided this before the rollback came.
+    // The leader had decided on this verdict before the rollback was requested.
     deploy.pass();
     assert_eq!(deploy.traffic(), "0%");
     deploy.world.begin(back);

@@ -15,7 +15,7 @@ use crate::{
     units::Amount,
 };
 
-/// A wave as its size and its steps, each with its traffic and its checks.
+/// Formats a wave as its size and its steps, each step with its traffic and its checks.
 fn shown(wave: &PlannedWave) -> String {
     let step = |step: &Step| {
         let checks: String =

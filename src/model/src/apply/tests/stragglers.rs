@@ -1,4 +1,5 @@
-//! Targets that join or are away while a rollout changes the others in place.
+//! Tests stragglers: targets that join or are disconnected while a rollout changes the others in
+//! place.
 
 use std::ops::Range;
 
@@ -15,6 +16,7 @@ use crate::{
     command::*,
     fleet::{TargetInfo, observation::Progress},
     ids::{ReleaseId, RolloutId},
+    protection::{Protection, ProtectionAction},
     rollout::{
         EndReason, Purpose, RolloutState, Verdict,
         stragglers::{Pace, StepClock, next},
@@ -22,7 +24,7 @@ use crate::{
     units::Millis,
 };
 
-/// What the leader does next for stragglers, `waited_secs` after the last step.
+/// The leader's next action for stragglers, `waited_secs` after the last step.
 fn step(world: &World, waited_secs: u64) -> Option<EnvironmentAction> {
     next(&world.tables, &world.deployment(), Millis::from_secs(waited_secs)).unwrap()
 }
@@ -43,7 +45,7 @@ fn on(world: &World, release: &ReleaseId) -> RoaringBitmap {
         .collect()
 }
 
-/// Takes a rollout to its end in steps, with every target healthy that it changes.
+/// Takes a rollout to its end step by step. Every target that it changes becomes healthy.
 pub(super) fn finish(world: &mut World, id: RolloutId) {
     let release = world.rollout(id).head.release;
     while world.rollout(id).state != RolloutState::Deployed {
@@ -59,8 +61,8 @@ pub(super) fn finish(world: &mut World, id: RolloutId) {
     }
 }
 
-/// Targets of which `joined` came while a rollout was at work, and serve the release before.
-/// Returns the old release and the new one.
+/// A fleet in which the targets `joined` were added during a rollout, and still serve the previous
+/// release. Returns the old release and the new one.
 fn joined_late(joined: Range<u32>, deploy: &str) -> (World, ReleaseId, ReleaseId) {
     let file = in_place(deploy);
     let (mut world, _) = World::with_fleet(joined.start, FILE);
@@ -206,7 +208,7 @@ fn late_joiner_that_serves_nothing_follows_at_once() {
 fn stragglers_on_their_way_are_at_risk_until_a_rollout_has_ended() {
     let (mut world, old, new) = joined_late(4..8, QUARTER);
     world.ok(catch_up([4, 5], []));
-    // A rollout that never begins changes nothing of that.
+    // A rollout that never begins does not change which stragglers are at risk.
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
     let waits = world.start(&old, Purpose::Deploy).unwrap();
     world.ok(RolloutAction::Abort { rollout: waits, why: Some("never mind".into()) });
@@ -245,15 +247,16 @@ fn stragglers_of_two_zones_do_not_follow_at_once() {
     assert_eq!(step(&world, 0), Some(catch_up([2, 4, 6], [])));
     assert_eq!(world.refused(catch_up([2, 3], [])), "too_many_unavailable");
     world.ok(catch_up([2, 4], []));
-    // One of them turns out to be in the other zone. What serves nothing is repaired all the same.
+    // One of the stragglers turns out to be in the other zone. A target that serves nothing may
+    // still be changed.
     world.ok(FleetAction::Join { info: TargetInfo { zone: info(3).zone, ..info(4) } });
     assert_eq!(world.refused(catch_up([6], [])), "too_many_unavailable");
     world.report(3, Some(&old), Progress::Unhealthy, false);
     world.ok(catch_up([3], []));
 }
 
-/// Four targets, of which three were cordoned while a release was deployed in place to the other
-/// one. Returns both releases.
+/// Four targets, three of which were cordoned while a release was deployed in place to the fourth.
+/// Returns both releases.
 fn cordoned_meanwhile() -> (World, ReleaseId, ReleaseId) {
     let file = in_place("strategy = \"rolling\"\nmax_unavailable = 1\n");
     let (mut world, _) = World::with_fleet(4, FILE);
@@ -482,4 +485,16 @@ fn uncordoned_target_does_not_follow_the_release_that_a_rollback_is_leaving() {
     world.ok(RolloutAction::Abort { rollout: id, why: None });
     world.ok(step(&world, 0).expect("after an abort the stable release stays"));
     assert_eq!(world.assigned(2), Some(new));
+}
+
+#[test]
+fn stragglers_follow_while_a_deploy_waits_for_its_approval() {
+    let (mut world, _, _) = joined_late(4..8, QUARTER);
+    let due = step(&world, 0);
+    let protection = Protection { approvals: 1, ..Protection::default() };
+    world.ok(ProtectionAction::Protect { environment: name("production"), protection });
+    let release = world.release(3, &in_place(QUARTER));
+    world.start(&release, Purpose::Deploy).unwrap();
+    assert!(due.is_some() && world.deployment().next.is_some());
+    assert_eq!(step(&world, 0), due);
 }

@@ -1,4 +1,4 @@
-//! The adopted time: what a wall clock that is wrong by a year may and may not do.
+//! Tests the adopted time: which effects a wall clock that is wrong by a year may and may not have.
 
 use crate::{
     apply::testing::*, cluster::Cluster, command::*, release::retention::expired_artifacts,
@@ -29,7 +29,7 @@ fn clock_ahead_by_a_year_expires_no_artifact_and_forgets_no_answer() {
     assert!(world.propose(first).unwrap().outcome.replayed, "the answer is remembered");
     let clock = world.get::<Cluster>(Key::all()).clock.now;
     assert!(expired_artifacts(&world.tables, clock, 9).unwrap().is_empty());
-    // Set right again, time goes on.
+    // Once the wall clock is corrected, the adopted time continues to advance.
     world.wall_offset = 0;
     let ahead = now(&world);
     world.ok(request(90));

@@ -1,4 +1,4 @@
-//! What the leader does next, and what it says that it waits for.
+//! Tests the leader's next action on a rollout, and the reason that it gives for waiting.
 
 use roaring::RoaringBitmap;
 
@@ -35,7 +35,8 @@ pub(super) fn decide(
         .unwrap()
 }
 
-/// The decision by the presence that state has, `elapsed` into the present stage.
+/// The leader's decision at `elapsed` into the current stage, with the connected targets that state
+/// records.
 pub(super) fn decide_at(world: &World, id: RolloutId, elapsed: Millis) -> Next {
     let rollout = world.rollout(id);
     next(
@@ -53,7 +54,7 @@ pub(super) fn verdict(next: &Next) -> Option<(Verdict, &Evidence)> {
     }
 }
 
-/// What the rollout waits for, where nothing is to be done.
+/// The reason for which the rollout waits, for a decision without an action.
 pub(super) fn waits(next: &Next) -> &WaitReason {
     assert!(next.action.is_none(), "{next:?}");
     next.waits_for.as_ref().unwrap()
@@ -67,7 +68,8 @@ pub(super) fn sample(targets: impl IntoIterator<Item = u32>) -> TargetSample {
 
 pub(super) const LATE: u64 = 3600;
 
-/// Six targets that run a release, and a rollout to the next one whose canary was told.
+/// Six targets that run a release, and a rollout to the next release, which has been assigned to
+/// the canary.
 pub(super) fn begun() -> (World, RolloutId, u32, crate::ids::ReleaseId) {
     let (mut world, file) = World::with_fleet(6, FILE);
     world.deployed(1, &file);
@@ -180,7 +182,7 @@ fn wave_without_connected_targets_never_passes() {
         *waits(&decide(&world, id, &others, &set([canary]), LATE)),
         WaitReason::NoTargetsConnected { wave: 0 }
     );
-    // Once it is back it is told, and no longer left out.
+    // Once the target is back, it is assigned the release and is no longer left out.
     world.ok(decide(&world, id, &set(0..6), &set([]), 0).action.unwrap());
     assert!(world.rollout(id).sets.left_out.is_empty());
 }
@@ -271,12 +273,12 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     world.report(touched[0], Some(&bad), Progress::Unhealthy, false);
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     let (all, none) = (set(0..5), set([]));
-    // The one that is broken anyway; while it is, none that serves.
+    // The broken target is reverted first. While it is down, no serving target is reverted.
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.reverted, set([touched[0]]));
     let next = decide(&world, id, &all, &none, 1);
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");
-    // They never come back: the others go all the same, a deadline apart.
+    // The reverted targets never recover. The others are still reverted, one deadline apart.
     for _ in 0..3 {
         let (wave, step, elapsed) = (0, world.rollout(id).step, Millis::from_secs(LATE));
         let targets = world.rollout(id).targets_assigned();

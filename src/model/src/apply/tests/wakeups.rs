@@ -1,5 +1,5 @@
-//! The changes and the times that wake the leader's actor of a rollout that waits, and those that
-//! let it sleep.
+//! Tests which changes and which deadlines wake the actor of a waiting rollout, and which let it
+//! sleep.
 
 use crate::{
     apply::{
@@ -116,7 +116,7 @@ fn step_of_a_rollback_has_its_whole_deadline() {
         elapsed,
     };
     world.ok(record.clone());
-    // A leader that got no answer proposes the same again.
+    // A leader that got no answer proposes the same action again.
     world.ok(record);
     assert!(matches!(waits(&decide_at(&world, id, elapsed)), WaitReason::Restoration { .. }));
     assert_eq!(due(&world, id, elapsed), Some(Millis(elapsed.0 + 1)));

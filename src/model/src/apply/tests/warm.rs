@@ -1,5 +1,5 @@
-//! The old release after a rollout: how long it stays warm, when gateways know of it, and rollbacks
-//! to it.
+//! Tests the old release after a rollout: how long it stays warm, when it is in the routes, and
+//! rollbacks to it.
 
 use super::{
     splits::{SecondDeploy, abort, second_deploy},
@@ -16,8 +16,8 @@ use crate::{
     units::Millis,
 };
 
-/// Four targets on which the new release was deployed. The first `warm` of them report that the old
-/// one answers.
+/// Four targets on which the new release was deployed. The first `warm` of them report the old
+/// release as warm, and the others as unhealthy.
 fn completed(warm: u32, deploy: &str) -> SecondDeploy {
     let mut deploy = second_deploy(4, deploy);
     deploy.world.complete(deploy.id);
@@ -56,8 +56,8 @@ fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
     deploy.world.ok(deploy.world.reports(vec![(target, report)]));
 }
 
-/// What gateways are told: the numbers of old and of new instances, and the new release's share if
-/// traffic is split.
+/// The routes that gateways get: the numbers of old and of new instances, and the new release's
+/// share if traffic is split.
 fn routed(deploy: &SecondDeploy) -> (usize, usize, Option<String>) {
     let table = route_table(&deploy.world.tables, deploy.world.index).unwrap();
     let route = &table.services()[&"shop/production/web".parse::<ServiceKey>().unwrap()];

@@ -1,4 +1,5 @@
-//! Applies commands on caches, and ends a build with the artifact of the same inputs.
+//! Applies commands on caches, and ends a build by reusing the artifact of an earlier build with
+//! the same inputs.
 
 use super::{
     messages::{CacheAction, Lookup, NewCache, Offer, OfferedCache},
@@ -24,11 +25,11 @@ use crate::{
     units::ByteSize,
 };
 
-/// The most caches of a cluster, however small they are.
+/// Maximum number of caches in a cluster, regardless of their size.
 const COUNT_MAX: u64 = 10_000;
 
-/// The most caches that one command forgets. If that is not enough for a save, the new one is not
-/// recorded, and the next save forgets more.
+/// Maximum number of caches that one command evicts. If that frees too little space for a save, the
+/// new cache is not recorded, and the next save evicts more.
 const EVICTED_AT_ONCE_MAX: usize = 200;
 
 pub(crate) fn apply<T: Tables>(
@@ -66,7 +67,7 @@ fn make_offer<T: Tables>(
     if lookup.caches.len() > CACHES_MAX {
         return Err(invalid("lookup", format!("a build has at most {CACHES_MAX} caches")));
     }
-    // A build that verifies an artifact gets no offer: it must reproduce that from the sources
+    // A verification build gets no offer, because it must reproduce the artifact from the sources
     // alone.
     if build.verification().is_some() {
         return Ok(Subject::Build(build.id));
@@ -112,7 +113,8 @@ fn save_cache<T: Tables>(
         ));
     }
     let family = SavedCache::family(&*tables, &build.pipeline, &scope, cache.key.family)?;
-    // With the same key: two builds ran side by side, or the objects of the first are lost.
+    // A cache with the same key exists if two builds ran concurrently, or if the objects of the
+    // first cache were lost.
     let same = family.iter().find(|saved| saved.cache.key == cache.key);
     if let Some(replaced) = same.or(family.first().filter(|_| family.len() >= FAMILY_MAX)) {
         replaced.remove(tables)?;
@@ -148,8 +150,8 @@ fn forget_least_recently_used<T: Tables>(tables: &mut T) -> Result<(), RuleError
     Ok(())
 }
 
-/// Ends the live attempt with the artifact that it was offered, and makes the release as if it had
-/// built that.
+/// Ends the live attempt with the artifact that it was offered, and creates the release as if the
+/// attempt had built that artifact.
 pub(crate) fn take_unchanged<T: Tables>(
     context: &mut Context<'_, T>,
     mut build: Build,
@@ -159,7 +161,7 @@ pub(crate) fn take_unchanged<T: Tables>(
     let found = offered.map(|id| Unchanged::of(&*context.tables, id)).transpose()?.flatten();
     let found =
         found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
-    // Later builds name the one that ran.
+    // This build is not indexed by its inputs, so later builds refer to the build that really ran.
     (build.reuse.unchanged_since, build.reuse.inputs) = (offered, None);
     CacheTotals::change(context.tables, |totals| totals.unchanged_builds += 1)?;
     close_attempt(context, &mut build, AttemptEnd::Succeeded, log)?;

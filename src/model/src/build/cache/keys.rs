@@ -1,5 +1,4 @@
-//! The digests that stand for the inputs of a build and of each of its caches. Knows nothing of git
-//! or of images.
+//! Computes the digests that identify the inputs of a build and of each of its caches.
 
 use sha2::{Digest as _, Sha256};
 
@@ -10,7 +9,8 @@ use crate::{
     pipeline_file::{Cache, PathFilter, PipelineFile},
 };
 
-/// Hashes parts so that no other parts give the same bytes.
+/// Hashes each part together with its length, so that different lists of parts never encode to the
+/// same bytes.
 pub(super) fn digest_of<P: AsRef<[u8]>>(parts: impl IntoIterator<Item = P>) -> Digest {
     let mut hash = Sha256::new();
     for part in parts {
@@ -20,9 +20,11 @@ pub(super) fn digest_of<P: AsRef<[u8]>>(parts: impl IntoIterator<Item = P>) -> D
     Digest(hash.finalize().into())
 }
 
-/// The digest of a build's tree, its `system` (the image), and its pipeline file. The keys of its
-/// caches follow from these. A variable that differs between builds of one tree counts where the
-/// `text` of the file names it.
+/// The digest of a build's tree, its `system` (the image) and its pipeline file. These inputs also
+/// determine the keys of the build's caches.
+///
+/// A variable that differs between builds of the same tree is included only if `text`, the pipeline
+/// file, mentions it.
 pub fn inputs(build: &Build, tree: &str, system: &str, text: &str) -> Digest {
     let (id, commit, git_ref) =
         (build.id.to_string(), build.commit.as_str(), build.git_ref.as_str());
@@ -37,8 +39,8 @@ pub fn inputs(build: &Build, tree: &str, system: &str, text: &str) -> Digest {
     digest_of([tree, system, text].into_iter().chain(named))
 }
 
-/// The key of a cache, and the number of files in it. `files` are the paths of the commit, each
-/// with the id of its content.
+/// Returns the key of a cache, and the number of files that went into the key. `files` lists the
+/// paths of the commit, each with the id of its content.
 pub fn cache_key(
     file: &PipelineFile,
     cache: &Cache,
@@ -53,7 +55,7 @@ pub fn cache_key(
         .iter()
         .filter(|(path, _)| is_too_slow || filter.concerns(std::slice::from_ref(path)))
         .collect();
-    // A branch that may not have a secret must not find what was fetched with it.
+    // A branch that may not use a secret must not find files that were fetched with that secret.
     let secrets = secrets_of(file);
     let (setting, has_secrets) =
         (digest_of([system].into_iter().chain(secrets.iter().copied())), !secrets.is_empty());

@@ -1,13 +1,12 @@
-//! The values that runners, servers and commands exchange about caches. Knows nothing of how they
-//! travel.
+//! The cache-related values that runners and servers exchange, and that commands carry.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{digest::Digest, ids::BuildId, units::Millis};
 
-/// The calls of a live attempt. Requests and answers are MessagePack, except for the bytes of
-/// objects. Each may be repeated.
+/// The cache calls that a live attempt can make. Requests and responses are MessagePack, except for
+/// the bytes of objects. Every call is safe to repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheCall {
@@ -15,16 +14,17 @@ pub enum CacheCall {
     Lookup,
     /// Sends a digest, and gets that object.
     Get,
-    /// Sends up to [`CacheCall::DIGESTS_MAX`] digests, and gets those that are not stored.
+    /// Sends up to [`CacheCall::DIGESTS_MAX`] digests, and gets back the digests whose objects are
+    /// not stored.
     Missing,
     /// Sends an object.
     Put,
-    /// Sends a [`NewCache`] whose objects are stored.
+    /// Sends a [`NewCache`] whose objects are already stored.
     Save,
 }
 
 impl CacheCall {
-    /// The most digests of one call.
+    /// Maximum number of digests in one call.
     pub const DIGESTS_MAX: usize = 16;
 
     /// The stable name.
@@ -42,44 +42,45 @@ impl CacheCall {
 /// Identifies a cache within a pipeline and a branch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheKey {
-    /// Digest of the image, the names of the build's secrets and the `[[cache]]` table. Only caches
-    /// of one family stand in for each other.
+    /// Digest of the image, the names of the build's secrets and the `[[cache]]` table. A cache can
+    /// be a fallback only for caches of the same family.
     pub family: Digest,
     /// Digest of the files that the table's `key` names.
     pub files: Digest,
-    /// Whether the build names secrets. Then its cache may hold what a stranger must not read, such
-    /// as private packages.
+    /// Whether the build uses secrets. If so, its cache may contain files that an untrusted build
+    /// must not read, such as private packages.
     pub has_secrets: bool,
 }
 
-/// The question of an attempt before its checkout.
+/// The request for reusable work that an attempt sends before its checkout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookup {
-    /// Digest of all that the artifact follows from.
+    /// Digest of all inputs that determine the artifact.
     pub inputs: Digest,
-    /// One for each `[[cache]]`.
+    /// One key for each `[[cache]]`.
     pub caches: Vec<CacheKey>,
 }
 
-/// The work of earlier builds that an attempt may take.
+/// The work of earlier builds that an attempt may reuse.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// A build of the same inputs. The attempt takes its artifact by ending as succeeded.
+    /// An earlier build with the same inputs. To reuse that build's artifact, the attempt ends as
+    /// succeeded.
     pub unchanged_since: Option<BuildId>,
-    /// One for each key of the lookup; none for a build that runs without caches.
+    /// One entry for each key of the lookup. Empty for a build that runs without caches.
     pub caches: Vec<Option<OfferedCache>>,
-    /// Stands for the pipeline at the head of each object of its caches.
+    /// Identifies the pipeline. Every object of the pipeline's caches begins with this digest.
     pub owner: Digest,
-    /// The scope in which the attempt may save caches, if in any.
+    /// The scope in which the attempt may save caches. None if it may not save any.
     pub scope: Option<String>,
 }
 
 /// A cache to start from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfferedCache {
-    /// The object that lists its chunks.
+    /// The object that lists the cache's chunks.
     pub index: Digest,
-    /// Whether it has the key that was asked for.
+    /// Whether the cache has exactly the requested key.
     pub is_exact: bool,
     pub saved_by: BuildId,
 }
@@ -88,30 +89,30 @@ pub struct OfferedCache {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCache {
     pub key: CacheKey,
-    /// The object that lists its chunks.
+    /// The object that lists the cache's chunks.
     pub index: Digest,
 }
 
-/// The part of a build's record that is about the work of other builds.
+/// The part of a build's record that tracks the reuse of work between builds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reuse {
-    /// Whether it is to run even if its inputs are unchanged.
+    /// Whether the build must run even if its inputs are unchanged.
     pub is_forced: bool,
-    /// The name under which later builds of the same inputs find it.
+    /// The key under which later builds with the same inputs find this build.
     pub inputs: Option<Digest>,
-    /// The offer to its live attempt.
+    /// The offer that was made to the build's live attempt.
     pub offer: Option<Box<Offer>>,
-    /// The build whose artifact it took instead of running.
+    /// The earlier build whose artifact this build reused instead of running.
     pub unchanged_since: Option<BuildId>,
 }
 
-/// The state in which an attempt found one cache.
+/// The result of an attempt's lookup of one cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheResult {
-    /// It has the same key.
+    /// A cache with the same key was found.
     Hit,
-    /// It is the newest of the branch or of the default branch, with another key.
+    /// No cache has the key, so the newest cache of the branch or of the default branch was used.
     Fallback,
     #[default]
     Miss,
@@ -131,22 +132,23 @@ impl CacheResult {
     }
 }
 
-/// The use that an attempt made of one `[[cache]]`.
+/// How an attempt used one `[[cache]]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheOutcome {
-    /// The first of its paths, by which people know it.
+    /// The first of the cache's paths, which serves as its display name.
     pub path: String,
     pub result: CacheResult,
-    /// The build that saved what was restored.
+    /// The build that saved the restored cache.
     pub restored_from: Option<BuildId>,
-    /// Time to fetch and mount it.
+    /// Time taken to fetch and mount the cache.
     pub restore_time: Millis,
-    /// Bytes that the cluster did not have yet, if the attempt saved it.
+    /// Bytes that were uploaded because the cluster did not have them yet. Present only if the
+    /// attempt saved the cache.
     pub uploaded_bytes: Option<u64>,
 }
 
 impl CacheOutcome {
-    /// The most characters of its path.
+    /// Maximum length of the reported path, in characters.
     const PATH_CHARS_MAX: usize = 80;
 
     pub(crate) fn bound(&mut self) {
@@ -155,30 +157,32 @@ impl CacheOutcome {
     }
 }
 
-/// Actions on caches. Those that name an attempt are proposed for its runner, and rejected unless
-/// it is live. They append no events.
+/// Actions on caches. An action that names an attempt is proposed on behalf of the attempt's
+/// runner, and is rejected unless the attempt is live. Cache actions append no events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CacheAction {
-    /// Writes the offer to an attempt into its build, and counts the caches in it as used.
+    /// Stores the offer for an attempt in the build's record, and marks the offered caches as used.
     Offer {
         build: BuildId,
         attempt: u32,
         lookup: Lookup,
-        /// The build of the same inputs whose artifact the proposer found in the content store.
+        /// The earlier build with the same inputs, if the proposer found its artifact in the
+        /// content store.
         intact: Option<BuildId>,
     },
-    /// Records a cache in the scope of the attempt's offer, and forgets the least recently used
-    /// ones beyond the limit. Rejected without a scope, and for more than half of the limit.
+    /// Records a cache in the scope of the attempt's offer, and evicts the least recently used
+    /// caches to stay within the limit. Rejected if the offer has no scope, or if the cache is
+    /// larger than half of the limit.
     Save {
         build: BuildId,
         attempt: u32,
         cache: NewCache,
-        /// Size of its objects, as the proposer found them.
+        /// Size of the cache's objects, as measured by the proposer.
         bytes: u64,
-        /// The proposer's limit for all caches of the cluster.
+        /// The proposer's limit on the total size of the cluster's caches.
         total_bytes_max: u64,
     },
-    /// Forgets the less recently used half of the caches, up to a bound, if the content store is at
-    /// a water mark. Proposed by the leader.
+    /// Evicts the less recently used half of the caches, up to a limit per command, if the content
+    /// store has reached a water mark. Proposed by the leader.
     Evict,
 }

@@ -1,8 +1,8 @@
-//! All that a build takes from earlier ones: caches, or the whole artifact where its inputs are
-//! unchanged.
+//! Reuse of work from earlier builds: caches, or the whole artifact if the inputs are unchanged.
 //!
-//! - `keys`: the digests by which a runner asks; `messages`: what it asks and is offered
-//! - `offer`: whose work a build may take, and for whom it may leave its own
+//! - `keys`: the digests that a runner looks up
+//! - `messages`: a runner's requests, and the offers that it gets
+//! - `offer`: which earlier work a build may reuse, and which builds may reuse its own
 //! - `state`, `apply`: the records, and the commands on them
 
 pub(crate) mod apply;

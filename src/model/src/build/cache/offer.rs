@@ -1,5 +1,5 @@
-//! Decides whose work a build may take, and for whom it may leave its own. A runner has no say in
-//! either: all follows from the build's record.
+//! Decides which earlier work a build may reuse, and which builds may reuse its own. Both follow
+//! from the build's record, so a runner cannot influence them.
 
 use super::{
     keys::digest_of,
@@ -16,21 +16,21 @@ use crate::{
     tables::{ReadTables, TablesError, key},
 };
 
-/// The scopes of one build. A scope is a ref, whose builds trust each other.
+/// The cache scopes of one build. A scope is a ref. Builds of the same ref trust each other.
 #[derive(Debug, Default)]
 pub struct Scopes {
-    /// Stands for the pipeline with its present source, and for no other that had or will have its
-    /// name.
+    /// Identifies the pipeline together with its current source. An earlier or later pipeline of
+    /// the same name has a different digest.
     pub(super) owner: Digest,
-    /// The default branch, which all builds read.
+    /// The default branch, whose caches all builds may read.
     pub(super) default: Option<String>,
-    /// Its own ref, if it may read that beside the default branch.
+    /// The build's own ref, if the build may read that scope in addition to the default branch.
     pub(super) own: Option<String>,
-    /// The scope in which it saves caches, if it may save any.
+    /// The scope in which the build saves caches. None if it may not save any.
     pub(super) written: Option<String>,
 }
 
-/// A build whose artifact stands in for that of another.
+/// An earlier build whose artifact another build can reuse.
 #[derive(Debug)]
 pub struct Unchanged {
     pub build: BuildId,
@@ -39,8 +39,8 @@ pub struct Unchanged {
 }
 
 impl Unchanged {
-    /// Reads what `build` made, unless that is deleted, depends on secrets, or names an image that
-    /// is gone.
+    /// Reads the artifact and release of `build`. None if they were deleted, depend on secrets, or
+    /// name an image that no longer exists.
     pub(super) fn of(
         tables: &impl ReadTables,
         build: BuildId,
@@ -61,10 +61,10 @@ impl Unchanged {
 }
 
 impl Scopes {
-    /// Reads the scopes that `build` has now.
+    /// Reads the current scopes of `build`.
     pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
         let pipeline: Option<Pipeline> = tables.get(&key(build.pipeline.as_str()))?;
-        // A cache may hold what was made of private submodules.
+        // A cache may contain files derived from private submodules, which a fork must not read.
         let Some(pipeline) = pipeline
             .filter(|pipeline| !build.is_of_fork() || pipeline.access == Default::default())
         else {
@@ -72,7 +72,7 @@ impl Scopes {
         };
         let head: Option<ConsideredRef> =
             tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-        // Whoever asks for a build by hand may name any commit with any ref.
+        // A manual build may combine any commit with any ref.
         let (scope, is_writer) = match head {
             _ if build.is_of_fork() => (build.git_ref.clone(), false),
             _ if build.cause == Cause::Push => (build.git_ref.clone(), true),
@@ -84,7 +84,8 @@ impl Scopes {
             Source::Remote(url) => url.as_str(),
         };
         let default = default_ref(tables, &pipeline)?;
-        // Forks read caches once the last login is gone, and must not find those from before.
+        // Forks may read caches once the pipeline's last login is removed. They must not find the
+        // caches that were saved before then.
         let private = (pipeline.access != Default::default()).then_some("private");
         let created_at = pipeline.created_at.0.to_string();
         Ok(Self {
@@ -92,13 +93,13 @@ impl Scopes {
                 [pipeline.name.as_str(), source, created_at.as_str()].into_iter().chain(private),
             ),
             own: (default.as_ref() != Some(&scope)).then(|| scope.clone()),
-            // A tag is built once.
+            // A tag is built only once, so it saves no caches.
             written: (is_writer && !build.git_ref.starts_with("refs/tags/")).then_some(scope),
             default,
         })
     }
 
-    /// The name of `inputs` within a scope.
+    /// The key under which a build with these `inputs` is indexed in `scope`.
     pub(super) fn name_of(&self, scope: &str, inputs: Digest) -> Digest {
         digest_of([&self.owner.0[..], scope.as_bytes(), &inputs.0[..]])
     }
@@ -120,8 +121,8 @@ impl Scopes {
         Ok(None)
     }
 
-    /// Finds the cache with this key, else the newest of the build's own ref, else that of the
-    /// default branch.
+    /// Finds the cache with this key. Falls back to the newest cache of the build's own ref, then
+    /// to the newest cache of the default branch.
     pub(super) fn cache(
         &self,
         tables: &impl ReadTables,
@@ -135,7 +136,8 @@ impl Scopes {
         all.retain(|saved| {
             saved.owner == self.owner && !(build.is_of_fork() && saved.cache.key.has_secrets)
         });
-        // Of two with this key the branch's own: it may stand in for one whose objects are lost.
+        // If both scopes have this key, prefer the branch's own cache. It may have been saved to
+        // replace a cache whose objects were lost.
         Ok(all.into_iter().max_by_key(|saved| {
             (saved.cache.key == key, self.own.as_ref() == Some(&saved.scope), saved.saved_by)
         }))

@@ -1,4 +1,4 @@
-//! Records of caches, and the index of builds by their inputs. Knows nothing of who may use them.
+//! Records of caches, and the index of builds by their inputs.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,22 +10,22 @@ use crate::{
     tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError, key},
 };
 
-/// The most caches of one family in one scope. Older ones serve only a revert.
+/// Maximum number of caches per family and scope. Older caches would be useful only after a revert.
 pub(super) const FAMILY_MAX: usize = 4;
 
 /// A cache in the content store. Its objects never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedCache {
     pub pipeline: PipelineName,
-    /// The digest at the head of its objects.
+    /// The digest with which each of the cache's objects begins.
     pub owner: Digest,
-    /// The ref whose builds wrote it.
+    /// The ref whose builds wrote the cache.
     pub scope: String,
     pub cache: NewCache,
-    /// Size of its objects, also of those that it shares with other caches.
+    /// Size of the cache's objects, including those shared with other caches.
     pub bytes: u64,
     pub saved_by: BuildId,
-    /// Its place in [`CacheByUse`].
+    /// The cache's position in [`CacheByUse`].
     pub last_use: u64,
 }
 
@@ -64,7 +64,7 @@ impl SavedCache {
         }
     }
 
-    /// Writes it as the most recently used cache, in the place of one with its key.
+    /// Stores this cache as the most recently used one, replacing any cache with the same key.
     pub(super) fn put_as_used(mut self, tables: &mut impl Tables) -> Result<(), TablesError> {
         if let Some(before) = tables.get::<Self>(&self.key())? {
             before.remove(tables)?;
@@ -78,7 +78,7 @@ impl SavedCache {
         tables.put(&self)
     }
 
-    /// Forgets it, and leaves its objects to the sweep.
+    /// Removes the cache's record. The content store's sweep deletes the objects later.
     pub(crate) fn remove(&self, tables: &mut impl Tables) -> Result<(), TablesError> {
         tables.delete::<Self>(&self.key())?;
         tables.delete::<CacheByUse>(&key(self.last_use))?;
@@ -118,16 +118,16 @@ pub struct CacheTotals {
     pub bytes: u64,
     /// Bytes of all caches that were ever saved.
     pub saved_bytes: u64,
-    /// The number of the latest use.
+    /// Sequence number of the most recent use of any cache.
     pub uses: u64,
-    /// Caches of ended attempts, by their `CacheResult`.
+    /// Number of cache lookups by ended attempts, indexed by `CacheResult`.
     pub results: [u64; 3],
-    /// Builds that took the artifact of the same inputs.
+    /// Builds that reused the artifact of an earlier build with the same inputs.
     pub unchanged_builds: u64,
 }
 
 impl CacheTotals {
-    /// Reads the one record; all is zero before it is first written.
+    /// Reads the single totals record. All values are zero until it is first written.
     pub fn load(tables: &impl ReadTables) -> Result<Self, TablesError> {
         Ok(tables.get(&Self::default().key())?.unwrap_or_default())
     }
@@ -150,7 +150,7 @@ impl Record for CacheTotals {
     }
 }
 
-/// The newest build that made a release of some inputs, in one pipeline and scope.
+/// The newest build that created a release from given inputs, within one pipeline and scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildByInputs {
     pub inputs: Digest,
@@ -165,8 +165,8 @@ impl Record for BuildByInputs {
     }
 }
 
-/// Updates index and counters for a build that changed from `before` to `after`, which is none when
-/// it leaves state.
+/// Updates the index and the counters for a build that changed from `before` to `after`. `after` is
+/// None when the build is removed from state.
 pub(crate) fn follow_build(
     tables: &mut impl Tables,
     before: &Build,

@@ -85,8 +85,8 @@ fn succeed(world: &mut World, build: BuildId, build_table: &str) {
     });
 }
 
-/// Pushes and builds a commit. Returns the number of the build whose cache it got, and whether that
-/// has its key.
+/// Pushes and builds a commit. Returns the number of the build whose cache was offered, and whether
+/// the key matched exactly.
 fn push(world: &mut World, git_ref: &str, number: u8, lock: u8) -> Option<(u64, bool)> {
     let build = request(world, git_ref, number, Cause::Push);
     let offered = start(world, build, number, lock).caches[0];
@@ -167,8 +167,8 @@ fn key_whose_globs_could_take_too_long_follows_all_files() {
 
 #[test]
 fn key_follows_only_the_files_that_it_names_up_to_the_last_step_that_is_allowed() {
-    // With those for all below them, the globs have 1024 bytes from their wildcards on: 2^30 steps
-    // for 1024 paths of 1024 bytes.
+    // Together with the `/**` variants that are added for them, the globs have 1024 bytes from
+    // their first wildcards on. Matching 1024 paths of 1024 bytes then takes 2^30 steps.
     let [first, second] = [253, 254].map(|length| format!("q*{}", "b".repeat(length)));
     let file =
         PipelineFile::parse(&format!("[[cache]]\nkey = ['{first}', '{second}']\npaths = ['deps']"))
@@ -249,14 +249,14 @@ fn fork_reads_no_cache_from_when_the_pipeline_had_private_submodules() {
     assert_eq!(start(world, fork, 2, 1).caches, [None]);
 }
 
-/// Both are stored. With another owner, an upgrade would lose all caches, or give forks the private
-/// ones.
+/// Both values are stored. If the owner digest changed, an upgrade would lose all caches, or expose
+/// private caches to forks.
 #[test]
 fn owner_of_caches_and_key_of_their_totals_stay_the_same_between_versions() {
     let world = &mut world();
     world.put(&Pipeline { created_at: Timestamp(7), ..world.get(key("shop")) });
     push(world, MAIN, 1, 1);
-    // SHA-256 of "shop", "shop" and "7", each after its length.
+    // SHA-256 of "shop", "shop" and "7", each prefixed with its length.
     let owner = "1b1e52f2bbb1e341330643904a90831f51766dd1c8f4a36ede6e68bb1f3dddaa";
     assert_eq!(world.tables.records::<SavedCache>().next().unwrap().owner.hex(), owner);
     assert_eq!(world.get::<CacheTotals>(key(0_u64)).count, 1);

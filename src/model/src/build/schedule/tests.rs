@@ -19,9 +19,9 @@ fn cpus(count: u32) -> Resources {
     Resources { cpu_millis: count * 1000, memory: ByteSize(count.into()) }
 }
 
-/// Idle runners `r0`, `r1`, … with so many CPUs, of which only `r2` has the label that the pipeline
-/// `gpu` asks for. The builds, numbered from 0, have a pipeline, a branch, CPUs, and minutes in the
-/// queue.
+/// Creates idle runners `r0`, `r1`, … with the given numbers of CPUs. Only `r2` has the label that
+/// the pipeline `gpu` asks for. Builds are numbered from 0, and each is given as its pipeline,
+/// branch, CPUs and minutes in the queue.
 fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -> SchedulerInput {
     let ((world, _), at) = (World::with_fleet(0, FILE), Timestamp(1000 * MINUTE));
     let labels =
@@ -125,8 +125,8 @@ fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
     assert_eq!(order(&input), [0]);
 }
 
-/// Runners `r0`, `r1`, … of four CPUs with so many `free`, and a build that has lost an attempt on
-/// each of `losers`.
+/// Creates runners `r0`, `r1`, … with four CPUs each, of which `free` are unused, and a build that
+/// has lost an attempt on each of `losers`.
 fn input_after_losses(free: &[u32], losers: &[&str]) -> SchedulerInput {
     let (mut world, _) = World::with_fleet(0, FILE);
     let build = world.request(1);
@@ -151,7 +151,7 @@ fn input_after_losses(free: &[u32], losers: &[&str]) -> SchedulerInput {
     input
 }
 
-/// The runner that the first build is assigned to, or the code of its wait.
+/// The runner that the first build is assigned to, or the code of the reason why it waits.
 fn placement(input: &SchedulerInput) -> String {
     let schedule = input.schedule();
     schedule

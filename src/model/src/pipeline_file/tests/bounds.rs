@@ -1,4 +1,4 @@
-//! What is at a bound is accepted, and what is past it is refused.
+//! Values at a limit are accepted, and values beyond it are refused.
 
 use std::collections::BTreeMap;
 

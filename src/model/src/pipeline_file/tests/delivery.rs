@@ -1,4 +1,5 @@
-//! The keys about traffic, analysis and gates: what is accepted, and how the impossible is refused.
+//! Tests of the keys for traffic, analysis and gates: which settings are accepted, and how
+//! impossible ones are refused.
 
 use crate::{
     pipeline_file::{

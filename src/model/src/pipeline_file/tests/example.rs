@@ -1,4 +1,4 @@
-//! The whole vocabulary is read, kept and printed.
+//! Every key of the pipeline file can be parsed, stored and printed.
 
 use crate::pipeline_file::{
     Health, Image, Network, Order, Port, Probe, SecretUse, Signal, Spread, Start, Strategy,

@@ -1,4 +1,4 @@
-//! What a user of `swell.toml` would notice.
+//! Tests of the behavior that users of `swell.toml` can observe.
 
 #![allow(clippy::unwrap_used)]
 
@@ -19,7 +19,7 @@ fn parse(text: &str) -> PipelineFile {
         .unwrap_or_else(|found| panic!("{}", super::render_all(&found, "swell.toml", text)))
 }
 
-/// `line:column code: message (help)` of each problem.
+/// Formats each problem as `line:column code: message (help)`.
 fn listed(found: &[Diagnostic]) -> Vec<String> {
     let line = |found: &Diagnostic| {
         let help = found.help.as_ref().map(|help| format!(" ({help})")).unwrap_or_default();
@@ -28,8 +28,8 @@ fn listed(found: &[Diagnostic]) -> Vec<String> {
     found.iter().map(line).collect()
 }
 
-/// The file as TOML. An empty list is how a list that was not given is kept, and some may not be
-/// written empty.
+/// Prints the file as TOML. Empty lists are left out, because an omitted list is stored as an empty
+/// one, and some keys do not accept an empty list.
 fn printed(file: &PipelineFile) -> String {
     fn without_empty_lists(table: toml::Table) -> toml::Table {
         let kept = table

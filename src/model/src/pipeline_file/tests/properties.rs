@@ -1,4 +1,4 @@
-//! Whatever the text is, the parser answers, and its answer can be shown.
+//! For any input, the parser returns a result that can be displayed.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use crate::pipeline_file::{
     tests::{EXAMPLE, PipelineFile, parse, printed},
 };
 
-/// Parses, and shows what was found.
+/// Parses `text`, and checks that the file or its problems can be printed.
 fn answers(text: &str) {
     match PipelineFile::parse(text) {
         Ok(file) => {

@@ -1,4 +1,4 @@
-//! Each thing that cannot be is refused with its place, the reason and a way out.
+//! Each invalid setting is refused with its position, the reason and a hint.
 
 use crate::pipeline_file::{
     FILE_BYTES_MAX, Network,

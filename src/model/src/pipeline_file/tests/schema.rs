@@ -133,8 +133,8 @@ fn every_table_refuses_unknown_keys() {
     assert!(!schema.to_string().contains("null"), "TOML has no null");
 }
 
-/// The parser lists the keys that it knows when one is like none of them: they must be those of the
-/// schema.
+/// The parser lists its known keys when an unknown key resembles none of them. That list must match
+/// the schema's keys.
 #[test]
 fn parser_and_schema_know_the_same_keys() {
     let schema = json_schema();

@@ -1,4 +1,5 @@
-//! Rolling back: aborting, reverting targets, and ending.
+//! Applies the commands that roll back: aborting a rollout, reverting its targets, and finishing
+//! the rollback.
 
 use roaring::RoaringBitmap;
 
@@ -27,7 +28,7 @@ use crate::{
     units::Millis,
 };
 
-/// Aborts a rollout, from every state that is not an end.
+/// Aborts a rollout. Allowed in every state until the rollout has ended.
 pub(crate) fn abort<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -40,7 +41,8 @@ pub(crate) fn abort<T: Tables>(
     }
     let by = context.principal.clone();
     if rollout.has_tried_release() {
-        // The head is enough: its targets are read when they are reverted.
+        // Only the head is needed here. The rollout's targets are read later, when they are
+        // reverted.
         turn_back(context, &mut rollout, RollbackReason::Aborted { by, why })?;
         return save_head(context, rollout);
     }
@@ -51,7 +53,7 @@ pub(crate) fn abort<T: Tables>(
     begin(context, rollout, RollbackReason::Aborted { by, why })
 }
 
-/// Starts rolling back, or ends the rollout where it changed nothing.
+/// Starts rolling back, or ends the rollout at once if it has changed no target.
 pub(crate) fn begin<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
@@ -64,8 +66,8 @@ pub(crate) fn begin<T: Tables>(
     save(context, rollout)
 }
 
-/// Moves a rollout to its rollback: takes the traffic from its release, quarantines the release
-/// where it is to blame, and ends a pause.
+/// Switches a rollout to rolling back. Takes the traffic away from its release, quarantines the
+/// release if it is to blame, and ends any pause.
 fn turn_back<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
@@ -79,8 +81,8 @@ fn turn_back<T: Tables>(
     move_to(context, rollout, RolloutState::RollingBack, Some(&reason))?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     traffic::withdraw(context, &mut deployment, rollout);
-    // The release of a rollback was deployed before, and so was the stable one where it is deployed
-    // once more: neither is to blame.
+    // A release that was deployed here before is not to blame. That applies to the release of a
+    // rollback, and to the stable release when it is deployed again.
     if rollout.purpose == Purpose::Deploy
         && rollout.stable.as_ref() != Some(&rollout.release)
         && rollout.has_tried_release()
@@ -95,7 +97,7 @@ fn turn_back<T: Tables>(
     Ok(())
 }
 
-/// Assigns touched targets the stable release again.
+/// Reverts `targets` to the stable release. The rollout must have touched all of them.
 pub(crate) fn revert_targets<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -105,8 +107,8 @@ pub(crate) fn revert_targets<T: Tables>(
     if rollout.state != RolloutState::RollingBack || !targets.is_subset(&rollout.touched()) {
         return Err(illegal(&rollout, RefusedStep::RevertOthers));
     }
-    // Targets that missed the deadline do not hold up the others. It starts anew for those of this
-    // step, which count.
+    // Targets that missed the deadline no longer hold up the others. The deadline restarts for the
+    // targets of this batch, which do count as unavailable.
     rollout.sets.given_up = rollout.given_up();
     rollout.elapsed = Millis(0);
     lease_stable(context, &rollout, targets)?;
@@ -114,7 +116,8 @@ pub(crate) fn revert_targets<T: Tables>(
     let newly = targets - &rollout.sets.reverted;
     let serving = ObservedSets::of(context.tables, &rollout.pipeline, &newly)?.serving;
     let stopping = &serving - &availability::at_risk(&rollout, &members, &lost);
-    // Those that were down and serve again stop because of this step.
+    // Targets that were down before but serve now stop because of this batch, so they count as
+    // unavailable.
     rollout.sets.down_before -= serving;
     rollout.sets.reverted |= targets;
     let at_risk = availability::at_risk(&rollout, &members, &lost);
@@ -129,8 +132,8 @@ pub(crate) fn revert_targets<T: Tables>(
     save(context, rollout)
 }
 
-/// Ends a rollback: as rolled back where every touched target is restored or unreachable, as failed
-/// otherwise once the deadline has passed.
+/// Ends a rollback. The rollout ends as rolled back if every touched target is restored or
+/// unreachable. Otherwise it ends as failed, but only after the deadline has passed.
 pub(crate) fn finish_rollback<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -153,7 +156,8 @@ pub(crate) fn finish_rollback<T: Tables>(
         let reason = EndReason::Restored { unreachable: absent.len() };
         return end(context, rollout, RolloutState::RolledBack, Some(reason));
     }
-    // The leader may have decided just before a restored target reported that it restarts.
+    // The leader may have decided to finish just before a restored target reported that it is
+    // restarting.
     if !rollout.is_rollback_late() {
         return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));
     }

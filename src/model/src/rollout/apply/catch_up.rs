@@ -1,5 +1,5 @@
-//! Which targets become stragglers when a rollout ends, and their steps to the stable release. See
-//! [`crate::rollout::stragglers`].
+//! Decides which targets become stragglers when a rollout ends, and applies the steps that move
+//! them to the stable release. See [`crate::rollout::stragglers`].
 
 use roaring::RoaringBitmap;
 
@@ -18,8 +18,9 @@ use crate::{
     tables::Tables,
 };
 
-/// Assigns stragglers the stable release. Rejects a step that makes more targets unavailable than
-/// allowed. `given_up` missed the deadline of their step and no longer count.
+/// Assigns the stable release to stragglers. Rejects a step that makes more targets unavailable
+/// than allowed. The `given_up` targets missed the deadline of their step and no longer count as
+/// unavailable.
 pub(crate) fn catch_up<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -76,9 +77,12 @@ pub(crate) fn catch_up<T: Tables>(
     Ok(subject)
 }
 
-/// Lets `target`, which `rollout` has not moved to the stable release, follow it when the rollout
-/// ends: at once, or as a straggler where that stops what it serves. Without a stable release all
-/// stop, and stragglers would take no step. `observed` covers the target.
+/// Moves `target`, which `rollout` did not move, to the stable release when the rollout ends. The
+/// target changes at once, unless that would stop a release that it serves. In that case it becomes
+/// a straggler.
+///
+/// Without a stable release every target stops at once, because stragglers would never take a step.
+/// `observed` must include the target.
 pub(super) fn follow_stable(
     deployment: &mut Deployment,
     rollout: &Rollout,
@@ -96,9 +100,9 @@ pub(super) fn follow_stable(
     }
 }
 
-/// Lets `target`, which was uncordoned, follow the stable release: at once, or as a straggler where
-/// that stops what it serves or a rollback is to leave that release. Returns whether it had kept a
-/// release.
+/// Moves `target`, which was uncordoned, to the stable release. The target becomes a straggler if
+/// the change would stop a release that it serves, or if a rollback is leaving the stable release.
+/// Otherwise it changes at once. Returns whether the target had been retained on a release.
 pub(crate) fn follow_again<T: Tables>(
     context: &Context<'_, T>,
     deployment: &mut Deployment,
@@ -114,7 +118,8 @@ pub(crate) fn follow_again<T: Tables>(
         in_place |= context.release(id)?.file.starts_in_place();
     }
     let observed = ObservedSets::of(context.tables, &deployment.pipeline, &[target].into())?;
-    // A rollback quarantines the stable release only when it starts.
+    // A waiting rollback needs its own check, because it quarantines the stable release only when
+    // it starts.
     let is_suspect = deployment.rollback.is_some() || deployment.quarantine_of_stable().is_some();
     let must_wait = is_suspect || in_place && is_straggler(&observed, target, release.as_ref());
     if must_wait && release != deployment.stable {

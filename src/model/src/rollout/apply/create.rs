@@ -1,5 +1,5 @@
-//! Creates rollouts: at a person's request, or after a push to a branch that is deployed
-//! automatically. They wait for their plans, which the leader makes.
+//! Creates rollouts, at a person's request or after a push to a branch that is deployed
+//! automatically. A new rollout waits until the leader has planned it.
 
 use crate::{
     apply::context::{Context, invalid},
@@ -25,8 +25,8 @@ use crate::{
     units::Millis,
 };
 
-/// Number of quarantined releases from which on those without an artifact are dropped, since they
-/// cannot be deployed anyway.
+/// Once this many releases are quarantined, those whose artifact was deleted are dropped from the
+/// list. They cannot be deployed anyway.
 const QUARANTINED_PRUNE_FROM: usize = 50;
 
 pub(crate) struct Request<'a> {
@@ -35,14 +35,17 @@ pub(crate) struct Request<'a> {
     pub purpose: Purpose,
     pub reason: StartReason,
     pub if_plan: Option<Digest>,
-    /// Whether a quarantine in another environment is accepted.
+    /// Whether to deploy the release even if it is quarantined in another environment.
     pub is_forced: bool,
     pub by: Principal,
 }
 
-/// Creates a rollout that waits for its plan, or for what blocks it. Returns the rollback that is
-/// under way where it leads to the same release. The cost does not grow with the environment,
-/// except for a rollback to the warm release.
+/// Creates a rollout in the blocked state, where it waits for its plan and for anything else that
+/// blocks it. If a rollback is requested while a rollback to the same release is running, returns
+/// the running one instead.
+///
+/// The cost does not grow with the size of the environment, except for a rollback to the warm
+/// release.
 pub(crate) fn create<T: Tables>(
     context: &mut Context<'_, T>,
     request: Request<'_>,
@@ -73,8 +76,8 @@ pub(crate) fn create<T: Tables>(
         return Err(Rejection::NoTargets(Subject::Environment(environment.name)).into());
     }
     let total = u32::try_from(environment.target_count).unwrap_or(u32::MAX);
-    // Computed again when it starts: the plan has no cordoned targets, so that its total may be
-    // lower.
+    // The settings are computed again when the rollout starts. The plan excludes cordoned targets,
+    // so its total may be lower.
     let settings = settings(
         context.tables,
         &release,
@@ -83,8 +86,8 @@ pub(crate) fn create<T: Tables>(
         request.purpose,
         total,
     )?;
-    // Nothing is rejected from here on: where an automatic rollout cannot start, the rest of its
-    // command is applied all the same.
+    // Nothing may be rejected below this line. If an automatic rollout is rejected, the rest of its
+    // command is still applied, so a rejection must come before any change.
     let id = RolloutId(context.cluster.next_rollout);
     context.cluster.next_rollout += 1;
     let mut rollout = Rollout::new(RolloutHead {
@@ -159,8 +162,8 @@ pub(crate) fn create<T: Tables>(
     save(context, rollout)
 }
 
-/// Ends the rollouts that wait, so that no older one follows this one. A waiting rollback ends only
-/// for another rollback.
+/// Ends the waiting rollouts, so that no older rollout starts after the new one. Only another
+/// rollback ends a waiting rollback.
 fn take_place<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &Rollout,
@@ -190,7 +193,7 @@ fn take_place<T: Tables>(
     Ok(())
 }
 
-/// Forbids to deploy `release` to the environment until a person clears it.
+/// Forbids deploying `release` to the environment until a person clears the quarantine.
 pub(crate) fn quarantine<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -227,8 +230,8 @@ pub(crate) fn quarantine<T: Tables>(
     Ok(())
 }
 
-/// Starts a rollout to each environment that deploys one of `branches` automatically. Where one
-/// cannot start, an event says why, and the others start all the same.
+/// Creates a rollout for each environment that deploys `branch` automatically. If one rollout
+/// cannot be created, an event records why, and the others are still created.
 pub(crate) fn create_automatic_rollouts<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
@@ -248,8 +251,8 @@ pub(crate) fn create_automatic_rollouts<T: Tables>(
     Ok(())
 }
 
-/// Starts a rollout to each environment that follows the one to which the rollout `id` has just
-/// deployed, if it has.
+/// If the rollout `id` has just deployed its release, creates a rollout for each environment that
+/// follows that rollout's environment.
 pub(super) fn create_following_rollouts<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -317,8 +320,9 @@ fn create_automatic<T: Tables>(
     }
 }
 
-/// The newest release that the environment runs or moves to. None if `release` is of a later build
-/// than all of them. An older build that ends later must not replace a newer one.
+/// The newest release that the environment runs or is moving to. None if `release` comes from a
+/// later build than all of those releases. This check keeps an older build that finishes late from
+/// replacing a newer one.
 fn newest_there<T: Tables>(
     context: &Context<'_, T>,
     deployment: &Deployment,

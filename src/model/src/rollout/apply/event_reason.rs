@@ -1,5 +1,4 @@
-//! Writes the reason why a rollout waits, goes back or ended into its event. Knows nothing of when
-//! that happens.
+//! Adds to a rollout's event the reason why the rollout is waiting, is rolling back or has ended.
 
 use swell_analysis::{Assessment, Finding, Symptom};
 
@@ -12,8 +11,8 @@ use crate::{
     },
 };
 
-/// A reason that is written into an event: as a stable code with numbers in its data, and what a
-/// person said as its `why`.
+/// A reason that can be written into an event. A stable code and any numbers go into the event's
+/// data, and a person's comment goes into its `why`.
 pub(crate) trait EventReason {
     fn describe(&self, event: &mut Draft);
 }

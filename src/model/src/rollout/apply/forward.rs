@@ -1,4 +1,5 @@
-//! Going forward: changes targets wave by wave, and applies the verdicts of gates.
+//! Applies the commands that move a rollout forward: changing targets wave by wave, and recording
+//! the verdicts of gates.
 
 use roaring::RoaringBitmap;
 
@@ -30,7 +31,7 @@ use crate::{
     units::Millis,
 };
 
-/// Assigns targets of the present wave the release.
+/// Assigns the release to targets of the current wave.
 pub(crate) fn assign_targets<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -62,7 +63,8 @@ pub(crate) fn assign_targets<T: Tables>(
     let returned = availability::returned(context.tables, &rollout, &members)?;
     let stopping = targets - &(availability::at_risk(&rollout, &members, &none_lost) | &returned);
     let serving = ObservedSets::of(context.tables, &rollout.pipeline, targets)?.serving;
-    // Targets that the preempted rollout had touched do not serve because of that one.
+    // Targets that the preempted rollout touched are down because of that rollout, so they do not
+    // count as down before.
     rollout.sets.down_before |= &(targets - &serving) - &rollout.touched();
     rollout.sets.down_before -= &serving;
     let first_batch = !rollout.has_tried_release();
@@ -78,7 +80,7 @@ pub(crate) fn assign_targets<T: Tables>(
         return Err(Rejection::TooManyUnavailable { subject: Subject::Rollout(id), bound }.into());
     }
     if !targets.is_empty() {
-        // The deadline is one of batches: it starts anew with each.
+        // The deadline applies to one batch, so it restarts with each batch.
         rollout.elapsed = Millis(0);
     }
     let event = context.event(Subject::Rollout(id), EventKind::RolloutTargetsAssigned);
@@ -92,7 +94,8 @@ pub(crate) fn assign_targets<T: Tables>(
     save(context, rollout)
 }
 
-/// Records the time for which the present gate has been watched, from which a new leader continues.
+/// Records how long the current gate has been watched, so that a new leader can continue from
+/// there.
 pub(crate) fn record_elapsed<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -130,7 +133,7 @@ fn judge<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let id = rollout.id;
     let leads = gate == rollout.gate;
-    // A fuse can blow between two bakes.
+    // A failing analysis is always accepted, because a fuse can blow between two bakes.
     let is_open = leads
         || rollout.pending.contains(&gate)
         || (gate, verdict) == (Gate::Analysis, Verdict::Fail);
@@ -190,8 +193,8 @@ fn judge<T: Tables>(
             traffic::shift(context, &rollout)?;
             save(context, rollout)
         }
-        // There is no earlier release to go back to: its targets stay assigned the release until a
-        // person decides.
+        // A failed rollback has no earlier release to go back to. Its targets keep the assigned
+        // release until a person decides.
         Verdict::Fail if rollout.purpose == Purpose::Rollback => end(
             context,
             rollout,
@@ -201,7 +204,7 @@ fn judge<T: Tables>(
         Verdict::Fail | Verdict::Suspect
             if rollout.settings.irreversible && gate != Gate::Before =>
         {
-            // This reason takes the place of an earlier one, so that the checks stop.
+            // This reason replaces the reason of an earlier pause, so that the checks stop.
             rollout.paused = None;
             pause(context, &mut rollout, PauseReason::Irreversible(evidence));
             save(context, rollout)
@@ -212,10 +215,11 @@ fn judge<T: Tables>(
     }
 }
 
-/// Refuses a passing verdict whose condition does not hold when it is applied, since targets may
-/// have failed after it was reached. Deliberately computed again, and more strictly than in
-/// `decide`: to pass convergence, every target that is not healthy counts as failed, whatever the
-/// deadline.
+/// Rejects a passing verdict that no longer holds when it is applied, because targets may have
+/// failed since the leader reached it.
+///
+/// This deliberately repeats the computation of `decide`, and is stricter. For the convergence
+/// gate, every target that is not healthy counts as failed, even before the deadline.
 fn check_passable(
     rollout: &Rollout,
     members: &RoaringBitmap,
@@ -223,8 +227,8 @@ fn check_passable(
     verdict: Verdict,
 ) -> Result<(), RuleError> {
     let mut tally = WaveTally::new(rollout, members);
-    // Targets that the wave leaves unchanged would all change at once when the rollout ends. Not
-    // even a person may pass it then.
+    // Targets that the wave leaves unchanged would all change at once when the rollout ends.
+    // Therefore not even a person may pass such a wave.
     if has_targets_to_change(rollout, &tally) {
         return Err(illegal(rollout, RefusedStep::PassUnchanged));
     }
@@ -255,11 +259,12 @@ fn has_targets_to_change(rollout: &Rollout, tally: &WaveTally) -> bool {
     rollout.gate == Gate::Convergence && !tally.unchanged().is_subset(&rollout.sets.left_out)
 }
 
-/// Passes the present step at a person's request, with its checks. Without `force` that only saves
-/// waiting: the targets must be healthy.
+/// Passes the current step and its checks at a person's request. Without `force`, this only skips
+/// the wait, and the targets must be healthy.
 ///
-/// Where failures paused an irreversible release in the middle of a wave, `force` accepts them and
-/// resumes the wave instead. Before an unhealthy region, `force` enters the region.
+/// If failures paused an irreversible release in the middle of a wave, `force` accepts the failures
+/// and resumes the wave instead. If the rollout is waiting to enter an unhealthy region, `force`
+/// enters the region.
 pub(crate) fn promote<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -301,7 +306,7 @@ pub(crate) fn promote<T: Tables>(
         return save(context, rollout);
     }
     if force && why.is_some() {
-        // Every later gate would fail by the same failures otherwise.
+        // Accept the failures, or they would fail every later gate too.
         rollout.sets.accepted |= &rollout.sets.failed;
         let tally = WaveTally::new(&rollout, &members);
         if let Some(PauseReason::Irreversible(Evidence::TooManyFailures { cause, .. })) =
@@ -320,7 +325,7 @@ pub(crate) fn promote<T: Tables>(
         || check_passable(&rollout, &members, &lost_of(context.tables, &members)?, Verdict::Pass)
             .is_err()
     {
-        // No advice to force what not even force passes.
+        // Do not advise the person to use force if force would be rejected too.
         check_passable(&rollout, &members, &RoaringBitmap::new(), Verdict::Overridden)?;
         let tally = WaveTally::new(&rollout, &members);
         let (healthy, changed) =
@@ -357,7 +362,7 @@ pub(crate) fn resume<T: Tables>(
     begin_step(context, rollout)
 }
 
-/// Goes on after a passed step: to the next step, the next wave or the end.
+/// Continues after a step has passed: begins the next step or the next wave, or ends the rollout.
 fn pass<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
@@ -389,7 +394,7 @@ fn pass<T: Tables>(
     begin_step(context, rollout)
 }
 
-/// Opens the gates of the present step, and gives the release the traffic of that step.
+/// Opens the gates of the current step, and gives the release that step's share of the traffic.
 fn begin_step<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
@@ -405,8 +410,8 @@ fn begin_step<T: Tables>(
     save(context, rollout)
 }
 
-/// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its
-/// traffic back where a rollback took it and then did not start.
+/// Begins the next round of analysis, because the reports of round `after` are full. Also returns
+/// the traffic to a rollout if a rollback took it away and then did not start.
 pub(super) fn next_round<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,

@@ -1,5 +1,5 @@
-//! The hold on automatic deploys, which a person's rollback sets, so that a build that was already
-//! running does not bring the fault back.
+//! Sets and lifts the hold on automatic deploys. A person's rollback sets the hold, so that a build
+//! that was already running does not bring the fault back.
 
 use crate::{
     apply::context::Context,

@@ -1,5 +1,5 @@
-//! Applies commands on rollouts. `forward` and `backward` refuse every step that would break an
-//! invariant, whoever proposes it.
+//! Applies commands on rollouts. `forward` and `backward` reject every step that would break an
+//! invariant, regardless of who proposed it.
 
 mod backward;
 mod catch_up;

@@ -1,5 +1,5 @@
-//! Counts the reports of targets in the open rollouts: a batch of reports costs one write for each
-//! rollout, and one for each chunk of targets in which something changed.
+//! Updates running rollouts from the reports of their targets. A batch of reports costs one write
+//! for each rollout, and one for each chunk of targets in which something changed.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -21,20 +21,20 @@ use crate::{
     units::Timestamp,
 };
 
-/// The rollouts that a batch of reports is about.
+/// The rollouts that a batch of reports affects.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The rollouts at work, by pipeline: one for each environment.
+    /// The running rollouts of each pipeline, at most one for each environment.
     pipelines: BTreeMap<PipelineName, Vec<RolloutId>>,
     rollouts: BTreeMap<RolloutId, AtWork>,
 }
 
-/// A rollout at work, with the records that the batch has read so far.
+/// A running rollout, with those of its records that the batch has read so far.
 struct AtWork {
     head: RolloutHead,
-    /// By number. None for a chunk without targets of the rollout.
+    /// The chunks by number. None for a chunk that has no targets of the rollout.
     chunks: BTreeMap<u32, Option<Chunk>>,
-    /// Read when the first failure is added.
+    /// Loaded only when the first failure is added.
     evidence: Option<RolloutEvidence>,
     has_new_failure: bool,
     is_counted: bool,
@@ -46,7 +46,7 @@ struct Chunk {
 }
 
 impl Progress {
-    /// Counts a report in the rollouts at work of its pipeline.
+    /// Counts a report in the running rollouts of its pipeline.
     pub fn observe<T: Tables>(
         &mut self,
         context: &mut Context<'_, T>,
@@ -149,8 +149,9 @@ impl AtWork {
         Ok(())
     }
 
-    /// Adds a failure, unless there are [`FAILURES_KEPT_MAX`] or one of the same target in the same
-    /// direction. Returns whether it was added.
+    /// Records a failure, unless [`FAILURES_KEPT_MAX`] are recorded already or the same target has
+    /// already failed in the same direction (forward or reverting). Returns whether the failure was
+    /// recorded.
     fn add_failure<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -182,8 +183,8 @@ impl AtWork {
     }
 }
 
-/// Whether the report takes into account the last step that assigned its target a release before
-/// the rollout `id` preempted others.
+/// Whether the report answers the last step that assigned a release to its target, among the steps
+/// of the rollouts that the rollout `id` preempted.
 fn is_last_step<T: ReadTables>(
     tables: &T,
     id: RolloutId,
@@ -198,7 +199,7 @@ fn is_last_step<T: ReadTables>(
         ) => rollout,
         Some(AssignedBy::Restart(_)) | None => return Ok(false),
     };
-    // Each was preempted by a later one.
+    // Follow the chain of preempted rollouts. Each was preempted by one with a higher id.
     while preempted < id {
         let targets: Option<RolloutTargets> =
             tables.get(&targets_key(preempted, chunk_of(observation.target)))?;
@@ -228,8 +229,9 @@ struct Counted {
     is_reverting: bool,
 }
 
-/// Moves the target between the rollout's sets, as its report says. `is_recovered`: a preempted
-/// rollout left it at risk, and it is healthy on the release that that one assigned.
+/// Moves the target between the rollout's sets according to its report. `is_recovered` means that a
+/// preempted rollout left the target at risk, and that the target is now healthy on the release
+/// that the preempted rollout assigned.
 fn count(
     head: &mut RolloutHead,
     targets: &mut RolloutTargets,
@@ -246,7 +248,7 @@ fn count(
     set(&mut sets.not_serving, !report.serving);
     let is_reverting = sets.reverted.contains(target);
     let step = if is_reverting { AssignedBy::Revert(head.id) } else { AssignedBy::Change(head.id) };
-    // An earlier report may be on the same release, and no longer hold.
+    // Compare steps rather than releases, because an outdated report may name the same release.
     let is_answer = report.assigned_by == Some(step);
     let is_failed = is_answer && report.progress.is_failing();
     if is_reverting {
@@ -256,7 +258,7 @@ fn count(
             recount(&mut head.counts.restored, restored);
         }
         if restored {
-            // From now on its failures count.
+            // The target is restored, so its failures count from now on.
             set(&mut sets.down_before, false);
             set(&mut sets.given_up, false);
         }
@@ -267,7 +269,7 @@ fn count(
             recount(&mut head.counts.healthy, healthy);
         }
         if healthy {
-            // From now on its failures count.
+            // The target has been healthy, so its failures count from now on.
             set(&mut sets.down_before, false);
             set(&mut sets.accepted, false);
         }
@@ -276,7 +278,7 @@ fn count(
         }
     } else if report.progress == Observed::Healthy {
         set(&mut sets.down_before, false);
-        // The second is a straggler that has followed.
+        // The second condition matches a straggler that has reached the stable release.
         if is_recovered || head.purpose == Purpose::Deploy && report.release == head.stable {
             set(&mut sets.disturbed, false);
         }
@@ -284,7 +286,7 @@ fn count(
     Counted { is_changed, is_failed, is_reverting }
 }
 
-/// Counts one target more or less.
+/// Increments `count` if `is_more`, and decrements it otherwise.
 fn recount(count: &mut u64, is_more: bool) {
     *count = if is_more { *count + 1 } else { count.saturating_sub(1) };
 }

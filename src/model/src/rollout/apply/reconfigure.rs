@@ -1,5 +1,5 @@
-//! Changes run-time settings without a build: a new release of the same artifact, rolled out like
-//! any other.
+//! Changes run-time settings without a build. The result is a new release of the same artifact,
+//! which is rolled out like any other.
 
 use crate::{
     apply::context::Context,
@@ -17,7 +17,7 @@ use crate::{
     tables::Tables,
 };
 
-/// Makes a release like `stable`, but with `file`, and creates its rollout.
+/// Creates a copy of the release `stable` with the settings of `file`, and a rollout for the copy.
 pub(crate) fn reconfigure<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &EnvironmentName,
@@ -27,7 +27,8 @@ pub(crate) fn reconfigure<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(environment.clone());
     let deployment = context.deployment(environment, &stable.pipeline)?;
-    // After either, the new release would bring older code back.
+    // If a rollout is open or the stable release has changed, the new release would bring older
+    // code back.
     if let Some(open) = deployment.open_rollouts().next() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(open) }.into());
     }
@@ -41,7 +42,7 @@ pub(crate) fn reconfigure<T: Tables>(
     let mut pipeline = context.pipeline(&stable.pipeline)?;
     let (id, by) = (pipeline.release(pipeline.next_release), context.principal.clone());
     pipeline.next_release += 1;
-    // Else the next plain deploy would take the settings back.
+    // Otherwise the next deploy of the default release would undo the new settings.
     if pipeline.default_release == Some(stable.number) {
         pipeline.default_release = Some(id.number);
     }

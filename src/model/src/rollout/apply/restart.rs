@@ -1,5 +1,5 @@
-//! Applies the request for a restart and its steps, which [`crate::rollout::restart_steps`]
-//! decides.
+//! Applies the request for a restart, and the restart's steps. [`crate::rollout::restart_steps`]
+//! decides the steps.
 
 use roaring::RoaringBitmap;
 
@@ -19,8 +19,8 @@ use crate::{
     tables::{Tables, key},
 };
 
-/// Begins a restart. A freeze does not forbid it, since no release changes; a cordoned target is
-/// restarted only by its name.
+/// Begins a restart. A freeze does not forbid restarts, because no release changes. A cordoned
+/// target is restarted only if the request names it.
 pub(crate) fn request<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -68,7 +68,8 @@ pub(crate) fn request<T: Tables>(
     begin(context, deployment, (waiting, target), why, 0)
 }
 
-/// Begins a round of healing with some of `targets`. Changes nothing while it must wait.
+/// Begins a round of healing with some of `targets`. Does nothing if the next round may not begin
+/// yet.
 pub(crate) fn heal<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -130,7 +131,7 @@ fn begin<T: Tables>(
     Ok(subject)
 }
 
-/// Takes the step that is due. Changes nothing where none is.
+/// Takes the restart's next step if one is due, and does nothing otherwise.
 pub(crate) fn advance<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -145,8 +146,8 @@ pub(crate) fn advance<T: Tables>(
     Ok(Subject::Environment(name.clone()))
 }
 
-/// Ends an open restart for a rollback, or a round of healing for anything else. Neither waits for
-/// it.
+/// Ends the open restart as superseded. A rollback supersedes any restart, and any rollout or
+/// requested restart supersedes a round of healing. Neither waits for the current batch.
 pub(super) fn supersede<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,

@@ -1,4 +1,4 @@
-//! Starts a rollout by the plan that the leader made for it. Checks that the plan is up to date,
+//! Starts a rollout with the plan that the leader made for it. Checks that the plan is up to date,
 //! and that the pipeline file and the environment allow it.
 
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ use crate::{
     task,
 };
 
-/// Starts a blocked rollout, which becomes the one at work in its deployment.
+/// Starts a blocked rollout, which becomes the running rollout of its deployment.
 pub(super) fn start<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -58,8 +58,8 @@ pub(super) fn start<T: Tables>(
             .into());
         }
         Some(BlockReason::Frozen(_)) => return Err(Rejection::Frozen(place).into()),
-        // It was planned before the restart or the window began, or before the environment demanded
-        // more.
+        // The plan was made before the restart or freeze window began, or before the environment's
+        // protection became stricter.
         Some(
             BlockReason::Restart
             | BlockReason::Window { .. }
@@ -74,8 +74,8 @@ pub(super) fn start<T: Tables>(
     if !basis.is_current(context.tables, plan, &environment, &members, &deployment)? {
         return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
     }
-    // Nothing that the plan depends on has changed, so a rejection now would be repeated for ever:
-    // the rollout ends instead.
+    // Nothing that the plan depends on has changed, so the leader would retry a rejected start
+    // forever. The rollout is canceled instead.
     let entry = (rollout.purpose, rollout.clearance.is_forced);
     let checked =
         check_release(context.tables, &environment, &release, Some(&deployment), rollout.purpose);
@@ -124,7 +124,7 @@ pub(super) fn start<T: Tables>(
     }
     restart::supersede(context, &mut deployment)?;
     traffic::start(context, &mut deployment, &rollout, &release, secret)?;
-    // A deploy by hand ends the hold, unless it only brings a rotated secret.
+    // A manual deploy lifts the hold, unless it only delivers a rotated secret.
     if rollout.purpose == Purpose::Deploy && !rollout.clearance.is_unchanged {
         hold::lift(context, &mut deployment);
     }
@@ -139,7 +139,7 @@ pub(super) fn start<T: Tables>(
     if rollout.present_step().is_none_or(|step| step.gate != Gate::Before) {
         return save(context, rollout);
     }
-    // The choice of the migration's target reads the plan.
+    // Save the rollout first, because choosing the migration's target reads the stored plan.
     rollout.gate = Gate::Before;
     save(context, rollout)?;
     let mut rollout = context.rollout_head(id)?;
@@ -147,8 +147,8 @@ pub(super) fn start<T: Tables>(
     save_head(context, rollout)
 }
 
-/// Ends a rollout for which no plan can be made, such as one whose release was quarantined
-/// meanwhile.
+/// Cancels a rollout that cannot be planned, for example because its release has been quarantined
+/// in the meantime.
 pub(super) fn reject<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -169,8 +169,8 @@ fn cancel<T: Tables>(
     end(context, rollout, RolloutState::Canceled, Some(EndReason::Rejected(Box::new(rejection))))
 }
 
-/// Takes over the targets that the `open` rollout has changed. Those that it left at risk stay at
-/// risk.
+/// Takes over the targets that the `open` rollout has changed. Targets that `open` left at risk
+/// stay at risk.
 fn take_over(rollout: &mut Rollout, open: &Rollout, members: &RoaringBitmap) {
     rollout.before = assigned_before(open, members);
     rollout.sets.disturbed = availability::left_behind(open, rollout, members);
@@ -179,9 +179,9 @@ fn take_over(rollout: &mut Rollout, open: &Rollout, members: &RoaringBitmap) {
     rollout.sets.down_before = &open.sets.down_before & &touched;
 }
 
-/// The `members` that are assigned another release than the stable one: those that `rollout` has
-/// changed, and those that it took over. One that has left gets the stable release should it
-/// return, as any that joins.
+/// The `members` that are assigned a release other than the stable one: those that `rollout`
+/// changed, and those that it took over. A target that has left the environment is omitted. If it
+/// returns, it gets the stable release like any target that joins.
 fn assigned_before(rollout: &Rollout, members: &RoaringBitmap) -> PreviousAssignments {
     let mut assigned: BTreeMap<Option<ReleaseId>, RoaringBitmap> = BTreeMap::new();
     let moved = &rollout.sets.changed - &rollout.sets.reverted;
@@ -195,8 +195,8 @@ fn assigned_before(rollout: &Rollout, members: &RoaringBitmap) -> PreviousAssign
     assigned.into_iter().collect()
 }
 
-/// Ends the rollout at work, whose place the rollback takes, and quarantines the releases that it
-/// goes back from.
+/// Ends the running rollout so that the rollback can replace it, and quarantines the releases that
+/// the rollback leaves.
 fn preempt<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,

@@ -1,5 +1,5 @@
-//! Steps that the commands on rollouts share: reads an open rollout, changes its state, stores it
-//! and ends it.
+//! Helpers that the commands on rollouts share, to read an open rollout, change its state, store it
+//! and end it.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +21,8 @@ use crate::{
     task,
 };
 
-/// Appends an event about `rollout` that names its pipeline, environment and release, so that it
-/// can be read on its own.
+/// Appends an event about `rollout`. The event names the pipeline, environment and release, so that
+/// it makes sense on its own.
 pub(crate) fn named_event<'c, T: Tables>(
     context: &'c mut Context<'_, T>,
     rollout: &RolloutHead,
@@ -35,7 +35,7 @@ pub(crate) fn named_event<'c, T: Tables>(
         .data(DataKey::Release, &rollout.release)
 }
 
-/// Pauses `rollout`. One that is paused already keeps its first reason.
+/// Pauses `rollout`. If it is already paused, it keeps the reason of the earlier pause.
 pub(super) fn pause<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
@@ -45,8 +45,8 @@ pub(super) fn pause<T: Tables>(
     rollout.paused.get_or_insert(Pause { reason, by: context.principal.clone(), at: context.at });
 }
 
-/// Reads the head of a rollout that has not ended and has the revision that the command expects.
-/// `step` is what it cannot do otherwise.
+/// Reads the head of a rollout, and checks that the rollout has not ended and has the revision that
+/// the command expects. `step` is the action that the rejection names if the rollout has ended.
 pub(crate) fn open_head<T: Tables>(
     context: &Context<'_, T>,
     id: RolloutId,
@@ -57,7 +57,7 @@ pub(crate) fn open_head<T: Tables>(
     if rollout.state.is_end() { Err(illegal(&rollout, step)) } else { Ok(rollout) }
 }
 
-/// Reads a whole rollout on the conditions of [`open_head`].
+/// Reads a whole rollout, with the same checks as [`open_head`].
 pub(super) fn open<T: Tables>(
     context: &Context<'_, T>,
     id: RolloutId,
@@ -67,9 +67,9 @@ pub(super) fn open<T: Tables>(
     context.rollout(id)
 }
 
-/// Reads as much of a rollout, and of its environment's members, as a batch of `targets` concerns:
-/// their chunks, and those in which targets may be unavailable. The conditions are those of
-/// [`open_head`].
+/// Reads only the part of a rollout, and of its environment's members, that matters for a batch of
+/// `targets`. That part is the chunks of these targets, and the chunks in which targets may be
+/// unavailable. Makes the same checks as [`open_head`].
 pub(super) fn open_batch<T: Tables>(
     context: &Context<'_, T>,
     id: RolloutId,
@@ -90,7 +90,8 @@ pub(super) fn illegal(rollout: &RolloutHead, step: RefusedStep) -> RuleError {
     Rejection::Illegal { subject, state, step }.into()
 }
 
-/// Changes the state of a rollout, with the event of its new state. No other function changes it.
+/// Changes the state of a rollout and appends the event for the new state. No other function
+/// changes a rollout's state.
 pub(super) fn move_to<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
@@ -129,7 +130,8 @@ pub(crate) fn save_head<T: Tables>(
     Ok(Subject::Rollout(rollout.id))
 }
 
-/// Ends a rollout and adds it to the history of its deployment, where the next one can begin.
+/// Ends a rollout and adds it to the history of its deployment. The deployment's next rollout can
+/// then start.
 pub(super) fn end<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
@@ -149,7 +151,8 @@ pub(super) fn end<T: Tables>(
     let gave_up =
         end == RolloutState::Failed && was_forward && rollout.purpose == Purpose::Rollback;
     if gave_up {
-        // Who left meanwhile follows the stable release should it come back.
+        // A target that has left the environment is not retained. If it returns, it gets the stable
+        // release.
         let members = members(context.tables, &rollout.environment)?;
         for (release, targets) in &rollout.before {
             ((targets & &members) - &rollout.sets.changed)
@@ -163,13 +166,13 @@ pub(super) fn end<T: Tables>(
     if rollout.started_at.is_some()
         && !matches!(end, RolloutState::Preempted | RolloutState::Canceled)
     {
-        // They were changed with the others, or held the rollout up until its deadline. One that
-        // was canceled leaves them as they are.
+        // Targets that were catching up have been changed with the others, or have held up the
+        // rollout until its deadline. A canceled rollout leaves them as they are.
         deployment.catching_up.clear();
     }
     if end == RolloutState::Preempted {
-        // The rollback finds them where this rollout took them, not on a release that they had kept
-        // before it.
+        // The rollback must find these targets on the release that this rollout assigned, not on a
+        // release on which they were retained earlier.
         (&rollout.sets.changed | &rollout.sets.reverted)
             .iter()
             .for_each(|index| _ = deployment.stop_retaining(index));
@@ -188,8 +191,8 @@ pub(super) fn end<T: Tables>(
             &rollout.environment,
         )?;
     } else if end == RolloutState::Canceled || was_back && end != RolloutState::Preempted {
-        // A rollback that turned back has left the traffic to another one, which may have been
-        // canceled since.
+        // A rollback that turned back may have left the traffic to another rollback, which may have
+        // been canceled since.
         traffic::withdraw(context, &mut deployment, &rollout);
     }
     let was_started = rollout.started_at.is_some();
@@ -209,8 +212,8 @@ pub(super) fn end<T: Tables>(
     save(context, rollout)
 }
 
-/// Takes the stable release out of quarantine, where the rollback that was to leave it put it:
-/// after an abort it stays.
+/// Lifts the quarantine that a rollback put on the stable release. The rollback was aborted, so the
+/// stable release keeps running.
 fn clear_stable<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
     let Some(stable) = deployment.stable.clone() else { return };
     let before = deployment.quarantined.len();
@@ -223,8 +226,8 @@ fn clear_stable<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deploy
     }
 }
 
-/// Releases the targets that `rollout` reverted from whatever release they were retained on. Those
-/// that were lost follow the stable release when they return.
+/// Stops retaining the targets that `rollout` reverted. Touched targets that were not reverted
+/// because they were lost follow the stable release when they return.
 fn settle_reverted<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -244,8 +247,8 @@ fn settle_reverted<T: Tables>(
     Ok(())
 }
 
-/// Leases `targets` the ports of the release that `rollout` goes back to, which they lack if they
-/// never ran it. Those without free ones go back all the same, and report that they fail.
+/// Leases the ports of the release that `rollout` goes back to, which `targets` lack if they never
+/// ran that release. Targets without free ports are still reverted, and then report a failure.
 pub(super) fn lease_stable<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &RolloutHead,
@@ -258,9 +261,9 @@ pub(super) fn lease_stable<T: Tables>(
     Ok(())
 }
 
-/// Frees the `auto` ports that neither the new stable release nor the one before it uses, on
-/// targets that are healthy on the new one. Instances of the one before may still be draining. A
-/// rollback to an older release leases its ports again.
+/// Frees the `auto` ports that neither the new stable release nor the previous one uses, on targets
+/// that are healthy on the new release. The previous release keeps its ports because its instances
+/// may still be draining. A rollback to an older release leases that release's ports again.
 fn free_ports<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &Deployment,
@@ -276,7 +279,8 @@ fn free_ports<T: Tables>(
             gone.remove(&port);
         }
     }
-    // One that has moved to another environment may need them there.
+    // Only current members, because a target that has moved to another environment may need the
+    // ports there.
     let healthy = members & &rollout.sets.healthy;
     for port in &gone {
         port_leases::free(context.tables, &healthy, &rollout.pipeline, port)?;
@@ -284,8 +288,8 @@ fn free_ports<T: Tables>(
     Ok(())
 }
 
-/// Leases the targets that this rollout left out the ports of the new stable release, which they
-/// follow from now on. Targets that are cordoned or have no free ports keep their assignment.
+/// Makes the targets that this rollout left out follow the new stable release, and leases its ports
+/// to them. Targets that are cordoned or have no free ports keep their assigned release.
 fn settle_left_out<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,

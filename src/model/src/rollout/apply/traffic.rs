@@ -1,4 +1,5 @@
-//! Moves traffic: every change of a deployment's [`Split`], each in the command that causes it.
+//! Moves traffic between releases. Every change of a deployment's [`Split`] is made here, as part
+//! of the command that causes it.
 
 use roaring::RoaringBitmap;
 use swell_analysis::{Shares, Weight};
@@ -21,16 +22,17 @@ use crate::{
     units::Millis,
 };
 
-/// The part of a bake, as its divisor, in which latency is not judged, since caches are cold.
+/// The bake time divided by this number is the warm-up, in which latency is not judged because
+/// caches are cold.
 const WARM_UP_SHARE: u64 = 5;
 const WARM_UP_MAX: Millis = Millis::from_secs(30);
 
-/// Share of the serving targets, in percent, on which the warm release must answer for a rollback
-/// to move all traffic at once.
+/// A rollback moves all traffic at once only if the warm release is ready on at least this
+/// percentage of the serving targets.
 const WARM_ENOUGH_PERCENT: u64 = 75;
 
-/// Sets the split for a rollout that starts. A deploy begins at weight 0, and ends the warm time of
-/// the release before the stable one.
+/// Sets up the split for a rollout that starts. A deploy begins at weight 0, and stops the warm
+/// release that the previous deploy left running.
 pub(super) fn start<T: Tables>(
     context: &Context<'_, T>,
     deployment: &mut Deployment,
@@ -62,8 +64,8 @@ pub(super) fn start<T: Tables>(
     Ok(())
 }
 
-/// Gives the new release the traffic of the rollout's present step, and begins a round if that step
-/// is judged. A suspect release gets none.
+/// Gives the new release the share of traffic that the current step sets, and begins a round of
+/// analysis if the step has one. A suspect release gets no traffic.
 pub(super) fn shift<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &Rollout,
@@ -99,7 +101,8 @@ pub(super) fn shift<T: Tables>(
     context.put_deployment(&mut deployment)
 }
 
-/// Gives the release of a rollout that was deployed all traffic, and keeps the old one warm.
+/// Gives all traffic to the release of a rollout that has just been deployed, and keeps the old
+/// release warm.
 pub(super) fn complete<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -118,7 +121,7 @@ pub(super) fn complete<T: Tables>(
     Ok(())
 }
 
-/// Takes all traffic from the release of a rollout that turns back or is canceled.
+/// Takes all traffic away from the release of a rollout that starts rolling back or is canceled.
 pub(super) fn withdraw<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -128,7 +131,7 @@ pub(super) fn withdraw<T: Tables>(
         enter(context, split, rollout.id, SplitPhase::Withdrawn);
     }
     // A rollback that took the traffic from the stable release gives it back, unless another
-    // rollback wants the same.
+    // rollback is also leaving that release.
     let is_only_rollback = rollout.purpose == Purpose::Rollback
         && deployment.rollback.is_none_or(|waiting| waiting == rollout.id)
         && deployment.rollout.is_none_or(|running| running == rollout.id);
@@ -138,9 +141,9 @@ pub(super) fn withdraw<T: Tables>(
     });
 }
 
-/// Moves the traffic for a rollback that is being created: away from a release on trial, or back to
-/// the warm release if enough of its instances answer. Only the second case reads targets, a record
-/// for each 1,024.
+/// Moves the traffic when a rollback is created. During a trial, the new release loses its traffic.
+/// After a deploy, the traffic returns to the warm release if enough of its instances are ready.
+/// Only the second case reads targets, at one record for each 1,024 of them.
 pub(super) fn roll_back<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -174,7 +177,8 @@ pub(super) fn end_warm_time<T: Tables>(context: &mut Context<'_, T>, deployment:
     }
 }
 
-/// Stops the warm release that `rollout` left. Changes nothing if the split is another one by now.
+/// Stops the warm release that `rollout` left running. Does nothing if the split now belongs to
+/// another rollout.
 pub(crate) fn stop_warm_release<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -189,7 +193,7 @@ pub(crate) fn stop_warm_release<T: Tables>(
     Ok(Subject::Environment(name.clone()))
 }
 
-/// Records that a deployment has begun or ceased to fail its users' requests.
+/// Records that a deployment has started or stopped failing its users' requests.
 pub(crate) fn record_failing_requests<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -217,7 +221,7 @@ pub(crate) fn record_failing_requests<T: Tables>(
     Ok(subject)
 }
 
-/// Changes the phase, with an event of the rollout `by` if that moves traffic.
+/// Changes the phase of the split. If that moves traffic, appends an event to the rollout `by`.
 fn enter<T: Tables>(
     context: &mut Context<'_, T>,
     split: &mut Split,
@@ -233,11 +237,11 @@ fn enter<T: Tables>(
 }
 
 impl Trial {
-    /// The shares of the present step of `rollout`, without a round. `present` are the
-    /// environment's members that are not lost.
+    /// The traffic shares for the current step of `rollout`, without a round of analysis. `present`
+    /// holds the environment's members that are not lost.
     ///
-    /// Regions that have passed get all traffic, and later ones none. No weight exceeds the share
-    /// of targets that are healthy on the new release.
+    /// The new release gets all traffic in regions that have passed, and none in later regions. No
+    /// weight exceeds the share of targets that are healthy on the new release.
     pub(crate) fn of(rollout: &Rollout, present: &RoaringBitmap) -> Self {
         let (mut trial, mut first_wave) = (Self::default(), 0);
         let (mut weighted, mut all_healthy, mut all) = (0, 0, 0);

@@ -1,12 +1,12 @@
-//! The end of a check: its form, and how late it may come.
+//! The result of a check, and how long a check may take to reach it.
 
 use crate::{
     rollout::{Evidence, Verdict},
     units::Millis,
 };
 
-/// The longest time for which a check goes on after the end of its step, while more data may still
-/// decide it.
+/// The maximum time for which a check continues after the end of its step, while more data could
+/// still decide it.
 pub const OVERTIME: Millis = Millis::from_secs(60);
 
 /// A verdict with its evidence.

@@ -1,5 +1,5 @@
-//! The verdicts of HTTP and Prometheus gates, and when the leader makes their requests. Knows
-//! nothing of how requests travel.
+//! Decides the verdicts of HTTP and Prometheus gates, and when the leader sends their requests.
+//! This module does not send the requests itself.
 
 use swell_analysis::kayenta::{self, Comparison, Direction};
 
@@ -16,24 +16,24 @@ pub const HTTP_REQUESTS_PER_SECOND: u64 = 10;
 /// The fewest requests with which an HTTP gate passes.
 const HTTP_REQUESTS_MIN: u64 = 20;
 
-/// A new leader begins to count from zero. It then needs half of the requests of a step, or of the
-/// overtime if that is shorter.
+/// The number of requests that an HTTP gate needs: half of those sent in a step, or in the overtime
+/// if that is shorter. The number is this low because a new leader counts from zero.
 fn http_requests_needed(duration: Millis) -> u64 {
     (duration.min(OVERTIME).0 * HTTP_REQUESTS_PER_SECOND / 2000).max(HTTP_REQUESTS_MIN)
 }
 
-/// Consecutive values that decide a Prometheus gate: out of bounds they fail it, and within bounds
-/// they pass it at the end of the bake.
+/// The number of consecutive values that decide a Prometheus gate. Values out of bounds fail the
+/// gate. Values within bounds pass it at the end of the bake.
 const IN_A_ROW: u32 = 3;
 
 /// What the leader has measured for one gate of the pipeline file.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GateReading {
     Http(HttpReading),
-    /// Of a Prometheus gate with a bound.
+    /// The reading of a Prometheus gate with a bound.
     Query(QueryReading),
-    /// Of a Prometheus gate with `compare`: the values of the new release and of the old one, at
-    /// [`comparison_times`].
+    /// The reading of a Prometheus gate with `compare`: the values of the new release and of the
+    /// old one, at [`comparison_times`].
     Series(Result<(Vec<f64>, Vec<f64>), QueryError>),
 }
 
@@ -71,7 +71,7 @@ impl Default for QueryReading {
 }
 
 impl QueryReading {
-    /// Takes the next answer to the query of `gate`.
+    /// Records the next answer to the query of `gate`.
     pub fn record(&mut self, gate: &Gate, answer: Result<f64, QueryError>) {
         if let Ok(value) = answer {
             (self.violations, self.within_bounds) = if gate.allows(value) {
@@ -194,7 +194,8 @@ pub(super) fn conclude(
     }
 }
 
-/// A value with six significant digits, as text: state holds no floating-point numbers.
+/// Formats a value with six significant digits. State stores text because it holds no
+/// floating-point numbers.
 fn number(value: f64) -> String {
     let rounded: f64 = format!("{value:.5e}").parse().unwrap_or(value);
     if rounded == 0.0 || (1e-6..1e15).contains(&rounded.abs()) {

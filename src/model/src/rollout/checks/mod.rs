@@ -25,17 +25,17 @@ use crate::{
     units::Millis,
 };
 
-/// What the leader has measured during the present step. A new leader begins with none.
+/// What the leader has measured during the current step. A new leader starts without readings.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Readings {
-    /// None until gateways were asked, and where traffic is not split.
+    /// None until the gateways have been asked, and always None if traffic is not split.
     pub traffic: Option<TrafficReading>,
-    /// By the gate's place in the pipeline file.
+    /// The readings by the gate's index in the pipeline file.
     pub gates: BTreeMap<u8, GateReading>,
 }
 
-/// The action that follows from `readings` when the present step has been watched for `elapsed`.
-/// None while no check has come to an end. A paused rollout can still fail, since its release may
+/// The action that follows from `readings` after the current step has been watched for `elapsed`.
+/// None while no check has concluded. A paused rollout can still fail, because its release may
 /// still have traffic.
 ///
 /// # Errors
@@ -86,15 +86,15 @@ pub fn next_check<T: ReadTables>(
         );
     }
     concluded.retain(|(_, (verdict, _))| rollout.paused.is_none() || *verdict == Verdict::Fail);
-    // A failure comes first: a pause for another gate must not keep it waiting.
+    // A failure takes priority, so that a pause for another gate cannot delay it.
     let first = concluded.into_iter().min_by_key(|(_, (verdict, _))| *verdict != Verdict::Fail);
     let verdict =
         first.map(|(gate, (verdict, evidence))| rollout.verdict_of(gate, verdict, evidence));
     Ok(verdict.or(full_round.map(|after| RolloutAction::BeginRound { rollout: rollout.id, after })))
 }
 
-/// Whether the leader takes readings for `rollout`. Between two bakes it still asks gateways
-/// whether a fuse has blown.
+/// Whether the leader takes readings for `rollout`. Even between two bakes, the leader asks the
+/// gateways whether a fuse has blown.
 pub fn is_checked(rollout: &RolloutHead) -> bool {
     let is_decided = |reason: &PauseReason| {
         matches!(reason, PauseReason::Irreversible(_) | PauseReason::Suspect(_))

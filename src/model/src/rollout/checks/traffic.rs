@@ -1,5 +1,5 @@
-//! The verdict on users' requests: what the judge's findings mean at this time of the bake. The
-//! statistics are in `swell_analysis`.
+//! Turns the judge's findings on users' requests into a verdict, depending on how much of the bake
+//! has passed. The statistics are in `swell_analysis`.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,12 @@ use crate::{
     units::Millis,
 };
 
-/// Time without a fresh report after which a gateway pauses the rollout. Well below the minute
-/// after which a silent gateway is forgotten.
+/// The rollout pauses if a gateway sends no fresh report for this long. This is well below the
+/// minute after which a silent gateway is forgotten.
 pub const GATEWAY_SILENCE_MAX: Millis = Millis::from_secs(20);
 
-/// The judge leaves out short bursts of errors and of slow answers. Before this time, all of a
-/// short bake may look like one.
+/// The judge ignores short bursts of errors and slow responses. Until a bake has lasted this long,
+/// the whole bake may look like such a burst.
 const BURSTS_CLEAR_AFTER: Millis = Millis::from_secs(20);
 
 /// What the gateways have reported on one round.
@@ -32,18 +32,17 @@ const BURSTS_CLEAR_AFTER: Millis = Millis::from_secs(20);
 pub struct TrafficReading {
     pub key: TrialKey,
     pub traffic: TrialTraffic,
-    /// The names of the gateways that owe a report, each with the time for which it has been
-    /// silent.
+    /// The names of the gateways whose report is missing, each with how long it has been silent.
     pub silent: Vec<(String, Millis)>,
 }
 
-/// Measures for how long gateways have been silent, by a monotonic clock of its caller.
+/// Measures how long gateways have been silent, using the caller's monotonic clock.
 #[derive(Debug, Clone, Default)]
 pub struct GatewaySilence(BTreeMap<GatewayId, Millis>);
 
 impl GatewaySilence {
-    /// Completes `traffic` to a reading at `now`: every registered gateway that serves a service of
-    /// `split` must be in it.
+    /// Builds a reading from `traffic` at `now`. Every registered gateway that serves a service of
+    /// `split` but is missing from `traffic` is listed as silent.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
@@ -75,8 +74,9 @@ impl GatewaySilence {
     }
 }
 
-/// Judges each service of `split`, for the gateways of the region that is being changed and for
-/// those without a region. The most telling result comes first. Empty between two bakes.
+/// Judges each service of `split`, once for the gateways of the region that is being changed and
+/// once for the gateways without a region. The most significant result comes first. Empty between
+/// two bakes.
 pub fn assess(
     rollout: &RolloutHead,
     split: &Split,
@@ -118,7 +118,8 @@ pub fn assess(
             Finding::Worse(_) => 0,
             Finding::Suspect(_) => 1,
             Finding::Leaning => 2,
-            // One idle service does not make a release unjudged.
+            // `Fine` ranks before `TooFewRequests`, so that one idle service does not leave the
+            // release unjudged.
             Finding::Fine => 3,
             Finding::TooFewRequests => 4,
         };
@@ -158,7 +159,8 @@ pub(super) fn conclude(
             Evidence::GatewaysSilent { names, count: reading.silent.len() as u64 },
         ));
     }
-    // The bake counts from when gateways applied the weight, if any gateway measures for it.
+    // If any gateway measures for this bake, the bake counts from the time at which the gateways
+    // applied the weight.
     let watched = if reading.traffic.watched > Millis(0) {
         reading.traffic.watched.min(elapsed)
     } else {
@@ -184,8 +186,8 @@ pub(super) fn conclude(
     })
 }
 
-/// Whether watching until `end` may change the result: the sequential test may still fire, or
-/// enough requests may still come.
+/// Whether watching until `end` could change the result, because the sequential test may still
+/// detect a regression or enough requests may still arrive.
 fn needs_overtime(
     result: &TrafficEvidence,
     analysis: &Analysis,
@@ -198,7 +200,8 @@ fn needs_overtime(
         Finding::Suspect(_) | Finding::Leaning => analysis.judge == Judge::Sequential,
         Finding::TooFewRequests => {
             let fewest = if result.assessment.has_control { new.min(old) } else { new };
-            // Two more than were seen, since a small arm may have had none by chance.
+            // Assume two more requests than were seen, because a small group of users may have sent
+            // none by chance.
             let expected = fewest.saturating_add(2).saturating_mul(end.0) / watched.0.max(1);
             new.max(old) > 0 && fewest < REQUESTS_MIN && expected >= REQUESTS_MIN
         }
@@ -206,7 +209,7 @@ fn needs_overtime(
     }
 }
 
-/// Whether the bare figures exceed the limits, be that chance or not.
+/// Whether the raw figures exceed the limits, regardless of statistical significance.
 fn looks_worse(Assessment { new, old, .. }: &Assessment, analysis: &Analysis) -> bool {
     let error_share = |figures: &Figures| figures.errors as f64 / figures.requests.max(1) as f64;
     let is_slower = |(new_us, old_us): (u64, u64)| {

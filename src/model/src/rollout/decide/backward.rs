@@ -58,13 +58,14 @@ pub(super) fn next<T: ReadTables>(
     Ok(Next::wait(WaitReason::Restoration { targets: TargetSample::of(tables, &on_the_way)? }))
 }
 
-/// `apply` knows of a deadline by the time recorded in state.
+/// Records the elapsed time, because `apply` sees a missed deadline only through the time in state.
 fn record_elapsed(rollout: &Rollout, seen: &Conditions) -> Next {
     Next::act(rollout.watched_for(seen.elapsed))
 }
 
-/// The `lost` targets that are not reverted while they are lost. In place they would all stop at
-/// once when they return: they follow the stable release in steps.
+/// The `lost` targets that are not reverted while they are lost. With in-place starts, they would
+/// all stop at once when they return. Instead they follow the stable release in steps, as
+/// stragglers.
 fn postponed<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
@@ -93,7 +94,8 @@ fn step<T: ReadTables>(
     // A zone that has unavailable targets already comes first.
     zones.sort_by_key(|zone| zone.is_disjoint(&rollout.given_up()));
     Ok(next_batch(&BatchInput {
-        // Other targets might connect, and stop an instance, when the budget is spent.
+        // A disconnected target that serves is skipped, because it might connect and stop an
+        // instance when the budget is already spent.
         left: &(unreverted & &(&seen.connected | &down)),
         down: &down,
         at_risk: &at_risk,

@@ -1,5 +1,5 @@
-//! Bounds how often the leader decides on a rollout that waits while its targets report: each
-//! decision reads a few records for each chunk of them.
+//! Limits how often the leader reevaluates a waiting rollout while its targets send reports. Each
+//! decision reads a few records for every chunk of the rollout's targets.
 
 use crate::{
     fleet::chunk::chunk_numbers,
@@ -7,24 +7,26 @@ use crate::{
     units::Millis,
 };
 
-/// Least time between two decisions for each chunk that has targets of the rollout, so that it
-/// costs the same a second however many they are.
+/// The cooldown for each chunk that has targets of the rollout. Scaling by chunks keeps the cost
+/// per second independent of the number of targets.
 const PER_CHUNK: Millis = Millis(20);
 
 /// The longest time between two decisions.
 const COOLDOWN_MAX: Millis = Millis(1000);
 
-/// The time after a decision to wait in which progress alone is no reason to decide again.
+/// The period after a decision to wait, during which progress alone does not trigger a new
+/// decision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cooldown {
-    /// The rollout at that decision.
+    /// The rollout as it was at the last decision.
     decided_on: RolloutHead,
     until: Millis,
 }
 
 impl Cooldown {
-    /// Begins at `now`, when `rollout` was found to wait, by time alone for `wait` at most. Without
-    /// a plan it is over at once: there are no targets to read.
+    /// Starts a cooldown at `now`, after the leader decided that `rollout` must wait. The cooldown
+    /// lasts at most `wait`, after which time alone changes the decision. A rollout without a plan
+    /// gets no cooldown, because it has no targets to read.
     pub fn new(rollout: &Rollout, now: Millis, wait: Option<Millis>) -> Self {
         let chunks = chunk_numbers(&rollout.plan.targets()).count() as u64;
         let length =
@@ -32,7 +34,7 @@ impl Cooldown {
         Self { decided_on: rollout.head.clone(), until: Millis(now.0 + length.0) }
     }
 
-    /// Time for which `rollout` need not be decided on, at `now` by the same clock. None where a
+    /// The remaining cooldown of `rollout` at `now`, by the clock that started it. None if a
     /// decision is due.
     pub fn left(&self, rollout: &RolloutHead, now: Millis) -> Option<Millis> {
         let left = self.until.0.checked_sub(now.0).filter(|left| *left > 0)?;
@@ -40,9 +42,9 @@ impl Cooldown {
     }
 }
 
-/// Whether `now` differs from `before` by more than targets that became healthy or ceased to be:
-/// somebody changed the rollout, more targets failed, or the last one that was waited for has
-/// answered.
+/// Whether the rollout has changed in a way that needs a decision at once: a command changed it,
+/// more targets failed, or the last awaited target has answered. Other changes in the health of
+/// targets can wait.
 fn is_urgent(before: &RolloutHead, now: &RolloutHead) -> bool {
     let RolloutCounts { healthy, failed, restored, .. } = now.counts;
     let counts = RolloutCounts {
@@ -60,7 +62,7 @@ fn is_urgent(before: &RolloutHead, now: &RolloutHead) -> bool {
     with_progress != *now || have_answered(&now.counts) && !have_answered(&before.counts)
 }
 
-/// Whether no target is left that has not reported on what it was assigned last.
+/// Whether every target has reported a result for its latest assignment.
 fn have_answered(counts: &RolloutCounts) -> bool {
     if counts.reverted > 0 {
         counts.restored >= counts.reverted
@@ -82,8 +84,8 @@ mod tests {
         rollout::Purpose,
     };
 
-    /// A rollout that waits for the four targets of its only wave, with its cooldown from 100 ms
-    /// on.
+    /// A rollout that waits for the four targets of its only wave, with a cooldown that starts at
+    /// 100 ms.
     fn waiting() -> (World, crate::ids::RolloutId, Cooldown) {
         waiting_in_chunks_of(4)
     }

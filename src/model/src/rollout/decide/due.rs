@@ -1,6 +1,6 @@
-//! Names the next moment at which the decision on a rollout changes although no record does: time
-//! ends bakes and deadlines. The leader's actor sleeps until then, or until a change that
-//! [`super::ChangedInputs`] finds.
+//! Finds the next moment at which time alone changes the decision on a rollout, because a bake or a
+//! deadline ends. The leader's actor sleeps until then, or until [`super::ChangedInputs`] finds a
+//! relevant change.
 
 use super::{Conditions, Next, next};
 use crate::{
@@ -9,8 +9,9 @@ use crate::{
     units::Millis,
 };
 
-/// The [`Conditions::elapsed`] at which [`next`] has another action, or waits for something else,
-/// than `present`, which it decided by `seen`. None where only a change of records ends the wait.
+/// The [`Conditions::elapsed`] at which [`next`] decides differently, with another action or
+/// another reason to wait. `present` is the current decision, which was made from `seen`. None if
+/// only a change of records can end the wait.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -27,10 +28,10 @@ pub fn next_due<T: ReadTables>(
     Ok((!then.is_like(present)).then_some(elapsed))
 }
 
-/// The one time of the present stage by which [`next`] decides.
+/// The only elapsed time in the current stage at which the result of [`next`] can change.
 fn end_of_stage(rollout: &Rollout) -> Option<Millis> {
     let settings = &rollout.settings;
-    // A deadline is missed once it is over.
+    // A deadline is missed only when the elapsed time exceeds it, which is one millisecond later.
     let after = |deadline: Millis| Millis(deadline.0.saturating_add(1));
     match (rollout.state, rollout.gate) {
         (RolloutState::Blocked, _) => None,

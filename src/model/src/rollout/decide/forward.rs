@@ -19,13 +19,13 @@ use crate::{
     units::Millis,
 };
 
-/// The present wave with its deadline applied.
+/// The current wave, with overdue targets counted as failed.
 struct Wave {
     tally: WaveTally,
-    /// Targets that are changed, and neither healthy nor failed nor overdue, and past which nobody
-    /// has promoted the rollout.
+    /// Changed targets that the wave still waits for. They are not healthy, failed or overdue, and
+    /// no promotion has accepted their failure.
     pending: RoaringBitmap,
-    /// Whether the batch's deadline is over.
+    /// Whether the batch's deadline has passed.
     is_late: bool,
 }
 
@@ -35,8 +35,8 @@ pub(super) fn next<T: ReadTables>(
     seen: &Conditions,
 ) -> Result<Next, TablesError> {
     let wave = wave(rollout, &members(tables, &rollout.environment)?, seen);
-    // A rollback is judged once all of its targets have had their time, since there is no earlier
-    // release to go back to.
+    // A rollback is judged only after all of its targets have settled or the deadline has passed,
+    // because there is no earlier release to go back to.
     let settled = &(&wave.tally.healthy | &wave.tally.failed) | &seen.lost;
     let is_settled = rollout.purpose == Purpose::Deploy
         || wave.is_late
@@ -45,7 +45,8 @@ pub(super) fn next<T: ReadTables>(
         return too_many_failures(tables, rollout, &wave);
     }
     let of_tasks = tasks::next(tables, rollout)?;
-    // A command gate that still runs does not hide the bake.
+    // During the bake, report the bake as the reason to wait, even if a command gate is still
+    // running.
     let is_baking = seen.elapsed < rollout.step_duration();
     if let Some(next) = of_tasks.filter(|next| next.action.is_some() || !is_baking) {
         let passes_after = rollout.gate == Gate::After
@@ -121,7 +122,8 @@ fn converge<T: ReadTables>(
     let cordoned = cordoned_of(tables, &changeable)?;
     changeable -= &cordoned;
     let left_out = (&unchanged & &seen.lost) | cordoned;
-    // They would take the places of others in every batch.
+    // Exclude targets that were left out and still lack ports. Otherwise they would take the places
+    // of other targets in every batch.
     changeable -= without_ports(tables, rollout, &(&changeable & &sets.left_out))?;
     let mut batch = batch(tables, rollout, &wave.tally.members, &changeable)?;
     let without_ports = without_ports(tables, rollout, &batch)?;
@@ -162,7 +164,8 @@ fn converge<T: ReadTables>(
             targets: TargetSample::of(tables, &undecided)?,
         }));
     }
-    // A rollback gets here with failures where it left targets out, which never settle.
+    // A rollback can reach this point with failures if it left targets out, because those targets
+    // never settle.
     if wave.tally.has_too_many_failures() {
         return too_many_failures(tables, rollout, wave);
     }
@@ -180,9 +183,9 @@ fn converge<T: ReadTables>(
     Ok(verdict(rollout, Verdict::Pass, evidence))
 }
 
-/// Checks that a wave which would pass has healthy, connected targets, since missing data never
-/// passes a gate. Returns what to do instead, or none where it may pass. A rollback always may: its
-/// release was judged before.
+/// Checks that a wave that would otherwise pass has healthy, connected targets, because missing
+/// data never passes a gate. Returns what to do instead of passing, or None if the wave may pass. A
+/// rollback may always pass, because its release was judged before.
 fn missing_data<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
@@ -214,10 +217,10 @@ fn missing_data<T: ReadTables>(
         return Ok(Some(verdict(rollout, Verdict::Fail, evidence)));
     }
     let reason = match (tally.targets.is_empty(), tally.changed.is_empty()) {
-        // The waves before it were judged, and there is nothing left of this one.
+        // This wave has no targets left, and the earlier waves were judged.
         (true, _) if rollout.wave > 0 => return Ok(None),
-        // No target of this wave can be changed, and those of earlier waves are healthy: a host
-        // that is off for a week does not hold up the others.
+        // No target of this wave can be changed, and earlier waves have healthy targets. Passing
+        // keeps a host that is off for a week from holding up the others.
         (false, true) if rollout.wave > 0 && !rollout.sets.healthy.is_disjoint(&seen.connected) => {
             return Ok(None);
         }
@@ -258,8 +261,8 @@ fn batch<T: ReadTables>(
     }))
 }
 
-/// Those of `targets` that cannot run the release, since others were leased their last ports after
-/// it was planned.
+/// The `targets` that cannot run the release, because their last free ports were leased to other
+/// services after the rollout was planned.
 fn without_ports<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,

@@ -1,5 +1,5 @@
-//! Finds the open rollouts whose next step a change may change. Knows nothing of time: see
-//! [`super::next_due`].
+//! Finds the open rollouts whose next step may be affected by a change of state. For decisions that
+//! change with time, see [`super::next_due`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use crate::{
 pub struct RolloutInputs {
     pub pipeline: PipelineName,
     pub environment: EnvironmentName,
-    /// Planned for one of its waves, or assigned another release than the stable one before it.
-    /// None before it is planned.
+    /// The targets that are planned for a wave, or that were assigned a release other than the
+    /// stable one when the rollout started. Empty until the rollout is planned.
     pub targets: RoaringBitmap,
 }
 
@@ -45,7 +45,7 @@ impl RolloutInputs {
     }
 }
 
-/// What changed of all that decisions on rollouts read.
+/// The changed parts of the state that decisions on rollouts depend on.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ChangedInputs {
     rollouts: BTreeSet<RolloutId>,
@@ -57,8 +57,9 @@ pub struct ChangedInputs {
 }
 
 impl ChangedInputs {
-    /// Collects what `changes` are about. `moved` are the targets that connected, disconnected or
-    /// were declared lost with them: a chunk of presence does not tell.
+    /// Collects the inputs that `changes` affect. `moved` holds the targets that connected,
+    /// disconnected or were declared lost in these changes, because a changed chunk of presence
+    /// does not show which targets those are.
     pub fn of<'c>(changes: impl IntoIterator<Item = &'c Change>, moved: RoaringBitmap) -> Self {
         let mut changed = Self { targets: moved, ..Self::default() };
         changes.into_iter().for_each(|change| changed.add(change));
@@ -110,7 +111,7 @@ impl ChangedInputs {
         }
     }
 
-    /// Whether the next step of the rollout `id` may be another one now.
+    /// Whether the changes may affect the next step of the rollout `id`.
     pub fn affects(&self, id: RolloutId, inputs: &RolloutInputs) -> bool {
         self.rollouts.contains(&id)
             || self.environments.contains(&inputs.environment)

@@ -42,15 +42,15 @@ pub struct Conditions {
     pub connected: RoaringBitmap,
     /// The targets that the leader declared lost. Only members of the environment matter.
     pub lost: RoaringBitmap,
-    /// Time for which the present gate has been watched.
+    /// How long the current gate has been watched.
     pub elapsed: Millis,
-    /// What blocks the rollout now, where it has not begun.
+    /// The reason that currently blocks the rollout, if it has not started.
     pub blocked: Option<BlockReason>,
 }
 
 impl Conditions {
-    /// Reads the observations from state. `elapsed` is of the leader's [`super::StageClock`], or
-    /// the rollout's own on other servers.
+    /// Reads the observations from state. On the leader, `elapsed` comes from its
+    /// [`super::StageClock`]. Other servers pass the time recorded in the rollout.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
@@ -63,8 +63,8 @@ impl Conditions {
         Self::with_presence(tables, rollout, (connected(tables)?, lost), elapsed)
     }
 
-    /// The same where the targets that are connected, and those that are lost, are known without
-    /// reading state.
+    /// Builds the conditions for a caller that already knows which targets are connected and which
+    /// are lost, so that they are not read from state.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
@@ -95,7 +95,7 @@ fn blocks<T: ReadTables>(
 /// The next step of a rollout.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
-    /// Action to propose. None while it waits.
+    /// The action to propose. None while the rollout waits.
     pub action: Option<RolloutAction>,
     /// What the rollout waits for. None once it has ended.
     pub waits_for: Option<WaitReason>,
@@ -110,8 +110,8 @@ impl Next {
         Self { action: Some(action), waits_for: Some(WaitReason::NextStep) }
     }
 
-    /// Whether both have the same action and wait for the same kind of thing. Times and names in
-    /// the reason may differ.
+    /// Whether both decisions have the same action and the same kind of wait reason. Times and
+    /// names within the reason may differ.
     pub fn is_like(&self, other: &Self) -> bool {
         self.action == other.action
             && self.waits_for.as_ref().map(WaitReason::code)
@@ -131,8 +131,8 @@ pub fn next<T: ReadTables>(
     match rollout.state {
         RolloutState::Blocked => Ok(match &seen.blocked {
             Some(blocked) => Next::wait(WaitReason::Blocked(blocked.clone())),
-            // Planning takes a while for a large fleet, so it is left to the leader's actor, by
-            // [`start_or_reject`].
+            // Planning takes a while for a large fleet, so the leader's actor does it separately
+            // with [`start_or_reject`].
             None => Next::wait(WaitReason::Blocked(BlockReason::Planning)),
         }),
         state if state.is_end() => Ok(Next { action: None, waits_for: None }),
@@ -168,9 +168,11 @@ fn going_forward<T: ReadTables>(
     }
 }
 
-/// Whether planning waits for members that are neither connected nor lost. A leader that has led
-/// for less than [`TARGET_GRACE`] does not know them yet: their agents are returning, and a plan
-/// without them would take its first targets from the fastest. A rollback never waits.
+/// Whether planning should wait for members that are neither connected nor lost.
+///
+/// A leader that has led for less than [`TARGET_GRACE`] does not know the state of these members
+/// yet, because their agents are still reconnecting. A plan made now would fill its first wave with
+/// the agents that reconnected fastest. A rollback never waits.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -186,9 +188,9 @@ pub fn awaits_members<T: ReadTables>(
     Ok(!members(tables, &rollout.environment)?.is_subset(&(&seen.connected | &seen.lost)))
 }
 
-/// Plans a rollout that nothing else blocks, and returns the action that begins it, or refuses it
-/// where no plan can be made. Takes a quarter of a second for 50,000 targets. `secret` is random,
-/// and becomes that of the split.
+/// Plans a rollout that nothing else blocks. Returns the action that starts the rollout, or the
+/// action that rejects it if no plan can be made. Takes a quarter of a second for 50,000 targets.
+/// `secret` must be random, and becomes the secret of the split.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -212,8 +214,9 @@ pub fn start_or_reject<T: ReadTables>(
     }
 }
 
-/// The action for a rollout that waits for its release to be healthy in another environment: it is
-/// at `now`, or it never will be.
+/// The action for a rollout that waits for its release to be healthy in another environment.
+/// Records the promotion if the requirement is met at `now`, and rejects the rollout if it can
+/// never be met. None while the rollout must keep waiting.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -238,7 +241,7 @@ pub fn promotion_step<T: ReadTables>(
     }
 }
 
-/// Those of `targets` that do not serve, by their last reports.
+/// The `targets` that are not serving, according to their last reports.
 fn serving_nothing<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,

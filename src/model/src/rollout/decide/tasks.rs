@@ -1,4 +1,4 @@
-//! The verdicts of the gates that a task's run decides.
+//! Decides the verdicts of gates that depend on the run of a task.
 
 use super::Next;
 use crate::{
@@ -9,8 +9,8 @@ use crate::{
     task::{TaskRun, TaskState, decide::earlier_migration},
 };
 
-/// The verdict of a task of the present step that has ended, else the wait for one that has not.
-/// None where the step has no task left.
+/// Returns the verdict for a task of the current step that has ended. Otherwise returns the wait
+/// for a task that has not ended. None if the step has no task left.
 pub(super) fn next<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,

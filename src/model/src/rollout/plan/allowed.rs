@@ -1,5 +1,5 @@
-//! Checks a proposed plan against its input without reading targets: any targets may be in a wave,
-//! but their number and the limits must be those that the input asks for.
+//! Checks a proposed plan against its input, without reading targets. A wave may contain any
+//! targets, but the sizes of the waves and the limits must match the input.
 
 use roaring::RoaringBitmap;
 
@@ -53,8 +53,8 @@ fn cumulative(sizes: impl Iterator<Item = u32>) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The number of a region's targets that are changed when each wave has passed, without the waves
-/// that would add none.
+/// The cumulative number of a region's targets changed by the end of each wave. Waves that would
+/// add no target are skipped.
 fn expected(input: &PlanInput, count: u32) -> impl Iterator<Item = u32> {
     let mut done = 0;
     bounds(input, count).into_iter().filter(move |bound| {

@@ -1,14 +1,14 @@
-//! Chooses the next targets to change by invariant 4: a rollout never makes more than
-//! `max_unavailable` targets unavailable at once, and with `spread = "zone"` never targets of two
-//! zones. Knows nothing of gates.
+//! Chooses the next batch of targets to change, within invariant 4: a rollout never makes more than
+//! `max_unavailable` targets unavailable at once. With `spread = "zone"`, the unavailable targets
+//! must also be in one zone.
 
 use roaring::RoaringBitmap;
 
 /// Input of [`next_batch`]. The sets hold target numbers of the environment.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchInput<'s> {
-    /// The connected targets that are left to change. The others might connect, and stop an
-    /// instance, when the budget is spent.
+    /// The connected targets that still have to change. Disconnected targets are excluded, because
+    /// they might connect and stop an instance when the budget is already spent.
     pub left: &'s RoaringBitmap,
     /// Targets that do not serve now.
     pub down: &'s RoaringBitmap,
@@ -24,11 +24,12 @@ pub struct BatchInput<'s> {
 
 /// Returns the targets to change next.
 ///
-/// - Targets that do not serve, or are at risk already, are changed at once, outside the budget.
-/// - Of the others, as many as `max_unavailable` leaves, the lowest numbers first.
-/// - With `spread_zone`, these are of the zone that has targets at risk; where none has, of the
-///   first zone with targets left; where two have, none until one of them has recovered. Targets at
-///   risk without a zone count as a zone of their own.
+/// - Targets that are not serving or are already at risk are changed at once, outside the budget.
+/// - The other targets fill what is left of `max_unavailable`, lowest numbers first.
+/// - With `spread_zone`, those other targets come from the zone that has targets at risk. If no
+///   zone has any, they come from the first zone with targets left. If two zones have targets at
+///   risk, none are chosen until one of the zones has recovered. Targets at risk without a zone
+///   count as a zone of their own.
 ///
 /// Once failed targets have used up the budget, nothing more is changed, and the batch's deadline
 /// ends the wave.

@@ -1,5 +1,5 @@
-//! Orders the targets of a rollout: at random by a seed, and spread over zones. Knows nothing of
-//! waves but the size of the first.
+//! Orders the targets of a rollout randomly from a seed, and spreads them over zones. Of the waves,
+//! only the size of the first affects the order.
 
 use std::collections::BTreeMap;
 
@@ -32,10 +32,12 @@ pub(crate) fn zones(targets: &[PlanTarget]) -> Vec<(ZoneName<'_>, RoaringBitmap)
     zones.into_iter().collect()
 }
 
-/// Groups the targets that go through the waves together, in the order of the groups: all of them,
-/// or one region after the other, smaller ones first and then by name. Regions without a connected
-/// target come last, since a first wave there could not be judged. The pipeline file's own order
-/// goes before both.
+/// Groups the targets that go through the waves together, and returns the groups in rollout order.
+/// There is either one group of all targets, or one group for each region.
+///
+/// The order in the pipeline file takes precedence. Within it, regions without a connected target
+/// come last, because a first wave there could not be judged. Otherwise smaller regions come first,
+/// and ties are sorted by name.
 pub(crate) fn regions(
     input: &PlanInput,
     zones: &[(ZoneName<'_>, RoaringBitmap)],
@@ -70,9 +72,9 @@ pub(crate) fn regions(
         .collect()
 }
 
-/// Orders `candidates`. The first `first_len(count)` are of as many zones as possible and of the
-/// lowest class there is. The others have each zone in proportion, and lower classes first within a
-/// zone.
+/// Orders `candidates`. The first `first_len(count)` candidates cover as many zones as possible and
+/// have the lowest available class. The rest take from each zone in proportion, with lower classes
+/// first within a zone.
 pub(crate) fn draw(
     mut candidates: Vec<Candidate>,
     seed: u64,
@@ -81,7 +83,7 @@ pub(crate) fn draw(
     candidates.sort_by_key(|candidate| candidate.index);
     let mut random = SplitMix64(seed);
     shuffle(&mut candidates, &mut random);
-    // Stable: within a class of a zone the shuffled order stays.
+    // The sort is stable, so the shuffled order remains within each zone and class.
     candidates.sort_by_key(|candidate| (candidate.zone, candidate.class));
     let mut zone_turns: Vec<usize> = candidates.iter().map(|candidate| candidate.zone).collect();
     zone_turns.dedup();
@@ -105,8 +107,8 @@ pub(crate) fn draw(
     let ranks = self::ranks(&rest, |candidate| candidate.zone);
     let mut zone_len: BTreeMap<usize, u64> = BTreeMap::new();
     rest.iter().for_each(|candidate| *zone_len.entry(candidate.zone).or_default() += 1);
-    // The middle of the stretch that a target takes of its zone, as a share of 2^32: all zones
-    // advance alike.
+    // A target's relative position within its zone, taken at the midpoint of its slot and scaled to
+    // 2^32. Sorting by this position makes all zones advance at the same rate.
     let share = |candidate: &Candidate, rank: u64| {
         (2 * rank + 1) * (1 << 31) / zone_len.get(&candidate.zone).copied().unwrap_or(1)
     };
@@ -149,7 +151,7 @@ impl SplitMix64 {
     }
 }
 
-/// Fisher and Yates's shuffle, as Durstenfeld wrote it down.
+/// The Fisher-Yates shuffle, in Durstenfeld's form.
 fn shuffle<T>(items: &mut [T], random: &mut SplitMix64) {
     for at in (1..items.len()).rev() {
         items.swap(at, random.below(at + 1));

@@ -1,5 +1,5 @@
-//! The steps of each wave: what must pass, in which order, and how much traffic the new release has
-//! meanwhile. Knows nothing of verdicts.
+//! Plans the steps of each wave: which gates must pass in which order, and how much traffic the new
+//! release gets during each step.
 
 use swell_analysis::Weight;
 
@@ -10,16 +10,17 @@ use crate::{
     units::Millis,
 };
 
-/// The most traffic of a first step, unless the pipeline file says otherwise: 5 %.
+/// The maximum traffic of a first step, 5%, unless the pipeline file sets another share.
 const FIRST_WEIGHT_MAX: Weight = Weight(50_000);
 
 impl Plan {
-    /// Gives each wave its steps. `input` is what the plan was made from; its targets are ignored.
+    /// Gives each wave its steps. `input` must be the input that the plan was made from. Its
+    /// targets are ignored.
     ///
-    /// Every wave converges and then bakes. The last wave bakes only if something is judged then:
-    /// its traffic, or a gate of the file. Where a wave of the file adds traffic but no target, as
-    /// on one or two hosts, it becomes a further bake of the wave before it. The `before` and
-    /// `after` tasks of a deploy are the first step and the last.
+    /// Every wave converges and then bakes. The last wave bakes only if its traffic is judged or
+    /// the pipeline file has a gate. A wave in the file may add traffic but no target, as happens
+    /// with one or two hosts. Such a wave becomes an additional bake of the previous wave. The
+    /// `before` and `after` tasks of a deploy are the first and the last step.
     pub fn set_steps(&mut self, input: &PlanInput, deploy: &Deploy, settings: &Settings) {
         let (is_split, bakes) = (settings.unsplit.is_none(), settings.bake > Millis(0));
         let checks = checks(deploy, settings);
@@ -99,8 +100,8 @@ fn checks(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
         .collect()
 }
 
-/// The traffic of the wave at `place` in `input`, after which `changed` of the targets run the new
-/// release.
+/// The new release's share of traffic in the wave at index `place` of `input`. `changed` is the
+/// share of targets that run the new release after that wave.
 fn traffic(input: &PlanInput, deploy: &Deploy, place: usize, changed: Weight) -> Weight {
     if input.strategy == Strategy::BlueGreen {
         return Weight::ALL;

@@ -29,7 +29,7 @@ fn target(index: u32, region: &str, zone: &str) -> PlanTarget {
     }
 }
 
-/// `count` targets in turn in two regions with `zones` zones each.
+/// `count` targets, dealt in turn to two regions with `zones` zones each.
 fn fleet(count: u32, zones: u32) -> Vec<PlanTarget> {
     let place = |index: u32| {
         target(
@@ -480,14 +480,14 @@ proptest! {
         }
     }
 
-    /// Whatever completes, fails, disappears and comes back, in whatever order: the invariant holds
-    /// after each batch.
+    /// The invariant holds after each batch, in whatever order targets complete, fail, disappear
+    /// and come back.
     #[test]
     fn the_invariant_holds_whatever_happens(input in input(), steps in vec((0..6u8, any::<u32>()), 0..200)) {
         let planned = plan(&input).unwrap();
         let mut down_before = bitmap(input.targets.iter().filter(|target| !target.serves_healthy).map(|target| target.index));
         let mut unreachable = bitmap(input.targets.iter().filter(|target| !target.connected).map(|target| target.index));
-        // What is really so: those that serve nothing because they were changed.
+        // `stopped` is the ground truth: the targets that serve nothing because they were changed.
         let (mut started, mut settled, mut stopped) = (RoaringBitmap::new(), RoaringBitmap::new(), RoaringBitmap::new());
         let mut wave = 0;
         for (kind, choice) in steps {

@@ -1,4 +1,4 @@
-//! Computes the least duration of a rollout and its deadlines. Knows nothing of the present time.
+//! Computes the minimum duration of a rollout, and its deadlines.
 
 use roaring::RoaringBitmap;
 
@@ -10,12 +10,12 @@ use crate::{
     units::{Amount, ByteSize, Millis},
 };
 
-/// Time for a target to fetch and unpack a release, part of a deadline that the pipeline file does
-/// not set.
+/// Time for a target to fetch and unpack a release. It is part of the default deadline, which
+/// applies if the pipeline file sets none.
 const FETCH: Millis = Millis::from_secs(60);
 
-/// Rate at which servers deliver an artifact to all targets together, in bytes a millisecond: that
-/// of one server on a link of 1 Gbit/s.
+/// Rate at which servers deliver an artifact to all targets together, in bytes per millisecond.
+/// This is the rate of one server on a 1 Gbit/s link.
 const DELIVERED_PER_MS: u64 = 100_000;
 
 /// Time in which servers deliver an artifact of `size` bytes to the targets of `plan` that are
@@ -27,24 +27,25 @@ pub fn delivery_time(size: ByteSize, plan: &Plan, batched: bool) -> Millis {
     Millis(size.0.saturating_mul(at_once) / DELIVERED_PER_MS)
 }
 
-/// Settings that determine the duration of a rollout: of the slowest service, and of the `[deploy]`
-/// section.
+/// The settings that determine the duration of a rollout. They come from the slowest service and
+/// from the `[deploy]` section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// How long each bake lasts.
     pub bake: Millis,
-    /// How long a service must be healthy to count as such.
+    /// How long a service must pass its probes before it counts as healthy.
     pub min_healthy: Millis,
     /// How long an old instance drains.
     pub drain: Millis,
     /// Whether an old instance stops before its successor starts, so that each change costs
     /// availability.
     pub in_place: bool,
-    /// Whether a wave is changed in batches of what may be unavailable, and not all at once.
+    /// Whether a wave is changed in batches of at most `max_unavailable` targets, rather than all
+    /// at once.
     pub batched: bool,
     /// How long a batch may take to be healthy.
     pub batch_deadline: Millis,
-    /// How many targets may be unavailable at once while going back.
+    /// How many targets may be unavailable at once while rolling back.
     pub rollback_max_unavailable: Amount,
 }
 
@@ -72,9 +73,10 @@ impl Timing {
         }
     }
 
-    /// Replaces what `settings` of a rollout say, which respect the environment's policy and the
-    /// release that runs there. Without a `stable` release no instance has to stop, and
-    /// [`super::next_batch`] changes a whole wave at once, since none of its targets serves.
+    /// Overrides this timing with a rollout's `settings`, which account for the environment's
+    /// policy and the release that runs there. Without a `stable` release, no instance has to stop.
+    /// [`super::next_batch`] then changes a whole wave at once, because none of its targets is
+    /// serving.
     pub fn within(self, settings: &Settings, stable: Option<&ReleaseId>) -> Self {
         let Settings { bake, in_place, batched, batch_deadline, .. } = *settings;
         let (in_place, batched) =
@@ -90,8 +92,8 @@ impl Timing {
         u64::from(!targets.is_empty())
     }
 
-    /// Least time to change one target. The old instance's drain counts only where its successor
-    /// waits for it.
+    /// Minimum time to change one target. The old instance's drain counts only if its successor has
+    /// to wait for it.
     fn change_ms(&self) -> u64 {
         self.min_healthy.0 + if self.in_place { self.drain.0 } else { 0 }
     }
@@ -112,8 +114,8 @@ pub fn batches(
     zones.iter().map(|zone| zone.intersection_len(targets).div_ceil(size)).sum()
 }
 
-/// Least time from the first change to the end of the rollout: the drain and `min_healthy` of every
-/// batch, and every bake. Fetching and starting come on top.
+/// Minimum time from the first change to the end of the rollout: the drain and `min_healthy` of
+/// every batch, plus every bake. The time to fetch and start the release is not included.
 pub fn least_duration(plan: &Plan, timing: &Timing) -> Millis {
     let batches: u64 = plan.waves.iter().map(|wave| timing.batches_of(plan, &wave.targets)).sum();
     let bakes = plan
@@ -129,8 +131,8 @@ pub fn least_duration(plan: &Plan, timing: &Timing) -> Millis {
     )
 }
 
-/// Least time to roll back all targets: at once where new instances start beside the old, in
-/// batches otherwise.
+/// Minimum time to roll back all targets. They roll back at once if new instances start beside the
+/// old ones, and in batches otherwise.
 pub fn least_rollback_duration(plan: &Plan, timing: &Timing) -> Millis {
     if !timing.in_place {
         return timing.min_healthy;

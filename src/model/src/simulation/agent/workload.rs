@@ -1,5 +1,4 @@
-//! The instances of one pipeline on a simulated target: how they start, stay warm and leave. Knows
-//! nothing of sessions.
+//! The instances of one pipeline on a simulated target: how they start, stay warm and drain.
 
 use std::collections::BTreeMap;
 
@@ -76,8 +75,8 @@ impl Workload {
         self.beside.as_ref().is_some_and(|beside| self.is_of(instance, beside))
     }
 
-    /// Makes room for another current instance: the present one stays warm if its release is to be
-    /// kept, and leaves otherwise.
+    /// Makes room for a new current instance. The old instance stays warm if its release is to be
+    /// kept, and drains otherwise.
     fn step_aside(&mut self) {
         match self.position(Role::Current).filter(|current| self.keeps(&self.instances[*current])) {
             Some(current) => self.instances[current].role = Role::Warm,
@@ -85,7 +84,8 @@ impl Workload {
         }
     }
 
-    /// Whether its warm instance is of the assigned release, and takes over with its next step.
+    /// Whether the warm instance runs the assigned release, and so becomes current with the next
+    /// step.
     pub fn takes_warm_back(&self) -> bool {
         let warm =
             self.position(Role::Warm).map(|warm| &self.instances[warm]).zip(self.assigned.as_ref());
@@ -93,8 +93,8 @@ impl Workload {
             && warm.is_some_and(|(warm, release)| warm.is_up && self.is_of(warm, release))
     }
 
-    /// Lets the warm instance leave once nothing needs it. Until then it may die, and is started
-    /// again.
+    /// Drains the warm instance once it is no longer needed. Until then, the instance may die and
+    /// be restarted.
     fn tend_warm(
         &mut self,
         luck: &Luck,
@@ -155,7 +155,7 @@ impl Workload {
                 if let Some(current) = self.position(Role::Current) {
                     self.instances[current].is_up = false;
                     ports.insert(self.instances[current].port, PortState::Died);
-                    // That something killed it tells nothing of its release.
+                    // The instance was killed from outside, which says nothing about its release.
                     self.to(if random.chance(50) {
                         Progress::Starting
                     } else {
@@ -169,7 +169,7 @@ impl Workload {
         }
     }
 
-    /// Whether it runs `release` with the settings of the environment that assigned it.
+    /// Whether `instance` runs `release` with the settings of the environment that assigned it.
     fn is_of(&self, instance: &Instance, release: &ReleaseId) -> bool {
         instance.release == *release && instance.environment == self.environment
     }
@@ -198,7 +198,7 @@ impl Workload {
         }
     }
 
-    /// Keeps an instance of `release` that is warm or was about to leave, and returns whether there
+    /// Reuses an instance of `release` that is warm or was about to drain. Returns whether there
     /// was one.
     fn returns(&mut self, release: &ReleaseId) -> bool {
         let is_good = |instance: &Instance| {
@@ -221,7 +221,7 @@ impl Workload {
             return;
         }
         let own = self.instances.iter().map(|instance| instance.port).collect();
-        // None while two instances leave.
+        // No port is free while two instances are draining.
         let Some(port) =
             free_port(self.ports.as_slice().as_flattened(), &own, &luck.taken, info(0).ports)
         else {
@@ -245,7 +245,7 @@ impl Workload {
         self.to(Progress::Healthy);
     }
 
-    /// The report on its present state.
+    /// The report on the workload's current state.
     pub fn report(&self, pipeline: &PipelineName) -> Report {
         let failed = matches!(self.progress, Progress::Failed | Progress::Unhealthy);
         let failure = failed.then(|| TargetFailure {
@@ -281,7 +281,8 @@ impl Workload {
         }
     }
 
-    /// Whether it runs the assigned release, and no other than the one that it should keep warm.
+    /// Whether the workload runs the assigned release, and no other release except the one that
+    /// should stay warm.
     pub fn has_converged(&self) -> bool {
         let is_own = |instance: &Instance| instance.environment == self.environment;
         self.is_settled()

@@ -22,8 +22,8 @@ impl History {
         }
         for _ in 0..2 {
             let open = state::open_builds(&self.world.tables);
-            // Where runners are lost often, builds run one after another, so that some use up all
-            // attempts.
+            // In histories that lose runners often, builds run one after another, so that some
+            // builds use up all their attempts.
             let oldest = open.first().filter(|_| self.losses == LOSSES_OFTEN);
             if let Some(build) = oldest.or(self.random.pick(&open)).copied().cloned() {
                 self.build(build)?;
@@ -125,7 +125,7 @@ impl History {
                 log: None,
             });
         }
-        // Where runners are lost often, every attempt of a build is lost at the same phase.
+        // In histories that lose runners often, every attempt of a build is lost at the same phase.
         let is_due = self.losses < LOSSES_OFTEN || live.phases.len() as u64 == id.0 % 6;
         if self.faults && is_due && self.random.chance(self.losses) {
             self.note("runner lost");

@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl History {
-    /// Makes one change, and checks that its dry run foretold whether it is refused.
+    /// Makes one change, and checks that its dry run correctly predicted whether it is rejected.
     pub(super) fn change(
         &mut self,
         name: EnvironmentName,

@@ -23,11 +23,11 @@ const YEAR: i64 = 365 * 24 * HOUR;
 /// Errors of wall clocks in milliseconds, from which one is drawn.
 const OFFSETS: [i64; 9] = [0, 0, 0, 0, 3000, 7 * HOUR, -7 * HOUR, YEAR, -YEAR];
 
-/// Time after which the leader takes the agents of a silent server as disconnected.
+/// Time after which the leader treats the agents of a silent server as disconnected.
 const SILENCE_MAX: Millis = Millis::from_secs(15);
 
 impl History {
-    /// Lets time pass, and the leader take the steps that are due then.
+    /// Advances time, and lets the leader take the steps that have become due.
     pub(super) fn time(&mut self) -> Step {
         let passed =
             if self.random.chance(10) { 200_000 } else { self.random.below(12_000) as u64 };
@@ -74,7 +74,7 @@ impl History {
         self.servers[server].wall_offset = offset;
     }
 
-    /// Time for which the leader has watched the present gate of `rollout`.
+    /// Time for which the leader has watched the current gate of `rollout`.
     pub(super) fn elapsed(&mut self, rollout: &Rollout) -> Millis {
         let mut now = Millis(self.world.now.0);
         if self.plant == Some(Plant::WallClockAsBake) {
@@ -100,7 +100,7 @@ impl History {
         Ok(())
     }
 
-    /// Lets the leader declare targets lost whose agents have been away for longer than
+    /// Lets the leader declare targets lost whose agents have been disconnected for longer than
     /// [`TARGET_GRACE`].
     fn declare_lost(&mut self) -> Step {
         let now = self.world.now;

@@ -26,7 +26,7 @@ impl History {
                 Some(_) => {}
             }
         }
-        // Moves another agent, preferably one with a message on its way.
+        // Moves another agent, preferably one with a message in flight.
         let (agent, server) = (self.draw_agent(), self.random.below(self.servers.len()));
         if self.agents[agent].session.is_some_and(|session| session.server != server)
             && self.servers[server].is_up
@@ -62,8 +62,8 @@ impl History {
         }
     }
 
-    /// Silences a server, or brings it back. One that only lost its network keeps the reports of
-    /// its agents.
+    /// Silences a server, or brings it back. A server that only lost its network keeps the reports
+    /// of its agents.
     fn server_fault(&mut self) -> Step {
         let with_messages =
             self.servers.iter().position(|server| server.is_up && !server.inbox.is_empty());
@@ -100,8 +100,8 @@ impl History {
         if self.leader == server { self.change_leader() } else { Ok(()) }
     }
 
-    /// Stops every server for up to an hour. Agents keep working and restart, and no instance stops
-    /// to which gateways may route.
+    /// Stops every server for up to an hour. Agents keep working and restart. No instance may stop
+    /// while gateways may still route to it.
     fn outage(&mut self) -> Step {
         self.note("all servers away");
         if self.agents.iter().any(|agent| agent.has_leaving()) {
@@ -127,7 +127,7 @@ impl History {
         }
         self.routings.clear();
         self.in_flight.clear();
-        // The time of the outage does not count as the gateways' absence.
+        // The outage does not count toward the time for which a gateway has been disconnected.
         let now = self.world.now;
         for gateway in &mut self.gateways {
             gateway.away_since = gateway.away_since.map(|_| now);

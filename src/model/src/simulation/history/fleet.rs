@@ -48,7 +48,7 @@ impl History {
         Ok(())
     }
 
-    /// Lets the server catch up with the present state.
+    /// Lets the server catch up with the current state.
     pub(super) fn refresh(&mut self, server: usize) {
         if self.snapshot.index != self.world.index {
             self.snapshot = Rc::new(Snapshot::new(self.world.index, self.world.tables.clone()));
@@ -56,8 +56,8 @@ impl History {
         self.servers[server].view = Rc::clone(&self.snapshot);
     }
 
-    /// Sends the agent its desired state, as its server knows it. The agent refuses an older one
-    /// than it follows.
+    /// Sends the agent its desired state, as its server knows it. The agent refuses a state that is
+    /// older than the one it follows.
     fn follow(&mut self, agent: usize) {
         let Some(Session { server, .. }) = self.agents[agent].session else { return };
         let Some(target) = self.agents[agent].target else { return };
@@ -142,7 +142,8 @@ impl History {
         let action = FleetAction::RecordReports { targets: batch };
         let applied = self.server_says(action.clone())?;
         if applied.is_none() {
-            // A refused batch ends the sessions, after which the agents report everything anew.
+            // A rejected batch ends the agents' sessions, after which the agents report everything
+            // again.
             messages.iter().for_each(|message| self.end_session(message.agent));
             return Ok(());
         }
@@ -167,7 +168,7 @@ impl History {
         Ok(())
     }
 
-    /// Draws an agent, preferably one with a message on its way.
+    /// Draws an agent, preferably one with a message in flight.
     pub(super) fn draw_agent(&mut self) -> usize {
         let waiting: Vec<usize> = self
             .servers
@@ -189,7 +190,8 @@ impl History {
         let info = super::setup::described(self.agents[agent].number, self.agents[agent].role);
         let target_name = info.name.clone();
         if self.server_says(FleetAction::Join { info })?.is_none() {
-            // With these labels it would belong to two environments with the same pipeline.
+            // With these labels, the target would belong to two environments that run the same
+            // pipeline.
             self.note("labels refused");
             self.agents[agent].role = "none";
             return Ok(());
@@ -206,8 +208,8 @@ impl History {
         Ok(())
     }
 
-    /// Whether the server knows the newest report of the agent on each pipeline, and no other of
-    /// its target.
+    /// Whether the server's reports for the target are exactly the agent's newest reports, for
+    /// every pipeline.
     fn reports_known(&self, agent: usize, server: usize) -> bool {
         let agent = &self.agents[agent];
         self.pipelines.iter().all(|pipeline| {
@@ -239,8 +241,8 @@ impl History {
         Ok(())
     }
 
-    /// The targets whose agents have a session with the server, without those of which state has
-    /// only what they said before.
+    /// The targets whose agents have a session with the server. Leaves out returning agents whose
+    /// new reports are not yet in state.
     fn connected_to(&self, server: usize) -> RoaringBitmap {
         let of_server = self
             .agents

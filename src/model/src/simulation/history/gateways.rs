@@ -1,5 +1,5 @@
 //! Gateways that get routes late, lose their servers and find others. Agents stop instances only
-//! when gateways obey routes without them.
+//! after all gateways have applied routes without them.
 
 use crate::simulation::{
     agent::PortState,
@@ -49,7 +49,7 @@ impl History {
         }
     }
 
-    /// Sends the gateway an update from its server, unless one is on its way.
+    /// Sends the gateway an update from its server, unless an update is already in flight.
     pub(super) fn send_routes(&mut self, place: usize) -> Step {
         let Some(server) = self.gateways[place].server.filter(|server| self.servers[*server].is_up)
         else {
@@ -76,7 +76,7 @@ impl History {
             return Ok(());
         }
         // An update without changes still raises the state version, so that the gateway refuses
-        // older routes of a server that lags.
+        // older routes from a lagging server.
         let whole = is_first
             || self.random.chance(20)
             || table.state_version == gateway.table.state_version;
@@ -89,7 +89,7 @@ impl History {
         Ok(())
     }
 
-    /// Delivers the update that is on its way.
+    /// Delivers the update that is in flight.
     pub(super) fn take_routes(&mut self, place: usize) -> Step {
         if self.gateways[place].server.is_none_or(|server| !self.servers[server].is_up) {
             return Ok(());
@@ -97,8 +97,8 @@ impl History {
         if self.random.chance(30)
             && let Some(stale) = self.gateways[place].stale_update.take()
         {
-            // An update of the last session must be refused, or lead to the table that it
-            // announced.
+            // An update from the previous session must either be refused or produce the table that
+            // it announced.
             let before = self.gateways[place].table.clone();
             match before.updated(stale.clone()) {
                 Ok(table)
@@ -120,7 +120,8 @@ impl History {
             .map_err(|error| format!("12: gateway {place}: {error}"))
     }
 
-    /// Stops waiting for a gateway that has been away for too long, unless all servers are away.
+    /// Stops waiting for a gateway that has been disconnected for too long, unless all servers are
+    /// down.
     fn forget_gateway(&mut self, place: usize) {
         let (now, has_servers) = (self.world.now, self.servers.iter().any(|server| server.is_up));
         let gateway = &mut self.gateways[place];
@@ -131,8 +132,8 @@ impl History {
         }
     }
 
-    /// Sends `Routed` to agents whose messages the routes of every gateway that counts take into
-    /// account.
+    /// Sends `Routed` to each agent whose messages are reflected in the routes of all gateways that
+    /// agents wait for.
     pub(super) fn tell_routed(&mut self) {
         let servers: Vec<u64> =
             (0..self.servers.len()).map(|server| self.applied_routes(server)).collect();
@@ -150,8 +151,8 @@ impl History {
         }
     }
 
-    /// The log index that the routes of every gateway that counts take into account, as a server
-    /// knows it.
+    /// The log index up to which all gateways that agents wait for have applied routes, as far as
+    /// `server` knows.
     fn applied_routes(&self, server: usize) -> u64 {
         let is_known = |gateway: &&Gateway| {
             self.plant != Some(Plant::OwnGatewaysOnly) || gateway.server == Some(server)
@@ -160,7 +161,7 @@ impl History {
         counted.map(|gateway| gateway.applied_routes.unwrap_or(0)).min().unwrap_or(u64::MAX)
     }
 
-    /// 12: no instance was stopped to which a gateway still routes.
+    /// Invariant 12: no instance was stopped while a gateway still routes to it.
     pub(super) fn check_routes(&self) -> Step {
         for (place, gateway) in
             self.gateways.iter().enumerate().filter(|(_, gateway)| !gateway.is_forgotten)

@@ -33,7 +33,7 @@ impl History {
         Ok(state::with_plan(&self.world.tables, rollout, next))
     }
 
-    /// Begins the rollouts that wait for their plans only. With faults, the leader is sometimes
+    /// Begins the rollouts that wait only for their plans. With faults, the leader is sometimes
     /// late.
     pub(super) fn begin_planned(&mut self) -> Step {
         if self.faults && self.random.chance(20) {
@@ -72,8 +72,9 @@ impl History {
         self.catch_up()
     }
 
-    /// Proposes a step that was decided on `rollout`. Unless that has changed since, `apply` must
-    /// accept the step: a leader would propose it for ever.
+    /// Proposes a step that the leader decided on for `rollout`. Unless the rollout has changed
+    /// since, `apply` must accept the step, because a real leader would otherwise propose it
+    /// forever.
     pub(super) fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
         let is_current =
             Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
@@ -115,7 +116,7 @@ impl History {
             self.lead(EnvironmentAction::CatchUp { name, pipeline, targets, given_up })?;
         }
         let open = self.open_rollouts();
-        // In-place rollbacks are rare and the easiest to harm, so they are preferred.
+        // In-place rollbacks are rare and the easiest to break, so rogue steps prefer them.
         let mut in_place =
             open.iter().filter(|rollout| rollout.settings.in_place && rollout.stable.is_some());
         let fragile = in_place.clone().find(|rollout| rollout.state == RolloutState::RollingBack);
@@ -147,7 +148,7 @@ impl History {
             (2, false) => {
                 RolloutAction::FinishRollback { rollout: id, unreachable: RoaringBitmap::new() }
             }
-            // This one needs no deadline to have passed.
+            // Declaring all touched targets unreachable works even before the deadline has passed.
             (3, false) => {
                 RolloutAction::FinishRollback { rollout: id, unreachable: rollout.touched() }
             }
@@ -180,7 +181,7 @@ impl History {
         Ok(())
     }
 
-    /// Makes a server that is up the leader.
+    /// Makes one of the running servers the leader.
     pub(super) fn change_leader(&mut self) -> Step {
         let up: Vec<usize> =
             (0..self.servers.len()).filter(|server| self.servers[*server].is_up).collect();

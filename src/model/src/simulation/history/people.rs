@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl History {
-    /// Draws a pipeline and an environment, mostly one that may run it.
+    /// Draws a pipeline and an environment, usually an environment that may run the pipeline.
     fn draw_place(&mut self) -> (EnvironmentName, PipelineName) {
         if self.random.chance(35)
             && let Some(open) = self.random.pick(&self.open_rollouts())
@@ -110,7 +110,7 @@ impl History {
         self.begin_planned()
     }
 
-    /// Requests a rollback to the stable release, to the one before, or to any.
+    /// Requests a rollback to the stable release, to the previous release, or to a random release.
     fn roll_back(
         &mut self,
         environment: EnvironmentName,
@@ -185,7 +185,7 @@ impl History {
         Ok(())
     }
 
-    /// Removes a target, preferably a lost one. Its agent joins anew when it connects.
+    /// Removes a target, preferably a lost one. The target joins again when its agent connects.
     fn remove_target(&mut self) -> Step {
         let lost = state::lost_targets(&self.world.tables);
         let is_lost = |agent: &&Agent| agent.target.is_some_and(|target| lost.contains(target));

@@ -1,4 +1,4 @@
-//! The end of a history: without faults, everything must end.
+//! The last phase of a history: once the faults stop, every build and rollout must end.
 
 use roaring::RoaringBitmap;
 
@@ -59,7 +59,7 @@ impl History {
             {
                 break;
             }
-            // People abort the rollouts that wait for them.
+            // People abort the rollouts that wait for a person's decision.
             for rollout in open.iter().filter(|_| round % 20 == 19) {
                 let waits = self.waits.get(&rollout.id);
                 if rollout.paused.is_some() || waits.is_some_and(WaitReason::needs_person) {
@@ -129,7 +129,7 @@ impl History {
             let place = format!("{} in {}", deployment.pipeline, deployment.environment);
             let since_deployed =
                 || deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
-            // Targets keep their release after a failed rollback until the next deployment.
+            // After a failed rollback, targets keep their release until the next deploy.
             let gave_up = since_deployed().any(|past| past.end == RolloutState::Failed);
             if let Some(retained) = deployment.retained.first().filter(|_| !gave_up) {
                 return Err(format!(

@@ -31,18 +31,18 @@ use crate::{
 const SERVERS: u64 = 3;
 const GATEWAYS: usize = 2;
 
-/// Chance of a runner to lose an attempt in a step, in percent, in histories where runners are lost
+/// Chance that a runner loses an attempt in a step, in percent, for histories that lose runners
 /// often.
 pub const LOSSES_OFTEN: u64 = 80;
 
-/// The most agents of a history.
+/// Maximum number of agents in a history.
 pub const AGENTS_MAX: usize = 12;
 
-/// How many of a history's first targets share a chunk, by its seed. Most commands read only some
-/// chunks, which shows only where there are several.
+/// Number of a history's initial targets that share a chunk, chosen by the seed. Most commands read
+/// only some chunks, and bugs in that logic show only if there are several chunks.
 const CHUNK_SIZES: [u32; 7] = [1, 2, 4, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARGETS];
 
-/// The roles of targets, by which environments select them. The last belongs to no environment.
+/// The roles by which environments select targets. No environment selects the last role.
 pub const ROLES: [&str; 3] = ["web", "staging", "none"];
 
 /// Kinds of releases: how instances start, further ports, and the `[deploy]` section.
@@ -71,7 +71,7 @@ const KINDS: [(&str, &str, &str); 10] = [
     ("in-place", "", "waves = [1, \"50%\", \"100%\"]\nspread = \"zone\"\norder = \"region\""),
 ];
 
-/// The first kind that starts in place.
+/// Index of the first kind of release that starts in place.
 const IN_PLACE: usize = 7;
 
 /// The pipeline file of each kind.
@@ -110,7 +110,7 @@ pub fn described(number: u32, role: &str) -> TargetInfo {
     TargetInfo { labels, region: region.into(), ..info(number) }
 }
 
-/// The first role of a target. With `are_apart`, no target belongs to two environments.
+/// The initial role of a target. With `are_apart`, no target belongs to two environments.
 fn first_role(number: u32, are_apart: bool) -> &'static str {
     if are_apart && number.is_multiple_of(2) {
         ROLES[2]
@@ -140,11 +140,11 @@ impl History {
                 file: "swell.toml".into(),
                 concurrency: 1 + random.below(2) as u32,
                 supersede: true,
-                // The least retention, so that there are artifacts to delete.
+                // The shortest retention, so that there are artifacts to delete.
                 retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
             });
         }
-        // The last environment shares targets with both others, and therefore none of their
+        // The last environment shares targets with both others, so it cannot run any of their
         // pipelines.
         let selectors = [
             ("production", "role", "web"),
@@ -238,7 +238,8 @@ impl History {
         history
     }
 
-    /// Draws the pipeline file of a release, mostly of the pipeline's usual way to start.
+    /// Draws the pipeline file of a release. Most files start their service in the way that is
+    /// usual for the pipeline.
     pub fn draw_file(&mut self, pipeline: &PipelineName) -> PipelineFile {
         let is_usual = self.random.chance(85);
         let in_place = (pipeline.as_str() == "stock") == is_usual;

@@ -34,10 +34,11 @@ use crate::{
     units::Millis,
 };
 
-/// Users of each release whose requests a gateway reports: enough to be judged.
+/// Number of users of each release in a gateway's report. It is enough for the judge to reach a
+/// verdict.
 const USERS: u64 = 60;
 
-/// What the leader finds when it takes readings.
+/// The result that the leader's readings show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Measured {
     Fine,
@@ -82,7 +83,8 @@ impl History {
                     .unwrap();
             let is_analyzed = rollout.pending.contains(&Gate::Analysis) && rollout.paused.is_none();
             let measured = match if self.faults { self.random.below(100) } else { 100 } {
-                // The judge needs thousands of requests to find these two.
+                // The judge would need thousands of requests to reach these two outcomes, so they
+                // are proposed directly.
                 0..=13 if is_analyzed => {
                     self.lead(rollout.verdict_of(
                         Gate::Analysis,
@@ -129,8 +131,8 @@ impl History {
         }
     }
 
-    /// Lets the leader stop the warm releases whose time is over. Without faults it stops them all:
-    /// state's time may be a year ahead.
+    /// Lets the leader stop the warm releases whose time is over. Without faults, stops all warm
+    /// releases, because the time in state may be a year ahead.
     pub(super) fn stop_warm_releases(&mut self) -> Step {
         for pipeline in self.pipelines.clone() {
             let now = self.servers[self.leader].wall(self.world.now);
@@ -142,8 +144,8 @@ impl History {
         Ok(())
     }
 
-    /// Lets a person roll back to a release that is warm, or resume a rollout that a check has
-    /// paused. Returns whether one did.
+    /// Lets a person roll back to a warm release, or resume a rollout that a check has paused.
+    /// Returns whether either happened.
     pub(super) fn react_to_traffic(&mut self) -> Result<bool, String> {
         for deployment in state::deployments(&self.world.tables) {
             let Some(split) = deployment.split else { continue };
@@ -249,7 +251,8 @@ fn traffic_reading(
         (0..USERS).for_each(|_| baseline.record(good));
         let mut recorder = Recorder::new(at.shares, round.limits, 0, baseline, 0);
         for number in 0..USERS {
-            // The first user of the split, and the first above the weight.
+            // One user at the lowest position of the split, and one at the first position above the
+            // weight.
             for position in [0, at.shares.weight.0] {
                 let user = User(number * u64::from(Weight::ALL.0) + u64::from(position));
                 let failed = measured == Measured::Failing && at.shares.arm(user) == Arm::New;

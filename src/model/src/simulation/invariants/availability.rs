@@ -1,6 +1,8 @@
-//! Invariant 4, counted from the reports of targets: how many are unavailable because of rollouts,
-//! forward and back. Counted by environment and pipeline, since targets stay unavailable when
-//! another rollout takes the place of the one that made them so.
+//! Invariant 4: rollouts and rollbacks make no more targets unavailable than allowed, according to
+//! the targets' reports.
+//!
+//! The count is kept by environment and pipeline, not by rollout. A target stays unavailable when
+//! another rollout replaces the rollout that made it so.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,32 +27,32 @@ use crate::{
 
 pub(super) type Place = (EnvironmentName, PipelineName);
 
-/// Targets of an environment that rollouts of a pipeline disturbed.
+/// The targets of an environment that a pipeline's rollouts have made unavailable.
 #[derive(Default)]
 pub(super) struct Disturbance {
     /// The last step that assigned a target its release.
     steps: BTreeMap<u32, AssignedBy>,
-    /// Targets that served when they were changed or reverted, or failed since, and that have not
-    /// been healthy since.
+    /// Targets that were serving when they were changed or reverted, or that failed later, and that
+    /// have not been healthy since.
     disturbed: RoaringBitmap,
-    /// Targets that did not serve when they were first touched, and that have not been healthy
+    /// Targets that were not serving when they were first touched, and that have not been healthy
     /// since.
     pub(super) free: RoaringBitmap,
-    /// Of `disturbed`: the old instance serves until the new one does.
+    /// The subset of `disturbed` on which the old instance keeps serving until the new one serves.
     beside: RoaringBitmap,
-    /// Targets that have answered their last step: their later reports take it into account,
-    /// whatever they answer.
+    /// Targets that have answered their last step. Their later reports reflect that step, whichever
+    /// step those reports name.
     answered: RoaringBitmap,
-    /// Targets that missed the deadline of the rollback at work, and that have not been healthy
-    /// since. Not in `disturbed`.
+    /// Targets that missed the deadline of the running rollback, and that have not been healthy
+    /// since. They are not in `disturbed`.
     overdue: RoaringBitmap,
-    /// The step by which targets went back last, and the end of its deadline.
+    /// The last step that reverted targets, and the time at which its deadline expires.
     reverting: Option<(AssignedBy, Timestamp)>,
 }
 
 impl Disturbance {
-    /// Takes the reverted targets that are not back as overdue, if their deadline has passed at
-    /// `now`.
+    /// Marks the reverted targets that have not recovered as overdue, if their deadline has passed
+    /// at `now`.
     fn apply_deadline(&mut self, now: Timestamp) {
         if let Some((step, _)) = self.reverting.take().filter(|(_, deadline)| now > *deadline) {
             self.overdue.extend(
@@ -87,8 +89,8 @@ impl Checks {
                     book.overdue.remove(target);
                     book.free.remove(target);
                 }
-                // The step was of a rollout that was preempted since, so that no report answers it
-                // any more.
+                // The step belonged to a rollout that has since been preempted, so no report
+                // answers it any more.
                 Progress::Healthy
                     if report.assigned_by.is_none() && book.answered.contains(target) =>
                 {
@@ -120,7 +122,8 @@ impl Checks {
         let mut costs = false;
         let stragglers = self.caught_up.get(&place_of(rollout));
         for target in targets {
-            // It was told to stop what it serves before the rollout began.
+            // A straggler may already have been told to stop its serving instance before the
+            // rollout began.
             let is_following = book.steps.insert(target, step).is_none()
                 && stragglers.is_some_and(|stragglers| stragglers.contains(target))
                 && rollout.stable.as_ref().is_some_and(|stable| !self.said_healthy(stable, target));
@@ -139,7 +142,8 @@ impl Checks {
         let out_of_reach = if goes_back {
             self.lost.clone()
         } else {
-            // For example targets that were cordoned when the rollout was planned.
+            // Some disturbed targets are in no wave, for example those that were cordoned when the
+            // rollout was planned.
             let unplanned = &book.disturbed
                 - self.waves[&rollout.id].iter().fold(RoaringBitmap::new(), |all, wave| all | wave);
             (history.cordoned() | &self.lost | unplanned) - &rollout.sets.changed
@@ -158,32 +162,34 @@ impl Checks {
         within(history, rollout, if goes_back { "back" } else { "forward" }, &disturbed, most)
     }
 
-    /// Hands what a preempted rollout disturbed to `rollout`, which has begun.
+    /// Transfers the targets that a preempted rollout disturbed to `rollout`, which has just begun.
     pub(super) fn take_over(&mut self, history: &History, rollout: &Rollout) {
         let Some(book) = self.disturbances.get_mut(&place_of(rollout)) else { return };
         book.apply_deadline(history.world.now);
-        // They were told to stop what they serve, and may do so at any moment.
+        // Overdue targets were told to stop their serving instances, and may do so at any moment.
         let overdue = std::mem::take(&mut book.overdue);
         if rollout.settings.batched {
             book.disturbed |= overdue;
         }
-        // Their old instances stay until new ones serve, whenever they hear of their steps.
+        // Targets that start the new instance beside the old one keep the old instance until the
+        // new one serves, no matter when they receive their step.
         book.answered |= &book.beside;
-        // They serve, and were assigned the stable release once more: should they fail, it is no
-        // other release's doing.
+        // These targets serve, and were only assigned the stable release again. If they fail, no
+        // other release is to blame.
         let is_of_stable = |id| Some(&history.rollout(id).release) == rollout.stable.as_ref();
         let is_unmoved = |target: &u32| matches!(book.steps.get(target), Some(AssignedBy::Change(id)) if is_of_stable(*id));
         let unmoved: RoaringBitmap = book.beside.iter().filter(is_unmoved).collect();
         book.disturbed -= &unmoved;
         book.beside -= unmoved;
-        // One that returns to the environment follows the stable release, as any that joins.
+        // A target that returns to the environment follows the stable release, like any target that
+        // joins.
         let members = history.members(&rollout.environment);
         book.steps.retain(|target, _| members.contains(*target));
         book.disturbed &= members;
     }
 
-    /// Checks that a step of stragglers makes no more targets unavailable than allowed, without
-    /// those that missed the deadline.
+    /// Checks that a step of stragglers makes no more targets unavailable than allowed. Targets
+    /// that missed the deadline do not count.
     pub(super) fn catching_up(
         &mut self,
         history: &History,
@@ -203,8 +209,8 @@ impl Checks {
         let serves = |target: &u32| self.said(pipeline, *target).is_some_and(|said| said.serving);
         let stopping: RoaringBitmap = targets.iter().filter(serves).collect();
         late |= &stopping;
-        // A step forgets those that have left. Should one return, it follows the stable release as
-        // any that joins.
+        // A step forgets the targets that have left the environment. If one returns, it follows the
+        // stable release like any target that joins.
         let members = history.members(environment);
         late &= &members;
         self.caught_up.insert(place.clone(), late.clone());
@@ -224,8 +230,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Counts a target that was uncordoned as a step of stragglers, where it follows the stable
-    /// release at once and so stops what it serves.
+    /// Counts the uncordoning of a target as a step of stragglers, if the target switches to the
+    /// stable release at once and therefore stops its serving instance.
     pub(super) fn uncordoned(
         &mut self,
         history: &History,
@@ -264,8 +270,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Forgets the targets that `rollout` disturbed, once it has ended and none took its place:
-    /// they do not count for the next one.
+    /// Forgets the targets that `rollout` disturbed, once it has ended and no other rollout has
+    /// replaced it. These targets do not count against the next rollout.
     pub(super) fn forget_disturbed(&mut self, rollout: &Rollout) {
         if rollout.state != RolloutState::Canceled {
             self.caught_up.remove(&place_of(rollout));

@@ -35,7 +35,7 @@ impl Checks {
         concurrency(history)
     }
 
-    /// 2: only commands about the live attempt are applied.
+    /// Invariant 2: only commands about the live attempt are applied.
     fn fence(&self, command: &Command) -> Check {
         let Action::Build(action) = &command.action else { return Ok(()) };
         let (build, attempt) = match action {
@@ -79,7 +79,7 @@ impl Checks {
     }
 }
 
-/// 1: counts the running builds of each pipeline.
+/// Invariant 1: no pipeline runs more builds than its concurrency allows.
 fn concurrency(history: &History) -> Check {
     let open = state::open_builds(&history.world.tables);
     for name in &history.pipelines {

@@ -194,8 +194,9 @@ impl Checks {
         Ok(())
     }
 
-    /// 12: a service that is served has an instance in the routes, and those of cordoned or lost
-    /// targets only if there is no other, or if most are lost.
+    /// Invariant 12: a service with a serving instance has an instance in the routes. Instances on
+    /// cordoned or lost targets are in the routes only if there is no other instance, or if most
+    /// instances are lost.
     pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
         for deployment in state::deployments_in_use(&history.world.tables) {
             self.routes(history, deployment, table)?;
@@ -257,7 +258,7 @@ impl Checks {
     }
 }
 
-/// Checks that the sets which rollouts read agree with the records and reports of targets.
+/// Checks that the target sets which rollouts read agree with the records and reports of targets.
 pub(super) fn sets_follow_records(history: &History) -> Check {
     let tables = &history.world.tables;
     let targets = state::targets(tables);
@@ -309,7 +310,7 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
     Ok(())
 }
 
-/// Checks that no target runs a pipeline of two environments.
+/// Checks that no target runs the same pipeline for two environments.
 fn not_shared(history: &History) -> Check {
     let used: Vec<_> = state::deployments_in_use(&history.world.tables).collect();
     for (place, deployment) in used.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Invariant 11: releases never change, and the artifacts that an environment could go back to are
-//! kept.
+//! Invariant 11: releases never change, and the artifacts that an environment could roll back to
+//! are kept.
 
 use super::{Check, Checks};
 use crate::simulation::{history::History, state};

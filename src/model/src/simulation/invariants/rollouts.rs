@@ -117,7 +117,7 @@ impl Checks {
     fn rollout(&mut self, history: &History, command: &Command, rollout: &Rollout) -> Check {
         let id = rollout.id;
         self.same_state(Subject::Rollout(id), rollout.state.name())?;
-        // 9
+        // Invariant 9: an abort wins.
         let resists = rollout.state.is_forward() || rollout.state == RolloutState::Deployed;
         if self.aborted.contains(&id) && resists {
             return Err(format!("9: {id} was aborted and is {}", rollout.state));
@@ -126,7 +126,7 @@ impl Checks {
             return Ok(());
         }
         head_agrees_with_sets(history, rollout)?;
-        // 5
+        // Invariant 5: no wave passes without a verdict.
         let judged =
             if rollout.state == RolloutState::Deployed { rollout.wave + 1 } else { rollout.wave };
         for wave in 0..judged {
@@ -138,7 +138,7 @@ impl Checks {
             }
         }
         steps_passed_their_checks(rollout)?;
-        // 6
+        // Invariant 6: the members of the waves do not change.
         let waves: Vec<_> = rollout.plan.waves.iter().map(|wave| wave.targets.clone()).collect();
         if !waves.is_empty() {
             let planned = self.waves.entry(id).or_insert_with(|| waves.clone());
@@ -171,8 +171,8 @@ impl Checks {
         }
     }
 
-    /// 5: a wave passes only with targets that are healthy, by their reports, or that a person
-    /// accepted, and the leader passes it only after its bake, by true time.
+    /// Invariant 5: a wave passes only if each target reports that it is healthy or was accepted by
+    /// a person. The leader passes a wave only after its bake has elapsed in true time.
     fn verdict(&mut self, history: &History, command: &Command, rollout: &Rollout) -> Check {
         let id = rollout.id;
         let Action::Rollout(RolloutAction::RecordVerdict {
@@ -232,8 +232,8 @@ impl Checks {
     /// Checks what must hold when a rollout enters the state `to`.
     fn arrived(&mut self, history: &History, rollout: &Rollout, to: &str) -> Check {
         let (id, release) = (rollout.id, &rollout.release);
-        // Stragglers that were at risk when it began are assigned the stable release all along,
-        // unless it moves a target.
+        // Unless the rollout has changed a target, nothing needs reverting: stragglers that were at
+        // risk when it began have been assigned the stable release all along.
         let has_moved = self.changed.get(&id).is_some_and(|changed| !changed.is_empty())
             || !rollout.before.is_empty();
         let touched = if has_moved {
@@ -242,8 +242,8 @@ impl Checks {
             RoaringBitmap::new()
         };
         if matches!(to, "rolled-back" | "failed") && rollout.rollback_reason.is_some() {
-            // Targets that were not reverted by then would all change at once. Lost ones follow in
-            // steps.
+            // Targets that are not reverted by the end would all change at once. Lost targets are
+            // exempt, because they catch up in steps later.
             let left = &touched - self.reverted.get(&id).cloned().unwrap_or_default() - &self.lost;
             if !left.is_empty() {
                 return Err(format!("7: {id} is {to}, and {left:?} were not reverted before"));
@@ -268,7 +268,7 @@ impl Checks {
             }
         }
         match to {
-            // 7
+            // Invariant 7: a rollback ends only when its targets are restored.
             "rolled-back" => {
                 for target in touched {
                     let said = self.said(&rollout.pipeline, target);
@@ -293,12 +293,12 @@ impl Checks {
                     }
                 }
             }
-            // 8
+            // Invariant 8: a quarantined release is not deployed.
             "deploying" if self.bad.contains(&place) => {
                 return Err(format!("8: {id} deploys {release}, which was rolled back"));
             }
-            // A rollout that deploys the stable release once more goes back to the same release,
-            // which is not to blame.
+            // A rollout that redeploys the stable release rolls back to that same release, so the
+            // release is not to blame.
             "rolling-back"
                 if has_moved
                     && rollout.purpose == Purpose::Deploy
@@ -311,8 +311,8 @@ impl Checks {
         Ok(())
     }
 
-    /// 6 and 9: only targets of this wave and of those before are assigned the release, and none
-    /// after an abort.
+    /// Invariants 6 and 9: the release is assigned only to targets of this wave and of earlier
+    /// waves, and to no target after an abort.
     fn of_this_wave(&self, rollout: &Rollout, changed: &RoaringBitmap) -> Check {
         let id: RolloutId = rollout.id;
         if self.aborted.contains(&id) || !rollout.state.is_forward() {
@@ -333,8 +333,8 @@ impl Checks {
     }
 }
 
-/// 5: each step that lies behind a rollout was promoted, or passed after all of its checks had,
-/// since it last began.
+/// Invariant 5: each completed step was either promoted, or passed after all of its checks had
+/// passed. Only verdicts since the step last began count.
 fn steps_passed_their_checks(rollout: &Rollout) -> Check {
     for (wave, planned) in (0..).zip(&rollout.plan.waves) {
         let is_behind = |step| {
@@ -369,14 +369,15 @@ fn steps_passed_their_checks(rollout: &Rollout) -> Check {
     Ok(())
 }
 
-/// The release that the agent of `target` follows, whatever it reported. None where it follows
-/// none.
+/// The release that the agent of `target` follows, regardless of its reports. `None` if the agent
+/// follows no release.
 fn runs(history: &History, rollout: &Rollout, target: u32) -> Option<ReleaseId> {
     let agent = history.agents.iter().find(|agent| agent.target == Some(target))?;
     agent.workloads.get(&rollout.pipeline)?.assigned.clone()
 }
 
-/// 4: the start of a `rollback` moves none of the targets that the `preempted` rollout had moved.
+/// Invariant 4: starting a `rollback` changes none of the targets that the `preempted` rollout had
+/// changed.
 fn stays_as_it_was(history: &History, preempted: &Rollout, rollback: &Rollout) -> Check {
     let deployment =
         state::deployment(&history.world.tables, &rollback.environment, &rollback.pipeline)
@@ -396,8 +397,8 @@ fn stays_as_it_was(history: &History, preempted: &Rollout, rollback: &Rollout) -
     Ok(())
 }
 
-/// 6: an open rollout does not change targets that are in none of its waves, and only members are
-/// retained.
+/// Invariant 6: an open rollout does not change targets that are in none of its waves, and a
+/// deployment retains only targets that belong to its environment.
 fn assigned_by_waves(history: &History) -> Check {
     for (deployment, rollout) in state::deployments_at_work(&history.world.tables) {
         let members = history.members(&deployment.environment);
@@ -431,7 +432,8 @@ fn assigned_by_waves(history: &History) -> Check {
     Ok(())
 }
 
-/// Batches and reports read only some chunks, and rely on the head for the others.
+/// Checks that the rollout's head agrees with its target sets. Batches and reports read only some
+/// chunks, and rely on the head for the others.
 fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
     let (id, counts) = (rollout.id, RolloutCounts::of(&rollout.sets));
     if rollout.counts != counts {

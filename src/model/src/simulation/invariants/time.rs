@@ -1,4 +1,5 @@
-//! Time in state: never backwards, and never much faster than it passes, however wall clocks jump.
+//! Asserts that the time in state never runs backward and never runs much faster than true time,
+//! however wall clocks jump.
 
 use super::{Check, Checks};
 use crate::simulation::{history::History, server::true_time};
@@ -9,13 +10,14 @@ use crate::{
     units::Millis,
 };
 
-/// The wall clock of a process, as its commands tell of it.
+/// The wall clock of a process, as inferred from its commands.
 #[derive(Clone, Copy)]
 pub(super) struct WallClock {
     run: u64,
-    /// How far it is ahead of the monotonic time, in milliseconds.
+    /// Wall clock minus monotonic time, in milliseconds.
     offset: i64,
-    /// The monotonic times of the first and the latest command that told of it.
+    /// Monotonic time of the first command with this offset. `latest` is that of the most recent
+    /// one.
     first: Millis,
     latest: Millis,
 }
@@ -48,8 +50,8 @@ impl Checks {
                 continue;
             }
             // Adopted time passes at most six times as fast as true time, apart from one step for
-            // each new process. The first command may be late, and its time is as of when it was
-            // stamped.
+            // each new process. The first command may have arrived late, so the measurement starts
+            // when it was stamped.
             let (began_at, began) = *self
                 .began
                 .get_or_insert((event.at, true_time(command.monotonic).min(history.world.now)));
@@ -61,10 +63,10 @@ impl Checks {
         Ok(())
     }
 
-    /// For how long the applied commands have told of one wall clock that has not jumped. State
-    /// cannot know of a jump that was taken back before the next of them.
+    /// Returns how long the applied commands have shown the same wall clock without a jump. State
+    /// cannot know of a jump that was undone before the next applied command.
     fn steady(&mut self, command: &Command) -> Millis {
-        // As it was stamped: it may be late.
+        // Uses the times with which the command was stamped, since the command may arrive late.
         let offset = command.at.0 as i64 - command.monotonic.elapsed.0 as i64;
         let is_same = |seen: &WallClock| {
             seen.run == command.monotonic.run && seen.offset.abs_diff(offset) <= CLOCK_STEP_MAX.0

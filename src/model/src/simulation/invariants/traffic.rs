@@ -18,7 +18,7 @@ use crate::{
     routing::table::{InstanceState as Routed, ServiceRoute},
 };
 
-/// The regions that gateways name. The last stands for none.
+/// The regions of gateways. The empty string means a gateway without a region.
 const REGIONS: [&str; 3] = ["eu", "us", ""];
 
 impl Checks {
@@ -84,8 +84,8 @@ impl Checks {
         Ok(())
     }
 
-    /// 14: a weight is raised only to the share of targets that have reported the new release as
-    /// healthy.
+    /// Invariant 14: a weight is raised only to the share of targets that have reported the new
+    /// release as healthy.
     fn within_healthy_share(
         &self,
         history: &History,
@@ -112,8 +112,8 @@ impl Checks {
         Ok(())
     }
 
-    /// 15: from the command that turns a rollout back until the next deploy, its release has the
-    /// weight 0 at every gateway.
+    /// Invariant 15: from the command that starts to roll a release back until the next deploy,
+    /// that release has the weight 0 at every gateway.
     fn failed_release_has_no_traffic(&self, deployment: &Deployment, place: &Place) -> Check {
         let Some(release) = self.withdrawn.get(place) else { return Ok(()) };
         match &deployment.split {
@@ -125,8 +125,8 @@ impl Checks {
         }
     }
 
-    /// 14 and 15, as a gateway applies `route`: every user reaches an instance that serves, of a
-    /// failed release only if there is no other.
+    /// Invariants 14 and 15, as a gateway applies `route`: every user reaches a serving instance. A
+    /// user reaches a failed release only if no other instance exists.
     pub(super) fn users_are_served(
         &self,
         history: &History,
@@ -180,7 +180,7 @@ impl Checks {
     }
 }
 
-/// Whether the rollback that took the place of `rollout` leads to the same release.
+/// Whether the rollback that replaced `rollout` leads to the release of `rollout`.
 fn is_rolled_back_to(history: &History, rollout: &Rollout) -> bool {
     rollout
         .preempted_by
@@ -191,8 +191,8 @@ fn weights(split: &Split) -> [Weight; 3] {
     REGIONS.map(|region| split.at_gateway(region).shares.weight)
 }
 
-/// Checks that no rollback keeps the traffic from the stable release after it has ended. After one
-/// that failed, a person decides.
+/// Checks that the stable release gets traffic once a rollback has ended. A failed rollback is
+/// exempt, because a person then decides.
 fn stable_release_has_traffic(deployment: &Deployment) -> Check {
     let idle = deployment.split.as_ref().and_then(Split::idle_release);
     let mut since_deployed =

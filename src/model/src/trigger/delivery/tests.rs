@@ -11,7 +11,7 @@ fn id(digit: u8) -> String {
     digit.to_string().repeat(40)
 }
 
-/// The event in a few words.
+/// Parses a payload and summarizes the event in a few words.
 fn read(provider: Provider, event: &str, body: Value) -> String {
     let shown = |pushed: &PushedRef| {
         let without = if pushed.is_deleted { "deleted" } else { "?" };
