@@ -158,7 +158,7 @@ fn the_same_commit_built_twice_gives_the_same_digest() {
 }
 
 #[test]
-fn fast_forward_to_a_commit_with_an_earlier_build_is_deployed_and_a_reset_is_not_built() {
+fn fast_forward_and_reset_are_deployed_and_the_reset_reuses_its_artifact() {
     if !isolation_is_here() {
         return;
     }
@@ -174,6 +174,7 @@ fn fast_forward_to_a_commit_with_an_earlier_build_is_deployed_and_a_reset_is_not
     dev.ended_build(&dev.newest_build("hello", 0));
     push(&parent, "main");
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
+    let first = dev.ended_build(&dev.newest_build("hello", 1));
 
     push(&head, "main");
     let build = dev.ended_build(&dev.newest_build("hello", 2));
@@ -182,11 +183,12 @@ fn fast_forward_to_a_commit_with_an_earlier_build_is_deployed_and_a_reset_is_not
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     assert_eq!(rollout["release"], build["release"]);
 
-    // The server handles the reset of the branch before the next push, so a build for the reset
-    // would be counted below.
-    push(&parent, "feature");
-    let later = repo.commit("a later one");
-    push(&later, "later");
-    assert_eq!(dev.ended_build(&dev.newest_build("hello", 3))["commit"], later.as_str());
-    assert_eq!(dev.get("/v1/builds?pipeline=hello")["items"].as_array().unwrap().len(), 4);
+    push(&parent, "main");
+    let reset = dev.ended_build(&dev.newest_build("hello", 3));
+    assert_eq!((&reset["unchanged_since"], &reset["artifact"]), (&first["id"], &first["artifact"]));
+    let rollout = dev.ended_rollout("hello", 2);
+    assert_eq!(
+        (&rollout["release"], rollout["state"].as_str()),
+        (&reset["release"], Some("deployed"))
+    );
 }

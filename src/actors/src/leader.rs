@@ -1,7 +1,9 @@
-//! The leader's part of the tree: one actor for the queue, and one for each pipeline, open build
-//! and open rollout. They are spawned and woken by the changes that concern their subjects; all of
-//! state is compared only when an epoch begins and every [`COMPARE_EVERY`]. All end as soon as this
-//! server no longer leads.
+//! The leader's part of the supervision tree: one actor for the build queue, and one for each
+//! pipeline, open build and open rollout.
+//!
+//! Actors are spawned and woken by the changes that affect their subjects. All of state is compared
+//! with the actors only when an epoch begins, and every [`COMPARE_EVERY`]. All actors end as soon
+//! as this server is no longer the leader.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -39,11 +41,11 @@ use swell_model::{
 };
 use swell_raft::{FeedItem, View};
 
-/// How often all of state is compared with the actors: a change that woke nobody must not be lost
-/// for ever.
+/// Interval at which all of state is compared with the actors, so that a change that woke no actor
+/// is not missed forever.
 const COMPARE_EVERY: Duration = Duration::from_secs(30);
 
-/// Parts of the actors that are woken one after the other within that time, so that not all of them
+/// Number of groups in which the actors are woken during that interval, so that they do not all
 /// read state at once.
 const COMPARE_PARTS: u64 = 30;
 
@@ -53,25 +55,25 @@ const RECORD_AT_ONCE: usize = 256;
 pub(crate) struct Leader;
 
 pub(crate) enum LeaderMessage {
-    /// Changes affect somebody: see [`Inbox`].
+    /// Changes have affected some actors, which are listed in the [`Inbox`].
     Wake,
-    /// All of state is to be compared with the actors: changes may have been missed.
+    /// Compare all of state with the actors, because changes may have been missed.
     CompareAll,
-    /// Time to compare one part of the actors, of [`COMPARE_PARTS`], with state.
+    /// Compare one of the [`COMPARE_PARTS`] groups of actors with state.
     Compare { part: u64 },
-    /// A child that failed may be started again, or has not failed for a while.
+    /// A failed child is due for a restart, or has not failed for a while.
     Restart,
 }
 
 impl ractor::Message for LeaderMessage {}
 
-/// Whom changes affect that the leader has not looked at; one message to the leader is on its way
-/// while it is not empty.
+/// The actors affected by changes that the leader has not handled yet. While this is not empty, one
+/// message to the leader is in flight.
 #[derive(Default)]
 struct Inbox(Mutex<BTreeMap<Controller, bool>>);
 
 impl Inbox {
-    /// Adds to it; true: the leader is to be told.
+    /// Adds the affected actors. Returns true if the leader must be sent a message.
     fn add(&self, affected: Affected) -> bool {
         let Affected {
             scheduler,
@@ -103,7 +105,7 @@ impl Inbox {
         was_empty && !waiting.is_empty()
     }
 
-    /// Whom to wake, with whether to spawn who is missing.
+    /// Takes the actors to wake, each with whether to spawn it if it is missing.
     fn take(&self) -> BTreeMap<Controller, bool> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -115,12 +117,12 @@ pub(crate) struct LeaderState {
     children: BTreeMap<Controller, Waker>,
     controllers: HashMap<ActorId, Controller>,
     failures: BTreeMap<Controller, Failed>,
-    /// Failed, and not to be started again before then.
+    /// Failed children, each with the earliest time at which it may restart.
     restart_at: BTreeMap<Controller, Instant>,
     _tasks: [AbortOnDropHandle<()>; 3],
 }
 
-/// How a child failed lately.
+/// The recent failures of a child.
 #[derive(Default)]
 struct Failed {
     failures: Failures,
@@ -141,8 +143,8 @@ impl Actor for Leader {
             (arguments.epoch, arguments.server, arguments.sessions.clone());
         let context = Arc::new(LeaderContext::start(arguments)?);
         begin_epoch(&context, server).await?;
-        // Whoever was connected before this server was started again may be gone. Rollouts must not
-        // decide by that.
+        // Agents that were connected before this server restarted may be gone. Update their
+        // presence before any rollout relies on it.
         sessions.record_presence(server).await?;
         swell_system::crash::panic_point("leader");
         let inbox = Arc::new(Inbox::default());
@@ -252,13 +254,14 @@ fn remind(leader: ActorRef<LeaderMessage>, delay: Duration) {
     });
 }
 
-/// Commits the beginning of this leadership. Only what is proposed after it can be this leader's.
+/// Commits the beginning of this leadership's epoch. This leader's proposals are only valid after
+/// that.
 async fn begin_epoch(context: &LeaderContext, server: u64) -> Result<(), ActorProcessingErr> {
     let action = ClusterAction::BeginEpoch { epoch: context.epoch, server };
     let proposal = Proposal::new(action, Principal::system("leader"));
     match context.node.propose(proposal).await {
         Ok(_) => Ok(()),
-        // This server leads the same term still, and its actors are started anew.
+        // This server still leads in the same term, and its actors are merely being restarted.
         Err(ProposeError::Rejected(Rejection::StaleEpoch { now, .. })) if now == context.epoch => {
             Ok(())
         }
@@ -266,7 +269,8 @@ async fn begin_epoch(context: &LeaderContext, server: u64) -> Result<(), ActorPr
     }
 }
 
-/// Keeps the leader's projections up to date and tells the leader whom changes affect.
+/// Keeps the leader's projections up to date, and tells the leader which actors each change
+/// affects.
 async fn follow(context: Arc<LeaderContext>, inbox: Arc<Inbox>, leader: ActorRef<LeaderMessage>) {
     let mut feed = context.node.changes();
     while let Some(item) = feed.next().await {
@@ -322,7 +326,8 @@ async fn compare(leader: ActorRef<LeaderMessage>) {
     }
 }
 
-/// The part in which a controller is compared: always the same one.
+/// The group in which a controller is compared with state. It is always the same for a given
+/// controller.
 fn part_of(controller: &Controller) -> u64 {
     let mut hasher = DefaultHasher::new();
     controller.hash(&mut hasher);
@@ -348,7 +353,7 @@ impl LeaderState {
         Ok(())
     }
 
-    /// Starts an actor, unless it failed and must rest.
+    /// Starts an actor, unless it has failed and its restart delay has not passed.
     async fn spawn(
         &mut self,
         controller: Controller,
@@ -364,7 +369,7 @@ impl LeaderState {
         Ok(())
     }
 
-    /// Records which subjects' actors fail again and again, and which do so no longer.
+    /// Records which subjects have actors that keep failing, and which have recovered.
     async fn record_failures(&self) -> Result<(), ActorProcessingErr> {
         let now = Instant::now();
         let is_failing = |failed: &Failed| failed.failures.is_failing(now);
@@ -393,7 +398,7 @@ impl LeaderState {
     }
 }
 
-/// Everything in state that needs an actor. Blocking.
+/// Returns the controllers of everything in state that needs an actor. Blocking.
 fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
     let mut controllers = vec![
         Controller::Scheduler,

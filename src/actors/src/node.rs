@@ -1,5 +1,5 @@
-//! The root of a node's tree: keeps the leader alive while this server leads; the sessions' tasks
-//! keep themselves.
+//! The root of a node's supervision tree. It keeps the leader actor running while this server
+//! leads. The sessions' tasks restart themselves.
 
 use std::{
     sync::Arc,
@@ -26,12 +26,12 @@ use swell_model::{
 use swell_raft::{Leadership, Node};
 use swell_repositories::{Commits, HostedRepositories};
 
-/// How long a stopping tree may take.
+/// Timeout for stopping the tree.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a node's actors work with; `main` wires it.
+/// The dependencies of a node's actors, which `main` supplies.
 pub struct Options {
-    /// The node that agrees.
+    /// This server's Raft node.
     pub node: Node,
     /// This server's number.
     pub server: u64,
@@ -39,21 +39,21 @@ pub struct Options {
     pub content: Arc<dyn ContentStore>,
     /// The repositories that Groundswell hosts.
     pub repositories: HostedRepositories,
-    /// Finds the commits of refs.
+    /// Resolves refs to commits.
     pub commits: Commits,
-    /// Repositories elsewhere, and their forges.
+    /// Access to remote repositories and their forges.
     pub remotes: Arc<Remotes>,
     /// The destinations of notifications.
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     /// Makes the requests of HTTP and Prometheus gates.
     pub gates: Arc<dyn GateClient>,
-    /// Without it, no certificate of a host is ordered.
+    /// Orders the certificates of hosts. Without it, none are ordered.
     pub certificates: Option<Arc<dyn CertificateOrders>>,
-    /// When events and records go to the archive.
+    /// Settings for when events and records are archived.
     pub archive: ArchiveSettings,
 }
 
-/// A running tree.
+/// A handle to a running supervision tree.
 pub struct Handle {
     root: ActorRef<NodeMessage>,
     ended: tokio::task::JoinHandle<()>,
@@ -64,26 +64,26 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Where `http` hands over the sessions of agents, gateways and runners.
+    /// The receiver to which `http` passes the sessions of agents, gateways and runners.
     pub fn sessions(&self) -> Sessions {
         self.sessions.clone()
     }
 
-    /// Where `http` runs the sessions of agents.
+    /// The runtime on which `http` runs agent sessions.
     pub fn agent_threads(&self) -> Option<tokio::runtime::Handle> {
         self.agent_threads.handle()
     }
 
-    /// Ends when the tree does without having been told to: its root failed, and nothing here would
-    /// be driven any more.
+    /// Completes if the tree stops unexpectedly. Its root has then failed, and no actor on this
+    /// server runs anymore.
     pub async fn failed(&mut self) {
         if let Err(error) = (&mut self.ended).await {
             tracing::error!(%error, "actor tree panicked");
         }
     }
 
-    /// Stops every actor. What was in flight is done by whoever leads next: containers and
-    /// instances go on.
+    /// Stops every actor. The next leader finishes any work in progress. Containers and instances
+    /// keep running.
     pub async fn stop(self) {
         self.root.stop(Some("the server stops".to_owned()));
         if tokio::time::timeout(STOP_WITHIN, self.ended).await.is_err() {
@@ -92,8 +92,8 @@ impl Handle {
     }
 }
 
-/// Starts a node's tree on a thread of its own. An abort passes through several of its tasks, and
-/// none may wait behind requests or sessions.
+/// Starts a node's tree on its own thread. An abort passes through several of the tree's tasks, and
+/// none of them may wait behind requests or sessions.
 ///
 /// # Errors
 /// When an actor cannot be started at all.
@@ -193,7 +193,8 @@ impl Actor for NodeActor {
             }
             _ => return Ok(()),
         };
-        // A leader that was stopped on purpose was forgotten before.
+        // A leader that was stopped on purpose is no longer in `state.leader`, and is not
+        // restarted.
         if state.leader.take_if(|leader| leader.get_id() == cell.get_id()).is_some() {
             state.restart_later(&why, myself);
         }
@@ -201,8 +202,9 @@ impl Actor for NodeActor {
     }
 }
 
-/// A leader without its lease hears from nobody. Its actors end, so that this time counts toward no
-/// grace and no bake, even if the majority returns within the same term.
+/// Tells the root whether this server leads. A leader whose lease has expired counts as not
+/// leading, because it receives no reports. Its actors end, so that the outage counts toward no
+/// grace period and no bake, even if the majority returns within the same term.
 async fn watch_leadership(
     node: Node,
     mut lease: watch::Receiver<Lease>,

@@ -27,7 +27,7 @@ const TEXT_BYTES_MAX: usize = 1 << 10;
 /// The last observations of an instance, from which a failure is explained.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSeen {
-    /// How the process exited. `None` while it runs.
+    /// The exit record of the process. `None` while it runs.
     pub exit: Option<ExitRecord>,
     /// The result of the last failed probe.
     pub probe: Option<String>,

@@ -145,8 +145,7 @@ impl SecretSource for Secrets {
         Box::pin(async move {
             let mut decided = access::for_server(&self.node.view(), name, &purpose);
             // Anybody can call a webhook, so avoid asking the leader. The latest state is read only
-            // if the secret may have just been set, or if it is a login that a developer has sent
-            // somewhere.
+            // if the secret may have just been set, or if it is used as a login.
             if decided.is_err() || matches!(purpose, Purpose::Login { .. }) {
                 decided = access::for_server(
                     &self.node.linearizable_view().await.map_err(unavailable(name))?,

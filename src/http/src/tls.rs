@@ -1,5 +1,5 @@
-//! The certificates of the API port: the cluster's, and the operator's own for people. Knows
-//! nothing of who may do what.
+//! The certificates of the API port: the one issued by the cluster, and optionally the operator's
+//! own for people.
 
 use std::{
     path::PathBuf,
@@ -28,8 +28,8 @@ pub struct ApiTls {
 }
 
 impl ApiTls {
-    /// Shows `given` to clients that ask for a host name, and the certificate of `server` to the
-    /// others. Machines ask for none.
+    /// Presents `given` to clients that ask for a host name (SNI), and the certificate of `server`
+    /// to all others. Machines do not ask for a host name.
     pub fn new(server: Identity, given: Option<GivenCertificate>) -> Self {
         Self { cluster: for_http(server_config(Arc::new(server))), given }
     }
@@ -81,7 +81,7 @@ impl CertificateFiles {
     }
 }
 
-/// The operator's certificate, as its files last had it.
+/// The operator's certificate, as last read from its files.
 #[derive(Debug)]
 pub struct GivenCertificate {
     files: CertificateFiles,

@@ -1,5 +1,6 @@
-//! What each target should run: targets grouped by release in each deployment, every release
-//! described once. Who is connected and what was sent to whom is not known here.
+//! Computes what each target should run. Each deployment's targets are grouped by release, and
+//! every release is described only once. This projection does not track connections, or what each
+//! agent was sent.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -43,12 +44,12 @@ struct AssignedRelease {
 pub struct DesiredIdentity {
     /// [`DesiredTarget::hash`] of the state, which agents send too.
     pub hash: Digest,
-    /// A hash of each release with its ports, in the order of pipelines. Means nothing to other
-    /// processes. Should two be the same by chance, [`DesiredChange::complete`] notices.
+    /// A hash of each release with its ports, in the order of pipelines. The hashes are only
+    /// meaningful within this process. [`DesiredChange::complete`] detects a collision.
     pub releases: Vec<u64>,
 }
 
-/// What is assigned to one target.
+/// The releases that are assigned to one target.
 #[derive(Debug)]
 pub struct Assigned<'a> {
     state_version: StateVersion,
@@ -56,14 +57,14 @@ pub struct Assigned<'a> {
     name: &'a TargetName,
     /// In the order of pipelines.
     releases: Vec<(&'a PipelineName, &'a AssignedRelease)>,
-    /// Those of the target's chunk.
+    /// The port leases of the target's chunk.
     leases: &'a [Arc<PortLeases>],
     /// [`DesiredTarget::assigned_by`] of its desired state.
     pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
 }
 
 impl Assigned<'_> {
-    /// Identifies the desired state without making it.
+    /// Identifies the desired state without building it.
     pub fn identity(&self) -> DesiredIdentity {
         let mut hasher = DesiredHasher::for_pipelines(self.releases.len());
         let hash = |&(pipeline, assigned): &(&PipelineName, &AssignedRelease)| {
@@ -77,8 +78,8 @@ impl Assigned<'_> {
         DesiredIdentity { hash: hasher.finish(), releases }
     }
 
-    /// The desired state for an agent that has the releases which `known` identifies, and without
-    /// these. `identity` is [`Assigned::identity`].
+    /// Returns the desired state, leaving out the releases that the agent already has according to
+    /// `known`. `identity` must be the result of [`Assigned::identity`].
     pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> DesiredChange {
         let (mut deployments, mut unchanged) = (BTreeMap::new(), Vec::with_capacity(known.len()));
         for (&(pipeline, assigned), release) in self.releases.iter().zip(&identity.releases) {
@@ -96,7 +97,7 @@ impl Assigned<'_> {
         DesiredChange { desired, unchanged: BTreeSet::from_iter(unchanged), hash: identity.hash }
     }
 
-    /// The pair that the target leases for an `auto` port.
+    /// The pair of ports that the target leases for an `auto` port.
     fn pair(
         &self,
         pipeline: &PipelineName,
@@ -109,14 +110,15 @@ impl Assigned<'_> {
     }
 }
 
-/// What a pipeline has in an environment.
+/// The assignments of one pipeline in one environment.
 #[derive(Debug, Clone, PartialEq)]
 struct AssignedDeployment {
     record: Arc<Deployment>,
-    /// The environment's members by the release that they should run; who should run nothing is in
-    /// none.
+    /// The environment's members, by the release that they should run. A member that should run
+    /// nothing is in no set.
     sets: BTreeMap<ReleaseId, RoaringBitmap>,
-    /// `None`: its artifact is gone, so nobody can run it.
+    /// The description of each release. `None` if its artifact is gone, so that no target can run
+    /// it.
     releases: BTreeMap<ReleaseId, Option<Arc<AssignedRelease>>>,
 }
 
@@ -133,15 +135,15 @@ struct AssignedEnvironment {
     deployments: BTreeMap<PipelineName, AssignedDeployment>,
 }
 
-/// What targets should run, as of one log index.
+/// The assignments of all targets, as of one log index.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Assignments {
     state_version: StateVersion,
     /// Number of the next rollout.
     next_rollout: u64,
     environments: BTreeMap<EnvironmentName, AssignedEnvironment>,
-    /// Rollouts that have not ended, and those that a deployment still names: of each, what says
-    /// where its targets are.
+    /// The open rollouts, and ended ones that a deployment still refers to. Only the parts that
+    /// determine their targets' assignments are kept.
     rollouts: BTreeMap<RolloutId, Rollout>,
     /// Names by target number.
     targets: Vec<Option<TargetName>>,
@@ -152,7 +154,7 @@ pub struct Assignments {
 type DeploymentKey = (EnvironmentName, PipelineName);
 
 impl Assignments {
-    /// What state as of the log index `applied` says.
+    /// Computes the assignments from state as of the log index `applied`.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -194,12 +196,12 @@ impl Assignments {
         Ok(all)
     }
 
-    /// Takes a batch in and returns the targets whose desired state may have changed. `tables`
-    /// holds at least that batch; only releases that no target was assigned before are read from
+    /// Applies a batch, and returns the targets whose desired state may have changed. `tables` must
+    /// include at least that batch. Only releases that no target was assigned before are read from
     /// it.
     ///
     /// # Errors
-    /// When state cannot be read. The projection must then be built anew.
+    /// When state cannot be read. The projection must then be rebuilt.
     pub fn update<T: ReadTables>(
         &mut self,
         batch: &AppliedBatch,
@@ -234,8 +236,9 @@ impl Assignments {
         self.state_version.index = index;
     }
 
-    /// What is assigned to a target; `None`: there is no such target. Of two environments with one
-    /// pipeline, which the rules refuse, the first by name counts.
+    /// Returns a target's assignments, or `None` if there is no such target. The model does not
+    /// allow a target to get the same pipeline from two environments. If it happens anyway, the
+    /// first environment by name wins.
     pub fn of(&self, target: u32) -> Option<Assigned<'_>> {
         let name = self.targets.get(target as usize)?.as_ref()?;
         let (mut releases, mut assigned_by) = (Vec::new(), BTreeMap::new());
@@ -290,12 +293,13 @@ impl Assignments {
         self.environments.iter().map(|(name, environment)| (name, &environment.members))
     }
 
-    /// The rollouts that have not ended, by id. Of their sets, `changed` is kept.
+    /// The open rollouts, and ended ones that a deployment still refers to, by id. Only their sets
+    /// `changed`, `reverted` and `disturbed` are kept.
     pub(crate) fn rollouts(&self) -> &BTreeMap<RolloutId, Rollout> {
         &self.rollouts
     }
 
-    /// Takes in one record. Deployments that must be assigned anew become `stale`.
+    /// Applies one change. Deployments that must be reassigned are added to `stale`.
     fn take(
         &mut self,
         change: &Change,
@@ -433,7 +437,7 @@ impl Assignments {
             }
             (Table::Artifacts, [KeyPart::Text(digest)]) => {
                 let Ok(digest) = digest.parse::<Digest>() else { return };
-                // Who lacked its artifact before lacks it still.
+                // Releases that already lacked their artifact are unaffected.
                 self.forget_release(
                     |_, known| known.is_some_and(|known| known.artifact == digest),
                     stale,
@@ -443,8 +447,8 @@ impl Assignments {
         }
     }
 
-    /// Replaces one chunk of the sets that say which step of a rollout a target is to answer. Its
-    /// other sets assign nothing.
+    /// Replaces one chunk of the sets that determine which step of a rollout a target must answer.
+    /// The rollout's other sets do not affect assignments.
     fn set_steps(
         &mut self,
         id: RolloutId,
@@ -459,7 +463,8 @@ impl Assignments {
             | sets.disturbed.replace_in(chunk, &mut rollout.sets.disturbed);
         if !moved.is_empty() {
             stale.insert((rollout.environment.clone(), rollout.pipeline.clone()));
-            // Also where the release is the same: their reports are to answer this step.
+            // These targets count as changed even if their release is the same, because their
+            // reports must answer this step.
             *changed |= moved;
         }
     }
@@ -511,7 +516,8 @@ impl Assignments {
         Ok(())
     }
 
-    /// Keeps what a rollout is and whether it has ended. Which targets it moved follows in chunks.
+    /// Stores a rollout's head, which includes whether it has ended. The targets that it moved
+    /// arrive separately, in chunks.
     fn set_head(&mut self, head: &Arc<RolloutHead>, stale: &mut BTreeSet<DeploymentKey>) {
         let key = (head.environment.clone(), head.pipeline.clone());
         let head = head.as_ref().clone();
@@ -522,8 +528,8 @@ impl Assignments {
             }
             Entry::Occupied(mut known) => {
                 let known = known.get_mut();
-                // An ended one is forgotten, and a plan that begins says what its targets were
-                // assigned before.
+                // A new state requires reassignment: an ended rollout is dropped, and a starting
+                // one brings its targets' previous assignments.
                 if known.state != head.state {
                     stale.insert(key);
                 }
@@ -537,7 +543,7 @@ impl Assignments {
         }
     }
 
-    /// Keeps the record; its targets are assigned later.
+    /// Stores the deployment's record. Its targets are assigned later.
     fn put_deployment(&mut self, record: Arc<Deployment>) {
         let environment = self.environments.entry(record.environment.clone()).or_default();
         match environment.deployments.entry(record.pipeline.clone()) {
@@ -552,7 +558,8 @@ impl Assignments {
         }
     }
 
-    /// Releases that match are read anew when their deployments, which become stale, are assigned.
+    /// Drops the descriptions of the matching releases, and marks their deployments as stale. The
+    /// releases are read again when those deployments are reassigned.
     fn forget_release(
         &mut self,
         is_it: impl Fn(&ReleaseId, Option<&DesiredRelease>) -> bool,
@@ -573,7 +580,7 @@ impl Assignments {
         }
     }
 
-    /// Assigns the targets of a deployment anew and returns those for which something changed.
+    /// Reassigns the targets of a deployment, and returns those whose assignment changed.
     fn assign<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -622,12 +629,12 @@ impl Assignments {
     }
 }
 
-/// The order of the leases of one chunk, which is that of their keys.
+/// The sort key of the leases in one chunk, which matches the order of their keys in state.
 fn lease_order(leases: &PortLeases) -> (&str, &str, &str) {
     (leases.pipeline.as_str(), leases.service.as_str(), leases.port.as_str())
 }
 
-/// The place of the record; as an error, the place at which it is to be inserted.
+/// Binary search for a record. Returns its index, or as the error the index at which to insert it.
 fn find_leases(kept: &[Arc<PortLeases>], wanted: (&str, &str, &str)) -> Result<usize, usize> {
     kept.binary_search_by(|leases| lease_order(leases).cmp(&wanted))
 }

@@ -1,5 +1,5 @@
-//! The build queue, and what runners and pipelines have at work: what the scheduler decides on,
-//! without reading ended builds.
+//! The build queue, and the running attempts of each runner and pipeline. This gives the scheduler
+//! its input without reading ended builds.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,7 +15,7 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// An attempt at work.
+/// A running attempt.
 #[derive(Debug, Clone, PartialEq)]
 struct Running {
     pipeline: PipelineName,
@@ -24,7 +24,7 @@ struct Running {
     resources: Resources,
 }
 
-/// What the attempts on one runner have asked for together.
+/// The total resources that the attempts on one runner have requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Reserved {
     attempts: u32,
@@ -66,7 +66,7 @@ impl BuildQueue {
         Ok(all)
     }
 
-    /// Takes a batch in; says whether a build may be assigned now that could not be before.
+    /// Applies a batch. Returns whether a queued build may have become assignable.
     pub fn update(&mut self, batch: &AppliedBatch) -> bool {
         let mut is_other = false;
         for change in &batch.changes {
@@ -92,7 +92,8 @@ impl BuildQueue {
         self.queue.is_empty()
     }
 
-    /// What the scheduler decides on; `is_connected` says which of the registered runners count.
+    /// Returns the scheduler's input. Only the registered runners that `is_connected` accepts are
+    /// included.
     pub fn scheduler_input(
         &self,
         at: Timestamp,
@@ -138,7 +139,7 @@ impl BuildQueue {
             .map(|runner| &runner.name)
     }
 
-    /// Takes in one build; says whether the queue or what is at work is another.
+    /// Applies one build's record. Returns whether the queue or the running attempts changed.
     fn put(&mut self, build: &Build) -> bool {
         let was_queued = self.queue.remove(&build.id);
         let was_running = self.running.remove(&build.id);

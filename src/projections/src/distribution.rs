@@ -1,8 +1,8 @@
-//! Which artifacts each target fetches for running rollouts, and from which neighbors and caches.
-//! Knows nothing of what was sent to whom.
+//! Computes which artifacts each target fetches for running rollouts, and from which neighbors and
+//! caches. This projection does not track what each agent was sent.
 //!
-//! Only connected targets are neighbors or caches. So a target that died or was revoked leaves all
-//! lists when its session ends.
+//! Only connected targets can be neighbors or caches. A target that died or was revoked therefore
+//! leaves all lists when its session ends.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -26,7 +26,7 @@ use swell_model::{
     tables::{KeyPart, ReadTables, Table, TablesError, key},
 };
 
-/// The other projections, which must have taken in the same batches.
+/// The other projections, which must have been updated with the same batches.
 #[derive(Clone, Copy)]
 pub struct Fleet<'p> {
     pub targets: &'p Targets,
@@ -43,11 +43,11 @@ struct Region {
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Environment {
     members: RoaringBitmap,
-    /// The members that stand in `zones`.
+    /// The members that are placed in `zones`.
     placed: RoaringBitmap,
     /// By region and zone.
     zones: BTreeMap<(String, String), Neighborhood>,
-    /// The rollouts that go forward.
+    /// The rollouts that are moving forward.
     rollouts: BTreeMap<RolloutId, Fetching>,
 }
 
@@ -63,7 +63,7 @@ struct Fetching {
 pub struct Distribution {
     /// The connected targets that have a peer key, as they were when they were placed.
     present: HashMap<u32, Arc<Target>>,
-    /// Those of them that have a peer port.
+    /// The targets in `present` that have a peer port.
     listening: RoaringBitmap,
     regions: BTreeMap<String, Region>,
     environments: BTreeMap<EnvironmentName, Environment>,
@@ -83,11 +83,11 @@ impl Distribution {
         Ok(all)
     }
 
-    /// Takes in a batch, by which the presence of the targets `moved` changed. Returns the targets
-    /// whose plans may have changed, apart from those whose assignments changed too.
+    /// Applies a batch. `moved` has the targets whose presence the batch changed. Returns the
+    /// targets whose plans may have changed, but may omit those whose assignments changed too.
     ///
     /// # Errors
-    /// When state cannot be read. The projection must then be built again.
+    /// When state cannot be read. The projection must then be rebuilt.
     pub fn update<T: ReadTables>(
         &mut self,
         batch: &AppliedBatch,
@@ -124,8 +124,8 @@ impl Distribution {
         Ok(changed)
     }
 
-    /// The plan of `target`, which need not count as connected yet. None if its agent has no peer
-    /// key.
+    /// Returns the plan of `target`, even if it does not count as connected yet. `None` if its
+    /// agent has no peer key.
     pub fn plan(&self, target: u32, fleet: Fleet<'_>) -> Option<DistributionPlan> {
         let info = &fleet.targets.get(target)?.info;
         info.peer?;
@@ -188,7 +188,7 @@ impl Distribution {
         })
     }
 
-    /// Places the targets `moved` again, and follows the members of every environment.
+    /// Places the targets in `moved` again, and updates the members of every environment.
     fn follow_targets(&mut self, moved: &RoaringBitmap, fleet: Fleet<'_>) -> RoaringBitmap {
         let mut changed = RoaringBitmap::new();
         for environment in self.environments.values_mut() {
@@ -238,7 +238,8 @@ impl Distribution {
                 *changed |= &region.targets;
             }
         }
-        // Its session began before it counted as connected, so it may have missed a change.
+        // The target's session began before it counted as connected, so it may have missed a
+        // change.
         changed.insert(target.index);
         if region.targets.is_empty() {
             self.regions.remove(&target.info.region);
@@ -262,7 +263,8 @@ impl Distribution {
         let after = artifacts
             .map(|artifacts| Fetching { artifacts, is_for_all: is_fetched_by_all(rollout) });
         environment.rollouts.extend(after.clone().map(|after| (rollout.id, after)));
-        // At the start only the first wave is concerned, and its assignments change.
+        // A starting rollout affects only its first wave, and those targets are notified anyway
+        // because their assignments change.
         let is_start = before.is_none() && after.as_ref().is_some_and(|after| !after.is_for_all);
         Ok(if before == after || is_start {
             RoaringBitmap::new()
@@ -273,8 +275,8 @@ impl Distribution {
 }
 
 impl Environment {
-    /// Puts `target` into its zone or takes it out, and adds the targets whose plans that changes
-    /// to `changed`.
+    /// Adds `target` to its zone or removes it, and adds the targets whose plans are affected to
+    /// `changed`.
     fn place(&mut self, target: &Target, is_placed: bool, changed: &mut RoaringBitmap) {
         let name = (target.info.region.clone(), target.info.zone.clone());
         let zone = self.zones.entry(name.clone()).or_default();

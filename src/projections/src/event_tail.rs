@@ -1,5 +1,5 @@
-//! The newest events, each encoded once for all streams, with an index by subject. Bounded; who
-//! asks for older ones reads them from the database.
+//! The newest events, each encoded once for all streams, with an index by subject. The tail's size
+//! is bounded, and older events must be read from the database.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -18,16 +18,17 @@ pub struct EncodedEvent {
     pub encoded: Arc<[u8]>,
 }
 
-/// What the tail has after a place in the log.
+/// The result of reading the tail after a position in the log.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Read {
-    /// All that follow, oldest first, up to the limit asked for; none: there is nothing newer.
+    /// The following events, oldest first, up to the requested limit. Empty if there is nothing
+    /// newer.
     Events(Vec<EncodedEvent>),
-    /// What follows begins before the oldest event that is kept: read the database.
+    /// Some of the following events are older than the tail. The caller must read the database.
     OlderThanKept,
 }
 
-/// A ring of encoded events.
+/// A ring buffer of encoded events.
 #[derive(Debug)]
 pub struct EventTail {
     encode: fn(&Event) -> Vec<u8>,
@@ -35,11 +36,12 @@ pub struct EventTail {
     bytes_max: usize,
     events: VecDeque<EncodedEvent>,
     bytes: usize,
-    /// Number of the first event in the ring; the next one has `first + events.len()`.
+    /// Number of the first event in the ring. The next event to be added gets
+    /// `first + events.len()`.
     first: u64,
     /// Numbers of the events in the ring by subject, ascending.
     by_subject: HashMap<Subject, VecDeque<u64>>,
-    /// Everything up to here was dropped or came before the tail began.
+    /// All events up to here were dropped, or precede the tail's start.
     dropped_up_to: EventSeq,
 }
 
@@ -65,7 +67,7 @@ impl EventTail {
         }
     }
 
-    /// Takes a batch in and drops the oldest events beyond the bounds.
+    /// Adds the events of a batch, and drops the oldest events that exceed the limits.
     pub fn update(&mut self, batch: &AppliedBatch) {
         for event in &batch.events {
             let encoded: Arc<[u8]> = (self.encode)(event).into();
@@ -97,7 +99,7 @@ impl EventTail {
         Read::Events(self.events.range(from..).take(limit).cloned().collect())
     }
 
-    /// The same of one subject.
+    /// The events about `subject` after `after`, at most `limit`.
     pub fn read_subject(&self, subject: &Subject, after: EventSeq, limit: usize) -> Read {
         if after < self.dropped_up_to {
             return Read::OlderThanKept;
@@ -108,7 +110,7 @@ impl EventTail {
         Read::Events(numbers.range(from..).take(limit).map(event).cloned().collect())
     }
 
-    /// The newest event, or where the tail began.
+    /// The position of the newest event, or the tail's start if it is empty.
     pub fn last(&self) -> EventSeq {
         self.events.back().map_or(self.dropped_up_to, |kept| kept.event.seq)
     }

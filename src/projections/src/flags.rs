@@ -46,8 +46,8 @@ impl Flags {
         Ok(flags)
     }
 
-    /// Follows `batch`, and returns the targets that may lack flags now. `tables` is at least as
-    /// new as the batch.
+    /// Applies `batch`, and returns the targets that may now lack flags. `tables` must include at
+    /// least that batch.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -87,7 +87,7 @@ impl Flags {
         Ok(concerned)
     }
 
-    /// The flags of `target` that changed since `sent`, which is brought up to date.
+    /// Returns the flags of `target` that changed since `sent`, and updates `sent`.
     pub fn unsent(&self, target: u32, sent: &mut SentFlags) -> Vec<Arc<FlagValues>> {
         let mut unsent = Vec::new();
         for (name, environment) in

@@ -1,17 +1,18 @@
-//! Projections of replicated state: each holds what one kind of reader needs, built once with
-//! `from_tables` and kept up to date with `update`, whose cost follows what changed. Pure
-//! structures: they know nothing of Raft, actors or connections.
+//! In-memory projections of replicated state. Each holds what one kind of reader needs. It is built
+//! once with `from_tables` and kept current with `update`, whose cost is proportional to the
+//! change. Projections are pure data structures, and do not depend on Raft, actors or connections.
 //!
 //! - `assignments`: what each target should run
 //! - `distribution`: which artifacts each target fetches, and from whom
-//! - `observations`: what is known of each target's reports
+//! - `observations`: hashes of each target's reports
 //! - `presence`: which agents are connected
-//! - `routes`: instances of every service that takes traffic, and what each gateway holds of them
-//! - `open_rollouts`: rollouts at work, by pipeline and by target
-//! - `flags`, `tasks`: the feature flags and the open runs of tasks that each target is sent
+//! - `routes`: the instances of every service that takes traffic, and which of them each gateway
+//!   has
+//! - `open_rollouts`: the rollouts that have not ended, with their inputs
+//! - `flags`, `tasks`: the feature flags and the open task runs that each target is sent
 //! - `targets`: targets by name and by address
-//! - `build_queue`: queued builds, and what runners and pipelines have at work
-//! - `moved_refs`: refs of hosted repositories that moved lately
+//! - `build_queue`: queued builds, and the running attempts of runners and pipelines
+//! - `moved_refs`: the refs of hosted repositories that moved recently
 //! - `event_tail`: the newest events, for streams
 
 pub mod assignments;

@@ -1,5 +1,5 @@
-//! Which refs of hosted repositories moved lately, so that a push costs no pipeline a look at all
-//! refs. Knows nothing of pipelines.
+//! Tracks which refs of hosted repositories moved recently, so that pipelines need not read all
+//! refs after each push.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use swell_model::{
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
 
-/// The most refs of a repository that are known to have moved. Where more did, all are read.
+/// Maximum number of moved refs that are tracked per repository. If more have moved, the caller
+/// reads all refs.
 const KNOWN_MAX: usize = 200;
 
 /// The latest moves in each hosted repository.
@@ -19,23 +20,23 @@ pub struct MovedRefs(BTreeMap<RepositoryName, Moves>);
 
 #[derive(Debug, Default)]
 struct Moves {
-    /// Moves after this revision of the repository are known, up to and including the next.
+    /// Moves are known after this revision of the repository, up to and including `up_to`.
     after: u64,
     up_to: u64,
-    /// The refs that moved, each with the revision since which it stands.
+    /// The refs that moved, each with the revision of its last move.
     refs: BTreeMap<String, u64>,
 }
 
-/// Refs that may have moved since a revision of their repository; no others have.
+/// The refs that may have moved since a revision of their repository. No other ref has moved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MovedSince {
     pub refs: Vec<String>,
-    /// The revision up to which this is known.
+    /// The revision up to which the list is complete.
     pub up_to: u64,
 }
 
 impl MovedRefs {
-    /// Knows what moves from now on.
+    /// Creates a projection that tracks moves from the current state on.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -51,9 +52,10 @@ impl MovedRefs {
         Ok(Self(moved))
     }
 
-    /// Takes a batch in.
+    /// Applies a batch of changes.
     pub fn update(&mut self, batch: &AppliedBatch) {
-        // Each push changes its repository's revision, so this comes before the refs.
+        // Update the revisions before the refs, because each push changes its repository's
+        // revision.
         for change in &batch.changes {
             if let Change::Repository(repository) = change {
                 let moves = self.0.entry(repository.name.clone()).or_default();
@@ -72,8 +74,8 @@ impl MovedRefs {
         }
     }
 
-    /// The refs of `repository` that may have moved since its `revision`. `None` where that is not
-    /// known, and all are to be read.
+    /// Returns the refs of `repository` that may have moved since `revision`. Returns `None` if
+    /// that is unknown, in which case the caller must read all refs.
     pub fn since(&self, repository: &RepositoryName, revision: u64) -> Option<MovedSince> {
         let moves = self.0.get(repository).filter(|moves| revision >= moves.after)?;
         let refs = moves

@@ -1,5 +1,5 @@
-//! What is known of each target's reports: one number a target, by which an agent that reconnects
-//! need not repeat what state holds.
+//! Keeps one hash per target over its recorded reports. If a reconnecting agent has the same hash,
+//! it need not repeat its reports.
 
 use std::{
     collections::BTreeSet,
@@ -13,12 +13,11 @@ use swell_model::{
     tables::{KeyPart, Table, TablesError},
 };
 
-/// What a report counts for in the [`ReportsHash`] of its target. A fleet has as many as targets
-/// times pipelines.
+/// One report's contribution to the [`ReportsHash`] of its target. A fleet has one for each target
+/// and pipeline, so this must be small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Part {
-    /// Hash of the pipeline's name. Two that had the same on one target would cost its agent a
-    /// repeated report, no more.
+    /// Hash of the pipeline's name. A collision on one target only makes its agent repeat a report.
     pipeline: NameHash,
     is_stopped: bool,
     hash: [u8; 16],
@@ -37,7 +36,7 @@ impl Part {
     }
 }
 
-/// So many bytes that a [`Part`] has 24.
+/// The length is chosen so that a [`Part`] takes 24 bytes.
 type NameHash = [u8; 7];
 
 fn name_hash(pipeline: &str) -> NameHash {
@@ -47,20 +46,20 @@ fn name_hash(pipeline: &str) -> NameHash {
     hash
 }
 
-/// The parts of what state holds of each target, dense by target number, in the order of their
-/// pipelines' hashes.
+/// The parts of each target's recorded reports, indexed by target number. A target's parts are
+/// sorted by the hashes of their pipelines.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Observations(Vec<Vec<Part>>);
 
 impl Observations {
-    /// Computes the sums from state.
+    /// Computes the hashes from state.
     ///
     /// # Errors
     /// When state cannot be read.
     pub fn from_tables<T: ReadReports>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
-        // Most targets report of a pipeline what the one before does, and comparing costs less than
-        // hashing.
+        // Most targets have the same report on a pipeline as the previous target, and comparing is
+        // cheaper than hashing.
         let mut last: Option<(Report, Part)> = None;
         tables.for_each_report(|target, report| {
             last.take_if(|(last, _)| last != report);
@@ -70,7 +69,7 @@ impl Observations {
         Ok(all)
     }
 
-    /// Takes a batch in.
+    /// Applies a batch of changes.
     pub fn update(&mut self, batch: &AppliedBatch) {
         for change in &batch.changes {
             match change {
@@ -88,7 +87,7 @@ impl Observations {
         }
     }
 
-    /// What state holds of `target`.
+    /// The hash of the reports of `target` that are recorded in state.
     pub fn hash(&self, target: u32) -> ReportsHash {
         let parts = self.0.get(target as usize).into_iter().flatten();
         ReportsHash(parts.fold(0, |sum, part| sum.wrapping_add(u128::from_le_bytes(part.hash))))

@@ -1,4 +1,4 @@
-//! Rollouts that have not ended, with what they depend on.
+//! The rollouts that have not ended, with the inputs that their decisions depend on.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use swell_model::{
     tables::{ReadTables, TablesError, key},
 };
 
-/// The rollouts at work and those that wait.
+/// The running and the waiting rollouts.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct OpenRollouts(BTreeMap<RolloutId, RolloutInputs>);
 
@@ -31,24 +31,24 @@ impl OpenRollouts {
         Ok(all)
     }
 
-    /// Takes a batch in.
+    /// Applies a batch of changes.
     pub fn update(&mut self, batch: &AppliedBatch) {
         for change in &batch.changes {
             match change {
                 Change::Rollout(head) => self.put(head),
-                // Follows its rollout, and is written once.
+                // This record always comes after its rollout, and is written only once.
                 Change::RolloutPlanTargets(plan) => self.add_targets(plan),
                 _ => {}
             }
         }
     }
 
-    /// All of them.
+    /// The ids of all open rollouts.
     pub fn ids(&self) -> impl Iterator<Item = RolloutId> {
         self.0.keys().copied()
     }
 
-    /// Those whose next step may be another one because of `changed`.
+    /// The rollouts whose next step may be affected by `changed`.
     pub fn affected_by<'a>(
         &'a self,
         changed: &'a ChangedInputs,

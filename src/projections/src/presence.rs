@@ -1,4 +1,4 @@
-//! Which agents are connected, by server and in all, and which targets are lost.
+//! Tracks which agents are connected, per server and overall, and which targets are lost.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use swell_model::{
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
 };
 
-/// Who is recorded as connected, and who as lost.
+/// The targets that state records as connected, and those that it records as lost.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Presence {
-    /// Servers to which some target is connected.
+    /// The connected targets of each server that has any.
     servers: BTreeMap<u64, RoaringBitmap>,
     connected: RoaringBitmap,
     lost: RoaringBitmap,
@@ -37,8 +37,8 @@ impl Presence {
         Ok(all)
     }
 
-    /// Takes a batch in and returns the targets that connected, disconnected, were lost or found
-    /// again. Costs what the chunks that changed do.
+    /// Applies a batch, and returns the targets that connected, disconnected, were lost or were
+    /// found again. The cost is proportional to the changed chunks.
     pub fn update(&mut self, batch: &AppliedBatch) -> RoaringBitmap {
         let (mut moved, mut lost_or_found) = (RoaringBitmap::new(), RoaringBitmap::new());
         for change in &batch.changes {
@@ -86,7 +86,8 @@ impl Presence {
         &self.lost
     }
 
-    /// Replaces one chunk of a server; the targets that came to it or went.
+    /// Replaces one chunk of a server's targets. Returns the targets that connected to it or
+    /// disconnected.
     fn put(&mut self, server: u64, chunk: u32, connected: &TargetChunk) -> RoaringBitmap {
         let targets = self.servers.entry(server).or_default();
         let moved = connected.replace_in(chunk, targets);

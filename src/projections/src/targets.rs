@@ -32,7 +32,7 @@ impl Targets {
         Ok(all)
     }
 
-    /// Takes a batch in.
+    /// Applies a batch of changes.
     pub fn update(&mut self, batch: &AppliedBatch) {
         for change in &batch.changes {
             match change {
@@ -57,8 +57,8 @@ impl Targets {
         self.by_index.get(self.by_name.get(name)?)
     }
 
-    /// The targets but `name` at `address` whose port ranges overlap `ports`: gateways could not
-    /// tell their instances apart.
+    /// Returns the targets other than `name` that are at `address` and whose port ranges overlap
+    /// `ports`. Gateways could not tell the instances of such targets apart.
     pub fn sharing<'t>(
         &'t self,
         address: IpAddr,

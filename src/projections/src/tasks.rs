@@ -31,7 +31,7 @@ impl Tasks {
         Ok(tasks)
     }
 
-    /// Follows `batch`, and returns the targets whose runs may have changed.
+    /// Applies `batch`, and returns the targets whose runs may have changed.
     pub fn update(&mut self, batch: &AppliedBatch) -> RoaringBitmap {
         let runs = batch
             .changes
@@ -48,7 +48,7 @@ impl Tasks {
             .collect()
     }
 
-    /// Returns the run's former and present target.
+    /// Stores a run, and returns its previous and its current target.
     fn set(&mut self, run: &TaskRun) -> Vec<u32> {
         let (before, now) = (self.targets.remove(&run.id), AssignedTask::of(run));
         before.and_then(|target| self.assigned.remove(&(target, run.id)));

@@ -1,4 +1,5 @@
-//! For random histories, updating a projection change by change gives what starting over gives.
+//! Tests with random histories that updating a projection incrementally gives the same result as
+//! rebuilding it.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ use crate::{
     targets::Targets,
 };
 
-/// Histories tried, and commands in each.
+/// Number of histories tried. The next constant is the number of commands in each.
 const HISTORIES: u64 = 40;
 const COMMANDS: u64 = 200;
 
@@ -73,7 +74,7 @@ impl History {
         Self { world, random: Random(seed), file, releases: Vec::new(), commits: 0 }
     }
 
-    /// What was applied since this was last called.
+    /// Returns the batches that were applied from position `from` on.
     fn applied_since(&self, from: usize) -> Vec<AppliedBatch> {
         let batch = |(number, applied): (usize, &swell_model::apply::Applied)| AppliedBatch {
             index: 1000 + (from + number) as u64,
@@ -83,7 +84,7 @@ impl History {
         self.world.applied[from..].iter().enumerate().map(batch).collect()
     }
 
-    /// Tries something; the rules refuse much of it.
+    /// Tries a random action. The model rejects many of them.
     fn step(&mut self) {
         let open: Vec<OpenRollout> = self.world.tables.scan(&Scan::all(), 100).unwrap();
         let pick = self.random.below(open.len().max(1) as u64) as usize;
@@ -320,8 +321,9 @@ impl History {
     }
 }
 
-/// Gives `check` each batch of random histories, with the world after it or, for all but the last
-/// of a step (`false`), later.
+/// Calls `check` with each batch of random histories, and with the world after the batch's step.
+/// The flag is true for a step's last batch. For the other batches, the world is newer than the
+/// batch.
 fn for_each_batch(
     mut check: impl FnMut(u64, &mut Option<Projections>, &AppliedBatch, &World, bool),
 ) {
@@ -462,8 +464,7 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
     assert!(with_neighbors > 50, "{with_neighbors}");
 }
 
-/// Those that start over know of no move before, so that they are compared with the refs
-/// themselves.
+/// A rebuilt projection knows no earlier moves, so this test compares with the refs themselves.
 #[test]
 fn moved_refs_name_every_ref_that_is_not_as_it_was() {
     // The repository's revision and refs when the projection was made.
@@ -500,7 +501,8 @@ fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns
     let release = world.release(1, &file);
     let (rollout, build) = (world.start(&release, Purpose::Deploy).unwrap(), world.request(2));
     for number in 0..SCAN_RECORDS_MAX as u64 {
-        // Without the records that they name, they take no part in the projections.
+        // These index entries lack the records that they refer to, so they do not affect the
+        // projections.
         world
             .tables
             .put(&OpenBuild { build: BuildId(1000 + number), pipeline: name("early") })
@@ -527,7 +529,8 @@ fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns
 #[test]
 fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
     let mut before = BTreeMap::new();
-    // What an agent was sent since its session began, and what it makes of that.
+    // The releases that each agent was sent since its session began, and the desired state that it
+    // built from them.
     let mut followed = BTreeMap::<u32, (Vec<u64>, Option<DesiredTarget>)>::new();
     let state = |held: &Assignments, target| {
         held.of(target)
@@ -670,7 +673,7 @@ fn removed_artifact_of_another_release_describes_no_deployment_anew() {
     let mut changed = |number| {
         let batch =
             AppliedBatch { index: world.index, changes: vec![removed(number)], events: Vec::new() };
-        // Whatever is looked for there is gone.
+        // The tables are empty, so every lookup finds nothing.
         assignments.update(&batch, &MemoryTables::new()).unwrap().len()
     };
     assert_eq!((changed(2), changed(1)), (0, 3));

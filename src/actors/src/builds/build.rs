@@ -1,5 +1,5 @@
-//! One build: gives its attempt up when the runner does not take it, has lost it, or is silent for
-//! longer than the grace.
+//! The actor of one build. It gives up the build's attempt if the runner does not take it, loses
+//! it, or is silent for longer than the grace period.
 
 use std::time::Duration;
 
@@ -19,14 +19,16 @@ use swell_model::{
     units::Millis,
 };
 
-/// How often a build at work is reconciled when nothing changes: its runner may be silent. Of a
-/// runner that is not, nothing new is known before its next heartbeat.
+/// Interval at which a running build is reconciled without a change of state, in order to detect a
+/// silent runner. A shorter interval would be useless, because new information only comes with a
+/// heartbeat.
 const TICK: Duration = HEARTBEAT_EVERY;
 
 /// Reconciles one build.
 pub(crate) struct BuildReconciler {
     id: BuildId,
-    /// The attempt that this leader watches, and since when by [`awake_clock`].
+    /// The number of the attempt that this leader watches, and the time by [`awake_clock`] at which
+    /// it began to.
     watched: Option<(u32, Duration)>,
 }
 
@@ -50,8 +52,8 @@ impl Reconciler for BuildReconciler {
         if build.state.is_end() {
             return Ok(Requeue::Done);
         }
-        // Without an attempt it is the scheduler's; an assignment is an event that wakes this
-        // actor.
+        // A build without an attempt waits for the scheduler. The assignment is an event that wakes
+        // this actor.
         let Some(attempt) = build.live_attempt() else { return Ok(Requeue::OnChange) };
         let now = awake_clock::now();
         let since = match self.watched {

@@ -1,5 +1,5 @@
-//! Sends the pending commit statuses of one pipeline, each at least once. Knows nothing of the
-//! forges' dialects.
+//! Sends the pending commit statuses of one pipeline, each at least once. The forges' APIs are
+//! implemented elsewhere.
 
 use std::time::{Duration, Instant};
 
@@ -16,18 +16,18 @@ use swell_model::{
     },
 };
 
-/// The most statuses that are looked at for their age in one step.
+/// Maximum number of statuses whose age is checked in one step.
 const READ_AT_ONCE: usize = 100;
-/// The delay after a failure doubles from the first to the longest.
+/// The first delay after a failure. It doubles with each failure, up to the maximum.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Sends one status at a time, so that an old one never overtakes a newer one, and a leader that
-/// has ended sends no more.
+/// Sends one status at a time, so that an old status never overtakes a newer one, and so that a
+/// former leader stops sending.
 pub(crate) struct StatusReconciler {
     name: PipelineName,
-    /// The status that was tried last. They take turns, so that one that always fails does not hold
-    /// up the others.
+    /// The status that was tried last. Statuses are tried in rotation, so that one that always
+    /// fails does not block the others.
     after: Option<Key>,
     retry_at: Instant,
     retry_delay: Duration,

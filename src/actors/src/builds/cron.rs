@@ -1,5 +1,5 @@
-//! Requests the scheduled builds of one pipeline. The rules see to it that each time starts one at
-//! most, whichever leaders ask.
+//! Requests the scheduled builds of one pipeline. The model ensures that each scheduled time starts
+//! at most one build, even if several leaders request it.
 
 use std::time::Duration;
 
@@ -20,16 +20,16 @@ use swell_model::{
 use swell_repositories::FoundCommit;
 use swell_system::cron::next_time;
 
-/// The first and the longest pause before a build that is due is requested again. Between them it
-/// is as long as the build is late.
+/// Minimum and maximum delay before a failed request for a scheduled build is retried. Within these
+/// bounds, the delay equals the time by which the build is overdue.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// Reconciles the cron expression of one pipeline.
 pub(crate) struct CronReconciler(pub PipelineName);
 
-/// How a try to serve the schedule ended.
+/// The result of trying to request the build that is due.
 enum Served {
-    /// As far as it is due.
+    /// The build was requested, or none is due.
     Yes(Requeue),
     No {
         why: String,
@@ -71,7 +71,8 @@ impl CronReconciler {
         };
         let Timestamp(now) = context.node.now();
         if now < due {
-            // The leader wakes each actor now and then, which covers a clock that is set meanwhile.
+            // The leader wakes every actor periodically, which covers a change of the clock during
+            // this wait.
             return Ok(Served::Yes(Requeue::After(Duration::from_millis(due - now))));
         }
         let late = Duration::from_millis(now - due);
@@ -95,7 +96,7 @@ impl CronReconciler {
         let _permit = context.build_requests.acquire().await;
         match context.propose(Self::NAME, request).await {
             Ok(_) => Ok(Served::Yes(Requeue::After(Duration::ZERO))),
-            // The queue is full, or the time of state has still to catch up after an outage.
+            // The queue is full, or the cluster's time is still catching up after an outage.
             Err(ProposeError::Rejected(rejection)) => {
                 Ok(Served::No { why: rejection.to_string(), late })
             }

@@ -1,6 +1,6 @@
-//! Last heartbeats of the runners of all servers, by [`awake_clock`] of this one. Every server
-//! keeps them in memory, so that a new leader can assign builds at once; it gives every attempt the
-//! whole grace all the same.
+//! The last heartbeats of the runners on all servers, timed by this server's [`awake_clock`]. Every
+//! server keeps them in memory, so that a new leader can assign builds immediately. A new leader
+//! still gives every attempt the full grace period.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use swell_model::{
     units::Millis,
 };
 
-/// Interval between heartbeats of a runner, which list its attempts.
+/// Interval between a runner's heartbeats. Each heartbeat lists the runner's attempts.
 pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_millis(RUNNER_HEARTBEAT_EVERY.0);
 
 #[derive(Debug, Clone)]
@@ -25,12 +25,12 @@ struct Heartbeat {
     at: Duration,
     attempts: BTreeSet<(BuildId, u32)>,
     accepts_work: bool,
-    /// Whether the session that it came with is still open.
+    /// Whether the session that delivered this heartbeat is still open.
     is_connected: bool,
 }
 
-/// The last heartbeat of a connected runner, as its server passes it on. With its age, since
-/// servers share no clock.
+/// The last heartbeat of a connected runner, as its server relays it. It carries an age instead of
+/// a time, because servers share no clock.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RelayedHeartbeat {
     age: Duration,
@@ -38,7 +38,7 @@ pub(crate) struct RelayedHeartbeat {
     accepts_work: bool,
 }
 
-/// The last heartbeat of one runner at each server; `None` is this one.
+/// One runner's last heartbeat at each server. The key `None` is this server.
 type ByServer = BTreeMap<Option<u64>, Heartbeat>;
 
 /// The last heartbeat of each runner.
@@ -49,13 +49,13 @@ pub(crate) struct RunnerLiveness {
 }
 
 impl RunnerLiveness {
-    /// Without a heartbeat of any runner.
+    /// Creates a record without any heartbeats.
     pub fn new() -> Self {
         Self { since: awake_clock::now(), heartbeats: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Records a heartbeat of `runner` with its `attempts`. A runner that does not accept work is
-    /// assigned no others.
+    /// Records a heartbeat of `runner` with its `attempts`. A runner that does not accept work gets
+    /// no further attempts.
     pub fn heartbeat(
         &self,
         runner: &RunnerName,
@@ -67,8 +67,8 @@ impl RunnerLiveness {
         self.heartbeats().entry(runner.clone()).or_default().insert(None, heartbeat);
     }
 
-    /// Records that the session of `runner` has ended: it is assigned nothing, and the grace of its
-    /// attempts runs.
+    /// Records that the session of `runner` has ended. The runner gets no further attempts, and the
+    /// grace period of its current ones runs.
     pub fn disconnect(&self, runner: &RunnerName) {
         if let Some(last) =
             self.heartbeats().get_mut(runner).and_then(|servers| servers.get_mut(&None))
@@ -91,13 +91,13 @@ impl RunnerLiveness {
         self.heartbeats().iter().filter_map(relayed).collect()
     }
 
-    /// Takes in the [`status`](Self::status) of another server. The sessions that it no longer
-    /// lists have ended.
+    /// Merges the [`status`](Self::status) of another server. Sessions that it no longer lists
+    /// count as ended.
     pub fn mirror(&self, server: u64, runners: BTreeMap<RunnerName, RelayedHeartbeat>) {
         let (mut heartbeats, now) = (self.heartbeats(), awake_clock::now());
         heartbeats.retain(|_, servers| {
             servers.entry(Some(server)).and_modify(|last| last.is_connected = false);
-            // Beyond the grace, an old heartbeat says no more than none.
+            // A heartbeat that is older than the grace period is equivalent to none, so drop it.
             servers.retain(|_, last| {
                 last.is_connected || now.saturating_sub(last.at) <= RUNNER_GRACE.as_duration()
             });

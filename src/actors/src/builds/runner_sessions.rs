@@ -1,9 +1,10 @@
-//! The runners connected to this server: assignments down, heartbeats up. Each session is one task,
-//! which the change feed wakes when a build concerns its runner. Knows nothing of how attempts run.
+//! The sessions of the runners connected to this server. A session sends assignments and receives
+//! heartbeats. Each session is one task, which the change feed wakes when a build affects its
+//! runner.
 //!
-//! - `logs`: live logs, read from a runner for whoever follows them; `remote_logs`: from the
-//!   runners of other servers
-//! - `pools`: advice for the runners that have a scale hook
+//! - `logs`: live logs, read from a runner for the clients that follow them
+//! - `remote_logs`: live logs from the runners of other servers
+//! - `pools`: scaling advice for the runners that have a scale hook
 
 mod logs;
 mod pools;
@@ -45,8 +46,8 @@ use swell_model::{
 };
 use swell_raft::{FeedItem, Node};
 
-/// Time without a frame after which a session ends. Half the grace: a runner whose connection broke
-/// unnoticed finds its name free in time.
+/// Time without a frame after which a session ends. It is half the grace period, so that a runner
+/// whose connection broke unnoticed can reconnect under its name in time.
 const SILENCE_MAX: Duration = HEARTBEAT_EVERY.saturating_mul(3);
 
 type RunnerLink = Link<RunnerToServer, ServerToRunner>;
@@ -78,7 +79,7 @@ pub(crate) struct RunnerSessions {
     connected: Mutex<BTreeMap<RunnerName, Connected>>,
 }
 
-/// The ways to reach a session from outside.
+/// Handles through which other tasks reach a session.
 #[derive(Clone)]
 struct Connected {
     assignments_changed: Arc<Notify>,
@@ -164,8 +165,9 @@ impl RunnerSessions {
         let Some(_registration) = self.register(name, &session) else {
             return refuse(link, RunnerRefusal::NameInUse).await;
         };
-        // Once this is applied here, so is all before it: a runner deletes the attempts that older
-        // state would leave out.
+        // Once this command is applied here, so are all earlier ones. That matters because a runner
+        // deletes any attempt that is missing from its assignments, as it could be with stale
+        // state.
         let action = FleetAction::RegisterRunner { name: name.clone(), info };
         self.node
             .propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str())))
@@ -185,8 +187,8 @@ impl RunnerSessions {
         }
     }
 
-    /// Takes the name for a session. None while another has it: two machines with one token would
-    /// both run each attempt.
+    /// Reserves the runner's name for a session. Returns `None` while another session has the name,
+    /// because two machines with the same token would both run each attempt.
     fn register<'s>(
         &'s self,
         name: &'s RunnerName,
@@ -211,12 +213,13 @@ impl RunnerSessions {
     ) -> Result<(), SessionEnd> {
         match message {
             RunnerToServer::Heartbeat(status) => {
-                // Two may have got in at two servers at once, or while those were cut apart: the
-                // one at the lower id stays.
+                // Two runners may have been admitted by two servers simultaneously, or during a
+                // partition. The one on the server with the lower id stays.
                 if self.liveness.other_server(name).is_some_and(|other| other < self.server) {
                     return Err(SessionEnd::Refused(RunnerRefusal::NameInUse));
                 }
-                // Heartbeats go to all servers, so a runner must not choose their size.
+                // Keep only assigned attempts. Heartbeats are relayed to all servers, so a runner
+                // must not control their size.
                 self.liveness.heartbeat(name, &status.attempts & assigned, status.accepts_work);
                 if !session.is_pooled {
                     return send(link, ServerToRunner::Heartbeat).await;

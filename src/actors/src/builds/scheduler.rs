@@ -1,5 +1,5 @@
-//! The scheduler: gives queued builds to runners as `model::build::schedule` says, as many at once
-//! as it may.
+//! The scheduler: assigns queued builds to runners as `model::build::schedule` decides, as many at
+//! once as possible.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,8 @@ use swell_model::{
     interfaces::ProposeError,
 };
 
-/// How often the queue is looked at when nothing changes: a runner may have connected.
+/// Interval at which the queue is checked without a change of state, because a runner may have
+/// connected.
 const TICK: Duration = Duration::from_secs(2);
 
 /// Assignments proposed at once; the proposer groups them into one log entry.
@@ -30,13 +31,14 @@ const ASSIGN_AT_ONCE: usize = 256;
 /// Reconciles the build queue.
 #[derive(Default)]
 pub(crate) struct SchedulerReconciler {
-    /// The runners of pools that are away, and since when by [`awake_clock`].
+    /// The pooled runners that are disconnected, each with the time by [`awake_clock`] since which
+    /// it has been.
     absent: BTreeMap<RunnerName, Duration>,
 }
 
 impl SchedulerReconciler {
-    /// Removes a runner that has left its pool for good. Needs no timer: the leader wakes each
-    /// actor now and then.
+    /// Removes a runner that has permanently left its pool. No timer is needed, because the leader
+    /// wakes every actor periodically.
     async fn forget_absent(
         &mut self,
         context: &LeaderContext,
@@ -90,14 +92,14 @@ impl Reconciler for SchedulerReconciler {
         while let Some((build, outcome)) = assigned.next().await {
             match outcome {
                 Ok(outcome) => applied = applied.max(outcome.last_event.index),
-                // Canceled or assigned meanwhile: its change wakes this actor.
+                // The build was canceled or assigned meanwhile. That change wakes this actor.
                 Err(ProposeError::Rejected(rejection)) => {
                     tracing::debug!(%build, %rejection, "assignment rejected")
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        // Else the next reconciliation would assign them again.
+        // Without this wait, the next reconciliation would assign the same builds again.
         context.wait_until_applied(applied).await;
         Ok(Requeue::After(TICK))
     }

@@ -1,5 +1,5 @@
-//! The leader's care for the servers: makes the membership of Raft follow state, and compares their
-//! chains of events.
+//! The leader's tasks for servers: making Raft's membership match state, and comparing the servers'
+//! hash chains of events.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,12 +19,13 @@ use swell_model::{
 };
 use swell_raft::{Members, MembersChange, MembersError};
 
-/// No change of state says that a learner has caught up.
+/// Polling interval. Polling is needed because no change of state signals that a learner has caught
+/// up.
 const FOLLOW_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
-/// Takes the steps that `model::server::decide` names.
+/// Takes the steps that `model::server::decide` returns.
 pub(crate) struct MembershipReconciler;
 
 impl Reconciler for MembershipReconciler {
@@ -38,7 +39,8 @@ impl Reconciler for MembershipReconciler {
         if next_step(&servers, &as_model(&node.local_members(), node.id()), &healthy).is_none() {
             return Ok(if is_changing { Requeue::After(FOLLOW_EVERY) } else { Requeue::OnChange });
         }
-        // A step is taken on what is agreed, and the survey may have taken seconds.
+        // Read the latest state again: a step must be based on committed state, and the survey may
+        // have taken seconds.
         let servers = Servers::load(&node.linearizable_view().await?)?;
         if let Err(error) = take_step(context, &servers, &healthy).await {
             tracing::warn!(%error, "failed to change the members, retrying");
@@ -109,10 +111,10 @@ fn as_model(members: &Members, leader: u64) -> RaftMembers {
     }
 }
 
-/// Finds servers that made other events of the same log.
+/// Finds servers that derived different events from the same log.
 #[derive(Default)]
 pub(crate) struct ChainsTask {
-    /// The newest event at the run before, which followers have applied by now.
+    /// The newest event at the previous run. Followers have applied it by now.
     settled: Option<EventSeq>,
 }
 

@@ -1,9 +1,9 @@
-//! The mesh of servers: ractor_cluster over connections of the peer port, with the reconnects,
-//! deadlines and bounds that it lacks. A server asks another a small question, and may get no
-//! answer. Knows nothing of what questions mean.
+//! The mesh of servers: ractor_cluster over connections on the peer port, plus the reconnects,
+//! deadlines and limits that ractor_cluster lacks. A server can ask another one a small question,
+//! and may get no answer. The callers define the questions.
 //!
-//! - `actors`: ractor_cluster's server, and the one actor of this node that others can address
-//! - `connection`: bytes between a connection and a session
+//! - `actors`: ractor_cluster's server, and this node's only actor that other nodes can address
+//! - `connection`: copies bytes between a connection and a session
 
 mod actors;
 mod connection;
@@ -28,17 +28,17 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use actors::MeshActors;
 use swell_peers::{PeerStream, Peers};
 
-/// Time for an answer, and for each step in opening a session.
+/// Timeout for an answer, and for each step of opening a session.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
-/// Most questions under way to one server; further ones wait, within their time.
+/// Maximum number of concurrent questions to one server. Further ones wait, within their timeout.
 const QUESTIONS_MAX: usize = 512;
 
-/// The delay before a server is dialed again doubles from the first to the longest.
+/// The first delay before a server is dialed again. It doubles each time, up to the maximum.
 const REDIAL_FIRST: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(1);
 
-/// The sessions with other servers: none, unless it runs. Cheap to clone.
+/// The sessions with other servers. There are none until the mesh runs. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Mesh {
     sessions: Arc<Mutex<BTreeMap<u64, Session>>>,
@@ -46,7 +46,7 @@ pub(crate) struct Mesh {
 
 #[derive(Clone)]
 struct Session {
-    /// The other server's actor, once the handshake is over.
+    /// The other server's actor, once the handshake is complete.
     actor: Option<ActorCell>,
     questions: Arc<Semaphore>,
     ended: CancellationToken,
@@ -64,7 +64,7 @@ impl Mesh {
         Q: DeserializeOwned + 'static,
         A: Serialize + 'static,
     {
-        // A question of a newer version gets no answer.
+        // A question from a newer version cannot be decoded, and gets no answer.
         let answer = move |question: &[u8]| {
             rmp_serde::to_vec_named(&answer(rmp_serde::from_slice(question).ok()?)).ok()
         };
@@ -75,7 +75,7 @@ impl Mesh {
             let (mesh, actors) = (mesh.clone(), accepting.clone());
             async move { mesh.keep_session(&actors, server, stream, true).await }
         });
-        // Of each pair the lower id dials.
+        // In each pair of servers, the one with the lower id dials.
         let (id, members) = (peers.id(), peers.clone());
         let dialing = for_each_member(&members, move |server| {
             let dialing = self.clone().dial(peers.clone(), actors.clone(), server);
@@ -96,8 +96,8 @@ impl Mesh {
             .collect()
     }
 
-    /// Asks `server` once. `None` at once without a session, and after [`ANSWERED_WITHIN`] without
-    /// an answer.
+    /// Asks `server` once. Returns `None` immediately if there is no session, or after
+    /// [`ANSWERED_WITHIN`] if there is no answer.
     pub async fn ask<A: DeserializeOwned>(
         &self,
         server: u64,
@@ -135,8 +135,8 @@ impl Mesh {
         }
     }
 
-    /// Serves a connection until it fails or a newer one replaces it: a server that dials again has
-    /// given the older one up.
+    /// Serves a connection until it fails or a newer one replaces it. A server that dials again has
+    /// abandoned its older connection.
     async fn keep_session(
         &self,
         actors: &MeshActors,
@@ -176,8 +176,8 @@ async fn serve(
     is_accepted: bool,
     opened: impl FnOnce(ActorCell),
 ) -> io::Result<Infallible> {
-    // Each side names its actor here, where the certificate says who speaks. Any node could join a
-    // process group under any name.
+    // Each side sends the id of its actor here, where the certificate proves the sender. A process
+    // group would not be safe, because any node can join one under any name.
     let introduce = async {
         stream.write_u64(actors.pid()).await?;
         stream.flush().await?;
@@ -192,7 +192,8 @@ async fn serve(
     tokio::try_join!(carrying, open).map(|(never, ())| never)
 }
 
-/// Runs the `task` of each other server, if it has one, for as long as that is a member.
+/// Runs `task` for each other server for which it returns a future, for as long as that server is a
+/// member.
 pub(crate) async fn for_each_member<F>(peers: &Peers, task: impl Fn(u64) -> Option<F>)
 where
     F: Future<Output = ()> + Send + 'static,

@@ -1,6 +1,6 @@
-//! Follows the event log for one receiver and delivers its notifications at least once. The log is
-//! the queue: memory holds one batch, however long the receiver is away. Knows nothing of how a
-//! notification travels.
+//! Follows the event log for one receiver, and delivers its notifications at least once. The event
+//! log serves as the queue, so only one batch is in memory however long the receiver is
+//! unreachable.
 
 use std::{
     collections::BTreeSet,
@@ -23,26 +23,27 @@ use swell_model::{
 use swell_raft::{EventStore, EventsError};
 use swell_system::clock::unix_ms;
 
-/// Between two reads of a log that had nothing to send.
+/// Delay before the log is read again when it had nothing to send.
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// The pause after a batch. What happens meanwhile becomes one message for each topic.
+/// The pause after a batch. Events during the pause are combined into one message per topic.
 const BATCH_EVERY: Duration = Duration::from_secs(5);
-/// How often a cursor is recorded that only passed events of no interest.
+/// Interval at which the cursor is recorded while it only passes events that need no notification.
 const RECORD_EVERY: Duration = Duration::from_secs(60);
-/// The delay after a failed delivery doubles from the first to the longest.
+/// The first delay after a failed delivery. It doubles with each failure, up to the maximum.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
-/// A batch is made of at most so many pages of so many events.
+/// Maximum number of pages of events in one batch. The next constant is the size of a page.
 const PAGES_MAX: usize = 100;
 const PAGE_EVENTS: usize = 1000;
 
-/// Delivers to one receiver, so that none waits for another.
+/// Delivers notifications to one receiver. Each receiver has its own task, so that none waits for
+/// another.
 pub(crate) struct NotifierTask {
     receiver: Arc<dyn NotificationReceiver>,
     /// The notifications of the recorded batch that are not delivered yet.
     unsent: NotificationBatch,
-    /// Nothing up to here is left to send. Ahead of the recorded cursor while nothing of interest
-    /// happens.
+    /// All events up to here are handled. This is ahead of the recorded cursor while no event needs
+    /// a notification.
     passed: EventSeq,
     recorded_at: Instant,
     retry_delay: Duration,
@@ -73,8 +74,8 @@ impl NotifierTask {
         Ok(())
     }
 
-    /// Reads the batch that `cursor` names, or else a new one. Returns the time until the next
-    /// step.
+    /// Reads the unfinished batch that `cursor` records, or else a new one. Returns the time until
+    /// the next step.
     async fn next_batch(
         &mut self,
         context: &LeaderContext,
@@ -125,7 +126,7 @@ impl PeriodicTask for NotifierTask {
         let cursor: Option<NotificationCursor> =
             context.node.view().get(&key(self.receiver.name().as_str()))?;
         let Some(cursor) = cursor else {
-            // A new receiver is not alerted to history.
+            // A new receiver is not notified of past events.
             let newest = context.node.events().last();
             self.record(context, newest, newest).await?;
             return Ok(READ_EVERY);
@@ -155,8 +156,8 @@ impl PeriodicTask for NotifierTask {
     }
 }
 
-/// The notifications about the events after `after`, and how far was read: `up_to`, unless there
-/// are too many or a gap follows. Blocking.
+/// Returns the notifications for the events after `after`, and the position up to which events were
+/// read. That position is `up_to`, unless there are too many events or the log has a gap. Blocking.
 fn read_batch(
     events: &EventStore,
     topics: &BTreeSet<Topic>,

@@ -1,5 +1,5 @@
-//! Since when each target's agent has been gone, by [`awake_clock`] of this leader. A new leader
-//! gives everyone the whole grace.
+//! Tracks how long each target's agent has been disconnected, by this leader's [`awake_clock`]. A
+//! new leader gives every target the full grace period.
 
 use std::{
     collections::BTreeMap,
@@ -26,23 +26,23 @@ struct Absences {
 }
 
 impl AbsenceClock {
-    /// Nobody was seen yet.
+    /// Creates a clock that has not seen any target yet.
     pub fn new() -> Self {
         Self { began: awake_clock::now(), absences: Mutex::new(Absences::default()) }
     }
 
-    /// How long this leader has watched.
+    /// The time for which this leader has been watching.
     pub fn watched_for(&self) -> Millis {
         Millis(awake_clock::now().saturating_sub(self.began).as_millis() as u64)
     }
 
-    /// These are connected now.
+    /// Records which targets are connected now.
     pub fn update(&self, connected: RoaringBitmap) {
         self.absences().update(connected, awake_clock::now());
     }
 
-    /// Those of `all` targets that have been gone for longer than the grace and are not `lost`
-    /// already.
+    /// Returns the targets in `all` that have been disconnected for longer than the grace period,
+    /// and are not `lost` already.
     pub fn gone(&self, all: &RoaringBitmap, lost: &RoaringBitmap) -> RoaringBitmap {
         self.absences().gone(all, lost, awake_clock::now())
     }
@@ -60,9 +60,9 @@ impl Absences {
         self.connected = connected;
     }
 
-    /// A target that was never seen connected is gone since it was first missed: it may have joined
-    /// a moment ago. Those that are lost are forgotten: they may be many, and nothing changes
-    /// before they connect.
+    /// A target that was never seen connected counts as absent from the first time it is missed,
+    /// because it may have just joined. Lost targets are no longer tracked: there may be many, and
+    /// nothing changes for them until they connect.
     fn gone(&mut self, all: &RoaringBitmap, lost: &RoaringBitmap, now: Duration) -> RoaringBitmap {
         let watched = all - lost;
         self.gone_since.retain(|target, _| watched.contains(*target));

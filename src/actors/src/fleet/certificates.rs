@@ -1,4 +1,4 @@
-//! Orders and renews the certificates of hosts, one at a time. `model::certificate` says when.
+//! Orders and renews the certificates of hosts, one at a time. `model::certificate` decides when.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use swell_model::{
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Takes the step of the certificate that has been due longest.
+/// Takes the next step for the certificate that has been due the longest.
 #[derive(Default)]
 pub(crate) struct CertificatesTask {
-    /// Runs beside the actor, which must be able to end at once.
+    /// The running step. It has its own task, because the actor must be able to stop immediately.
     running: Option<AbortOnDropHandle<CertificateAction>>,
-    /// A result that state does not have yet. Authorities limit how often they issue the same
-    /// certificate.
+    /// A result that is not recorded in state yet. It is kept instead of ordered again, because
+    /// authorities limit how often they issue the same certificate.
     unrecorded: Option<CertificateAction>,
 }
 

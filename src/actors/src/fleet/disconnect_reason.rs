@@ -1,35 +1,34 @@
-//! Why the session of an agent or gateway ended, as the server's log says it. Knows nothing of how
-//! sessions end.
+//! The reasons why the session of an agent or gateway ends, for the server's log.
 
-/// The event that ended a session. After most of them the agent or gateway connects again.
+/// The reason why a session ended. After most of these, the agent or gateway reconnects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DisconnectReason {
     ConnectionClosed,
-    /// Nothing came for too long, not even a heartbeat.
+    /// Nothing was received for too long, not even a heartbeat.
     Silent,
     /// Nothing could be sent for too long.
     NotReading,
-    /// A session begins with one hello and has no other.
+    /// The machine sent a second hello. A session has exactly one, at its start.
     SecondHello,
-    /// It follows a later state than the cluster ever had.
+    /// The machine follows a state version that is newer than any that the cluster has had.
     AheadOfCluster,
     ServerStopping,
     /// The same agent began another session.
     Replaced,
-    /// It was asked to choose another server.
+    /// The machine was asked to use another server.
     SentAway,
-    /// Its reports can never be recorded.
+    /// The agent's reports were rejected permanently.
     ReportsRejected,
-    /// Its target was removed or renamed, or another agent took over its address.
+    /// The agent's target was removed or renamed, or another agent took over its address.
     TargetGone,
-    /// Another agent serves its target at another server.
+    /// Another agent serves the same target on another server.
     NameInUse,
-    /// The other servers could not be told to wait for the gateway.
+    /// The gateway could not be registered in state, which makes the other servers wait for it.
     NotRegistered,
     /// The routes could not be compared with what the gateway has.
     ComparisonFailed,
-    /// This server knew no state as late as what the gateway follows, for too long.
+    /// This server's state stayed behind the gateway's for too long.
     ServerBehind,
-    /// The gateway did not say in time that it obeys the routes that it was sent.
+    /// The gateway did not confirm in time that it applied the routes that it was sent.
     RoutesUnacknowledged,
 }

@@ -1,7 +1,11 @@
-//! Looks around for the leader every second: takes back what silent servers had recorded of their
-//! agents, declares targets lost and forgets gateways that have been gone for too long, and
-//! confirms a clock that is ahead steadily. Runs beside the leader, so that no actor waits for what
-//! this proposes.
+//! The leader's check of the fleet, which runs every second. It has four jobs:
+//!
+//! - It marks the agents of unresponsive servers as disconnected.
+//! - It declares targets lost that have been disconnected for too long.
+//! - It forgets gateways that have been disconnected for too long.
+//! - It confirms a clock that is steadily ahead of the cluster's time.
+//!
+//! The check runs in its own task, so that no actor waits for its proposals.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,21 +26,22 @@ use swell_model::{
     tables::{ReadTables, TablesError},
 };
 
-/// Between two checks. `awake_clock`, which each of them reads, counts at most 5 seconds between
-/// two readings: with a longer time, targets would be lost later and rollouts watched for longer
-/// than they should.
+/// Interval between checks. Each check reads `awake_clock`, which counts at most 5 seconds between
+/// two readings. A longer interval would slow that clock, so targets would be declared lost too
+/// late, and rollouts would be watched for too long.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often the leader asks whether its clock may be adopted although it is ahead.
+/// Interval at which the leader proposes to adopt its clock while that clock is ahead of the
+/// cluster's time.
 const CONFIRM_EVERY: Duration = Duration::from_secs(60);
 
-/// Time after which the agents of a silent server no longer count as connected to it. Their own
-/// grace begins then.
+/// Time after which the agents of an unresponsive server no longer count as connected to it. Their
+/// own grace period begins then.
 const SERVER_GRACE: Duration = Duration::from_secs(10);
 
-/// Checks the fleet and the clock, again and again.
+/// Checks the fleet and the clock in an endless loop.
 pub(crate) async fn run(context: Arc<LeaderContext>, server: u64, sessions: Sessions) {
-    // Nobody is known to be connected before.
+    // Until the projections are built, no target is known to be connected.
     context.wait_until_applied(1).await;
     let mut check = FleetCheck {
         context,
@@ -59,7 +64,7 @@ struct FleetCheck {
     server: u64,
     sessions: Sessions,
     silent: SilentServers,
-    /// Numbers of targets that were removed; they are given to no other.
+    /// Numbers of removed targets. A number is never reused.
     removed: RoaringBitmap,
     time_asked: Option<Instant>,
 }
@@ -72,8 +77,8 @@ impl FleetCheck {
         self.confirm_time().await
     }
 
-    /// Disconnects the targets of servers that are dead, cut off or removed. One that comes back
-    /// records its own again.
+    /// Marks the targets of dead, partitioned or removed servers as disconnected. A server that
+    /// returns records its targets again.
     async fn clear_silent_servers(&mut self) {
         let (mut recorded, answering) = (
             self.context.projections().presence.by_server().clone(),
@@ -113,8 +118,8 @@ impl FleetCheck {
         Ok(())
     }
 
-    /// Declares those targets lost that have been gone for longer than the grace. What fails is
-    /// tried again the next time.
+    /// Declares targets lost that have been disconnected for longer than the grace period. A
+    /// failure is retried at the next check.
     async fn declare_lost(&mut self) -> Result<(), TablesError> {
         let (context, removed) = (Arc::clone(&self.context), self.removed.clone());
         let Some(gone) = blocking(move || gone_targets(&context, removed)).await else {
@@ -135,8 +140,8 @@ impl FleetCheck {
         Ok(())
     }
 
-    /// Confirms the wall clock once it has been ahead of the adopted time by the same length for
-    /// long enough, and warns until then.
+    /// Confirms the wall clock once it has been ahead of the cluster's time by a constant offset
+    /// for long enough. Logs a warning until then.
     async fn confirm_time(&mut self) -> Result<(), TablesError> {
         let cluster = Cluster::load(&self.context.node.view())?;
         if cluster.clock.disagreement.is_none()
@@ -157,12 +162,13 @@ impl FleetCheck {
     }
 }
 
-/// Since when servers have been silent, by [`awake_clock`] of this leader.
+/// The time by this leader's [`awake_clock`] since which each server has been unresponsive.
 #[derive(Default)]
 struct SilentServers(BTreeMap<u64, Duration>);
 
 impl SilentServers {
-    /// Those of the servers that are `silent` now whose grace is over. It begins anew for them.
+    /// Returns the servers in `silent` whose grace period is over, and restarts that period for
+    /// them.
     fn overdue(&mut self, silent: impl IntoIterator<Item = u64>, now: Duration) -> BTreeSet<u64> {
         let since =
             silent.into_iter().map(|server| (server, self.0.get(&server).copied().unwrap_or(now)));
@@ -173,8 +179,8 @@ impl SilentServers {
     }
 }
 
-/// The targets that have been gone for longer than the grace and are not declared lost, and those
-/// that are `removed` by now. Blocking.
+/// Returns the targets that have been disconnected for longer than the grace period and are not
+/// declared lost yet. Also returns the updated set of `removed` targets. Blocking.
 fn gone_targets(
     context: &LeaderContext,
     removed: RoaringBitmap,
@@ -188,8 +194,9 @@ fn gone_targets(
     without_removed(&view, gone, removed)
 }
 
-/// `targets` without those that were removed, and all that are known to be. Each number is looked
-/// for once: it never returns. Reads one record for each chunk of targets.
+/// Returns `targets` without the removed ones, and the updated set of `removed` targets. A removed
+/// number is looked up only once, because it is never reused. Reads one record per chunk of
+/// targets.
 fn without_removed<T: ReadTables>(
     tables: &T,
     targets: RoaringBitmap,
@@ -217,7 +224,7 @@ mod tests {
         let (targets, removed) =
             without_removed(&world.tables, gone.clone(), RoaringBitmap::new()).unwrap();
         assert_eq!((&targets, &removed), (&RoaringBitmap::from([0]), &RoaringBitmap::from([1])));
-        // It would be found if it was looked for.
+        // The target exists in these tables, so another lookup would have found it.
         assert_eq!(without_removed(&with_all, gone, removed).unwrap().0, targets);
     }
 

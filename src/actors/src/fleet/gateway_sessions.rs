@@ -1,5 +1,5 @@
-//! The gateways connected to this server: publishes routes to them, keeps their measurements, and
-//! says which routes the gateways of all servers have applied. Knows nothing of agents.
+//! The sessions of the gateways connected to this server. This module publishes routes to them,
+//! keeps their measurements, and reports which routes the gateways of all servers have applied.
 
 mod applied_routes;
 mod known;
@@ -47,49 +47,52 @@ use applied_routes::AppliedRoutes;
 pub(crate) use applied_routes::{GATEWAY_GRACE, GatewayStatus};
 use measured::Measured;
 
-/// The most gateways of one server: each is compared with every change of routes that it serves.
+/// Maximum number of gateways per server. Every change of routes must be compared with each gateway
+/// that serves them.
 const GATEWAYS_MAX: usize = 1024;
 
-/// The least time between two updates of the routes, and the most items of the change feed in one.
-/// Each update wakes a thread, which takes longer than a small batch does.
+/// Minimum interval between two updates of the routes. Each update wakes a thread, which costs more
+/// than processing a small batch. The next constant limits the change feed items per update.
 const FOLLOW_EVERY: Duration = Duration::from_millis(5);
 const FEED_ITEMS_MAX: usize = 256;
 
-/// The least time between two updates of one gateway: what changes meanwhile is sent as one update.
+/// Minimum interval between two updates of one gateway. Changes in between are sent as one update.
 const UPDATE_EVERY: Duration = Duration::from_millis(10);
 
-/// The same, as a multiple of what comparing took: services with thousands of instances change many
-/// times a second while a wave goes on, and take some milliseconds for each gateway.
+/// The same minimum interval, as a multiple of the time that the last comparison took. During a
+/// wave, a service with thousands of instances changes many times a second, and each comparison
+/// takes a few milliseconds per gateway.
 const UPDATE_EVERY_COMPARISONS: u32 = 50;
 
-/// However long comparing takes, a gateway waits no longer for what changed.
+/// Upper bound on the interval between updates, however long a comparison takes.
 const UPDATE_WITHIN: Duration = Duration::from_millis(250);
 
-/// The least time between two whole tables that one gateway asks for.
+/// Minimum interval between two complete tables that one gateway requests.
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(1);
 
-/// How often a server that lags behind a gateway compares again.
+/// Interval at which a server that lags behind a gateway compares again.
 const BEHIND_EVERY: Duration = Duration::from_millis(100);
 
-/// How often lost gateways are looked at.
+/// Interval at which the grace periods of lost gateways are checked.
 const EXPIRY_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a gateway waits that this server cannot take now.
+/// Retry delay for a gateway that this server cannot serve now.
 const RETRY_AFTER: Millis = Millis::from_secs(5);
 
-/// The other reason for which a gateway is ahead, for the server's log.
+/// A hint for the server's log about the other possible reason why a gateway is ahead of the
+/// cluster.
 const OTHER_CLUSTER: &str =
     "if the gateway served another cluster before, stop it and delete its saved routes";
 
-/// Serves gateways' sessions, from routes that a task of its own keeps up to date. Cheap to clone.
+/// Serves gateway sessions. A separate task keeps the routes up to date. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct GatewaySessions(Arc<Shared>);
 
 struct Shared {
     /// `None` before the first view of state.
     routes: RwLock<Option<Routes>>,
-    /// State version of `routes`; the default before the first view. Who waits for a change of it
-    /// is woken only when routes change.
+    /// State version of `routes`, or the default before the first view. Receivers are woken only
+    /// when the routes themselves change.
     published: watch::Sender<StateVersion>,
     gateways: Mutex<AppliedRoutes>,
     measured: Mutex<Measured>,
@@ -98,7 +101,8 @@ struct Shared {
 }
 
 impl GatewaySessions {
-    /// A gateway counts for `grace` without a confirmation; [`GATEWAY_GRACE`] in production.
+    /// `grace` is how long a gateway is waited for without a confirmation. In production it is
+    /// [`GATEWAY_GRACE`].
     pub fn new(grace: Duration, peers: Option<Peers>) -> Self {
         let (published, applied_routes) = (watch::Sender::default(), watch::Sender::new(Some(0)));
         let gateways = Mutex::new(AppliedRoutes::new(grace));
@@ -112,23 +116,23 @@ impl GatewaySessions {
         }))
     }
 
-    /// The sessions of this server, for the others.
+    /// The status of this server's sessions, to be sent to the other servers.
     pub fn status(&self) -> Vec<GatewayStatus> {
         self.0.gateways().status()
     }
 
-    /// Takes in the [`status`](Self::status) of another server.
+    /// Merges the [`status`](Self::status) of another server.
     pub fn mirror(&self, server: u64, sessions: Vec<GatewayStatus>) {
         self.0.gateways().mirror(server, sessions, awake_clock::now());
         self.0.publish_applied_routes();
     }
 
-    /// What the gateways of this server have measured in the round `key`.
+    /// The measurements of this server's gateways in the round `key`.
     pub fn trial_traffic(&self, key: &TrialKey) -> TrialTraffic {
         self.0.measured().trial(key, awake_clock::now())
     }
 
-    /// The requests of the last minute at the gateways of this server: of `pipeline`, or of all
+    /// The last minute's request totals at this server's gateways, for `pipeline` or for all
     /// pipelines.
     pub fn recent_traffic(&self, pipeline: Option<&PipelineName>) -> RecentTotals {
         self.0.measured().recent(pipeline, awake_clock::now())
@@ -139,13 +143,13 @@ impl GatewaySessions {
         self.0.gateways().connected_ids().collect()
     }
 
-    /// Lets the grace of lost gateways begin anew.
+    /// Restarts the grace period of lost gateways.
     pub fn renew_grace(&self) {
         self.0.gateways().renew_grace(awake_clock::now());
     }
 
-    /// Registered gateways that have had no session for their grace, as many as one command takes.
-    /// Blocking.
+    /// Returns the registered gateways that have had no session for their grace period, at most as
+    /// many as fit in one command. Blocking.
     pub fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
         let followed = self.0.published.borrow().index;
         let known = self.0.gateways().known(awake_clock::now());
@@ -158,9 +162,9 @@ impl GatewaySessions {
             .collect())
     }
 
-    /// The log index up to which every gateway obeys routes, those within their grace among them;
-    /// `None` without any. An index without a change of routes counts as obeyed with the one before
-    /// it.
+    /// The log index up to which every gateway has applied the routes, including lost gateways
+    /// within their grace period. `None` if there is no gateway. An index that changes no routes
+    /// counts as applied once the index before it is.
     pub fn applied_routes(&self) -> watch::Receiver<Option<u64>> {
         self.0.applied_routes.subscribe()
     }
@@ -178,7 +182,8 @@ impl GatewaySessions {
                 items = feed.next_chunk(FEED_ITEMS_MAX) => {
                     let Some(items) = items else { return Ok(()) };
                     let (view, next_at) = (node.view(), Instant::now() + FOLLOW_EVERY);
-                    // Those who compare hold the routes for some milliseconds.
+                    // This may block, because a comparison holds the lock on the routes for a few
+                    // milliseconds.
                     let follow = move || items.into_iter().try_for_each(|item| shared.follow(item, &view));
                     let Some(followed) = blocking(follow).await else { return Ok(()) };
                     followed?;
@@ -221,8 +226,8 @@ impl GatewaySessions {
 }
 
 impl Shared {
-    /// Updates the routes by an item of the change feed. `view` shows that item, or a later state.
-    /// Blocking.
+    /// Applies an item of the change feed to the routes. `view` must include that item, and may be
+    /// newer. Blocking.
     fn follow(&self, item: FeedItem, view: &View) -> Result<(), TablesError> {
         self.note_registrations(&item)?;
         match item {
@@ -240,8 +245,8 @@ impl Shared {
         }
     }
 
-    /// Waits for the gateways that were registered since the last item, at whichever server.
-    /// Blocking.
+    /// Starts tracking the gateways that any server has registered since the last item, so that
+    /// departures wait for them. Blocking.
     fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
         let (followed, now) = (self.published.borrow().index, awake_clock::now());
         match item {
@@ -263,8 +268,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Replaces the routes by those of a newer state and publishes them; `change` says whether they
-    /// differ. After a panic or an error in it there are none until the task starts over.
+    /// Replaces the routes with those of a newer state, and publishes them. `change` returns the
+    /// new routes and whether they differ. If it panics or fails, there are no routes until the
+    /// task starts over.
     fn replace(
         &self,
         change: impl FnOnce(Option<Routes>) -> Result<Option<(Routes, bool)>, TablesError>,
@@ -292,15 +298,15 @@ impl Shared {
     }
 
     fn publish_applied_routes(&self) {
-        // Held to the end, so that an earlier result cannot replace a later one.
+        // Hold the lock to the end, so that an earlier result cannot replace a later one.
         let mut gateways = self.gateways();
         let published = *self.published.borrow();
         let lowest = gateways.lowest(awake_clock::now());
-        // Of a former generation of the cluster nothing counts.
+        // Routes from an earlier generation of the cluster do not count as applied.
         let now =
             lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
-        // State that was not followed yet may have gateways of other servers, or from before a
-        // restart.
+        // State beyond the published index may have more gateways, from other servers or from
+        // before a restart. So report no later index in that case.
         let may_have_more = published.index == 0
             || self.peers.as_ref().is_some_and(|peers| !peers.others().is_empty());
         let now = now.into_iter().chain(may_have_more.then_some(published.index)).min();
@@ -309,7 +315,8 @@ impl Shared {
     }
 }
 
-/// A gateway's session, which counts until it is dropped, and as lost for a while after.
+/// A gateway's session. The gateway counts as connected until this is dropped, and as lost for a
+/// while after that.
 struct Session {
     shared: Arc<Shared>,
     number: u64,
@@ -326,7 +333,7 @@ impl Session {
             if hello.state_version > published {
                 gateways.found_ahead(number);
             } else if held.is_none() {
-                // Its first table may be the present one.
+                // The gateway has no table yet, and its first one may be the current one.
                 gateways.sent(number, published, awake_clock::now());
             }
             number
@@ -336,8 +343,8 @@ impl Session {
         Some(Self { shared, number })
     }
 
-    /// Sends what changes and takes what the gateway says, until either side ends the session. The
-    /// error says why it ended.
+    /// Sends route changes and handles the gateway's messages until either side ends the session.
+    /// The error is the reason why it ended.
     async fn exchange_messages(
         &self,
         node: &Node,
@@ -374,7 +381,7 @@ impl Session {
                         return Err(DisconnectReason::RoutesUnacknowledged);
                     }
                     send(link, ServerToGateway::Heartbeat).await?;
-                    // The leader may have forgotten it just as it came back.
+                    // The leader may have unregistered the gateway just as it reconnected.
                     if !known::is_registered(&node.view(), hello)? {
                         known::admit(node, hello).await?;
                     }
@@ -383,7 +390,7 @@ impl Session {
         }
     }
 
-    /// Sends what changed of the routes that the gateway serves, if anything did.
+    /// Sends the changes, if any, to the routes that the gateway serves.
     async fn send_changes(
         &self,
         node: &Node,
@@ -407,8 +414,8 @@ impl Session {
                         or = OTHER_CLUSTER,
                         "gateway refused"
                     );
-                    // The session is too short for other servers to hear of it, and they must go on
-                    // waiting too.
+                    // Register the gateway again. This session is too short for other servers to
+                    // learn of it, but they must keep waiting for the gateway too.
                     known::register(node, hello).await?;
                     send(link, ServerToGateway::Refused(refusal)).await.ok();
                     return Err(DisconnectReason::AheadOfCluster);
@@ -426,7 +433,7 @@ impl Session {
         Ok(gateway)
     }
 
-    /// Takes what the gateway says.
+    /// Handles a message from the gateway.
     fn receive(
         &self,
         message: GatewayToServer,
@@ -448,8 +455,8 @@ impl Session {
                 gateway.start_over();
                 pace.compare_again_after(SNAPSHOT_EVERY);
             }
-            // A gateway has no say about services that it was not sent, such as those of other
-            // environments.
+            // Ignore measurements for services whose routes the gateway was not sent, such as those
+            // of other environments.
             GatewayToServer::Trials(mut reports) => {
                 reports.retain(|report| gateway.has_service(&report.service));
                 self.shared.measured().record_trials(self.number, reports, awake_clock::now());
@@ -464,8 +471,8 @@ impl Session {
         Ok(())
     }
 
-    /// Compares what the gateway holds with the routes, on a thread that may block, and says how
-    /// long that took. `None` when that failed.
+    /// Compares the gateway's table with the routes on a blocking thread. Also returns how long
+    /// that took. Returns `None` if the comparison failed.
     async fn compare(&self, mut gateway: GatewayRoutes) -> Option<(GatewayRoutes, Step, Duration)> {
         let shared = Arc::clone(&self.shared);
         let compare = move || {
@@ -506,13 +513,14 @@ impl Drop for Session {
 
 /// Paces the updates of one gateway.
 struct UpdatePace {
-    /// Marked as changed where routes are to be compared although they stand.
+    /// Marked as changed to force a comparison even though the routes are unchanged.
     published: watch::Receiver<StateVersion>,
-    /// Routes are not compared before.
+    /// The earliest time of the next comparison.
     next_update: Instant,
-    /// When routes were sent last.
+    /// The time at which routes were last sent.
     sent_at: Instant,
-    /// Since when this server has been behind what the gateway follows, if it is.
+    /// The time since which this server has been behind the gateway's state version, if it is
+    /// behind.
     behind_since: Option<Instant>,
 }
 
@@ -524,14 +532,14 @@ impl UpdatePace {
         Self { published, next_update: now, sent_at: now, behind_since: None }
     }
 
-    /// Waits until routes are to be compared.
+    /// Waits until the next comparison is due.
     async fn due(&mut self) -> Result<(), DisconnectReason> {
         sleep_until(self.next_update).await;
         self.published.changed().await.map_err(|_| DisconnectReason::ServerStopping)
     }
 
-    /// Compares again soon, since the routes of this server lag. Sends the gateway to another
-    /// server when they do for long.
+    /// Schedules another comparison soon, because this server's routes lag behind. If they lag for
+    /// too long, sends the gateway to another server.
     async fn wait_for_routes(
         &mut self,
         link: &mut Link<GatewayToServer, ServerToGateway>,

@@ -1,5 +1,6 @@
-//! State that went back. Without a new generation, as after a snapshot of a disk, what agents and
-//! gateways follow would never be replaced. Knows nothing of sessions.
+//! Detects that the cluster's state has gone back in time without a new generation, as after
+//! restoring a disk snapshot. Agents and gateways would then follow a newer state version, which
+//! the cluster could never replace.
 
 use swell_model::{cluster::Cluster, rollout::assignment::StateVersion, wire::Refusal};
 use swell_raft::Node;
@@ -7,8 +8,9 @@ use swell_raft::Node;
 /// What to do about [`Refusal::AheadOfCluster`], for the server's log.
 pub(crate) const WAY_OUT: &str = "if this data directory is an older copy, stop the servers and run `swell cluster recover` on one";
 
-/// The refusal of whoever follows a state that the cluster never agreed on. `None` for a server
-/// that only lags; one that reaches no majority cannot tell.
+/// Returns the refusal for a machine that follows a state version which the cluster has not
+/// reached. Returns `None` if this server merely lags, or if it cannot reach a majority to find
+/// out.
 pub(crate) async fn refusal(node: &Node, following: StateVersion) -> Option<Refusal> {
     let view = node.linearizable_view().await.ok()?;
     let cluster =

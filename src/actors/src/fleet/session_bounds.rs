@@ -1,5 +1,5 @@
-//! Bounds on what agents and gateways make a server keep. A frame is bounded, but not the copies of
-//! its parts, nor the number of frames. Knows nothing of how sessions are served.
+//! Limits on the data that agents and gateways can make a server store. The limit on a frame's size
+//! is not enough, because its parts are copied and the number of frames is unlimited.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,12 @@ use swell_model::{
 use swell_projections::observations::Observations;
 use swell_system::crash;
 
-/// The longest text of a hello that no token fixes, in bytes. An agent's id is copied into each of
-/// its reports.
+/// Maximum length in bytes of a string in a hello that the token does not determine. An agent's id
+/// is copied into each of its reports.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// A target with reports on so many pipelines adds only those that it should run.
+/// Once a target has reports on this many pipelines, new reports are accepted only for pipelines
+/// that it should run.
 pub(crate) const REPORTED_PIPELINES_MAX: usize = 256;
 
 /// The most ports of an instance: twice what a pipeline file allows.
@@ -26,13 +27,13 @@ const PORTS_MAX: usize = 64;
 /// # Errors
 /// This server's own version, if it does not accept the machine's.
 pub(crate) fn check_version(machine: u16) -> Result<(), u16> {
-    // A test lets this program stand in for a later release.
+    // This setting lets a test make the program act as a later version.
     let server = PROTOCOL_VERSION
         + u16::try_from(crash::setting("session::further_versions")).unwrap_or_default();
     if wire::is_accepted(machine, server) { Ok(()) } else { Err(server) }
 }
 
-/// Refuses a text of a hello that is too long to keep.
+/// Refuses a string in a hello that is too long to store.
 pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
     if text.len() <= TEXT_BYTES_MAX {
         return Ok(());
@@ -43,8 +44,8 @@ pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
     })
 }
 
-/// Drops the reports by which `target` could grow state without end. `assigned` gives the pipelines
-/// that it should run.
+/// Drops the reports with which `target` could grow state without limit. `assigned` returns the
+/// pipelines that the target should run.
 pub(crate) fn bound_reports(
     reports: &mut Vec<Report>,
     target: u32,

@@ -1,16 +1,17 @@
-//! The agents connected to this server: desired state down, reports up. Each session is a small
-//! task; what they share is kept by tasks of their own. Knows nothing of gateways but which routes
-//! they obey.
+//! The sessions of the agents connected to this server. A session sends desired state and receives
+//! reports. Each session is a small task, and separate tasks maintain the data that they share.
 //!
-//! - `agent`: one session; `receiver`: its half that receives
+//! - `agent`: one session
+//! - `receiver`: the receiving half of a session
 //! - `table`: all sessions, by target number
-//! - `outbox`: what waits to be sent to one agent
-//! - `shared`: what all sessions have at hand; `view`: what they read of state
-//! - `reports`, `trim`: what agents report, on its way into state
-//! - `fetches`: what they report of the artifacts that they fetch
-//! - `routed`: tells sessions what gateways obey
+//! - `outbox`: the messages that wait to be sent to one agent
+//! - `shared`: the services that all sessions use
+//! - `view`: the projections of state that sessions read
+//! - `reports`, `trim`: records agents' reports in state
+//! - `fetches`: agents' reports on the artifacts that they fetch
+//! - `routed`: tells sessions which routes the gateways have applied
 //! - `recorder`: presence and heartbeats
-//! - `other_servers`: sessions elsewhere
+//! - `other_servers`: sessions on other servers
 
 mod agent;
 mod fetches;
@@ -71,7 +72,7 @@ use swell_raft::Node;
 use table::SessionTable;
 use view::FleetView;
 
-/// Takes over the sessions of agents, gateways and runners. Cheap to clone.
+/// Serves the sessions of agents, gateways and runners. Cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
     agents: Arc<Shared>,
@@ -79,14 +80,14 @@ pub struct Sessions {
     runners: Arc<RunnerSessions>,
 }
 
-/// The tasks behind [`Sessions`]; dropping them ends them.
+/// The background tasks of [`Sessions`]. Dropping this value ends them.
 pub(crate) struct SessionTasks {
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Sessions {
-    /// Starts what serves the sessions of server number `server`. The change feed is followed on
-    /// `threads`, ahead of all sessions.
+    /// Starts the tasks that serve the sessions of server number `server`. The change feed is
+    /// followed on `threads`, so that it does not wait behind sessions.
     pub(crate) fn start(
         node: Node,
         server: u64,
@@ -97,7 +98,8 @@ impl Sessions {
         Self::start_with(node, server, content, gateways, threads)
     }
 
-    /// Begins the series of the present step of `rollout`, which all servers can then read.
+    /// Begins the series of assessments for the current step of `rollout`. All servers can then
+    /// read it.
     pub(crate) fn begin_series(&self, rollout: RolloutId) -> series::BakeSeries {
         self.agents.others.series.begin(rollout)
     }
@@ -214,8 +216,8 @@ impl Sessions {
         self.gateways.departed(&self.agents.node.view())
     }
 
-    /// Records which agents are connected to this server, whose number is `server`, by now.
-    /// Otherwise that is done once a second.
+    /// Immediately records which agents are connected to this server, whose number is `server`.
+    /// This otherwise happens once a second.
     pub(crate) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
         recorder::record_changes(&self.agents.node, server, &self.agents.sessions).await
     }

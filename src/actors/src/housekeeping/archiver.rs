@@ -1,9 +1,9 @@
-//! Moves what is due from state and from the event log into the archive, and merges its segments.
-//! Decides nothing: `model::archive::decide` says what, and how much at once.
+//! Moves old records and events from state and the event log into the archive, and merges the
+//! archive's segments. `model::archive::decide` decides what is due, and how much to move at once.
 //!
-//! Each step writes an object to the content store, then proposes the command that names it.
-//! Whoever dies in between leaves an object that nobody names, which the content sweep deletes;
-//! whoever repeats a step that was applied changes nothing.
+//! Each step writes an object to the content store, and then proposes the command that refers to
+//! it. A crash in between leaves an unreferenced object, which the content sweep deletes. Repeating
+//! a step that was already applied changes nothing.
 
 use std::{
     sync::Arc,
@@ -44,15 +44,15 @@ use swell_model::{
 };
 use swell_raft::{EventStore, EventsError, Node, View};
 
-/// How often the archiver looks for something that is due.
+/// Interval at which the archiver checks whether anything is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Between two tries to seal events where a segment could not be filled, or this server lacks some
-/// of them.
+/// Delay before sealing events is tried again, after a segment could not be filled or this server
+/// lacked some events.
 const SEAL_AGAIN_AFTER: Duration = Duration::from_secs(600);
 
-/// Steps of one pass; what is left goes with the next, so that the actor ends in time when it is
-/// told to.
+/// Maximum number of steps in one pass, so that the actor can stop promptly. The next pass does the
+/// rest.
 const STEPS_A_PASS: usize = 16;
 
 /// How many events are read from the event log at once.
@@ -74,11 +74,11 @@ pub enum ArchiveError {
     Ending,
 }
 
-/// How commands are proposed: in the name and epoch of whoever runs the archiver.
+/// A function that proposes commands with the principal and epoch of the archiver's owner.
 pub type Propose<'p> =
     &'p (dyn Fn(Action) -> BoxFuture<'p, Result<Outcome, ProposeError>> + Send + Sync);
 
-/// State and events to be archived: a server's own.
+/// Provides the state and events to archive, normally those of this server.
 pub trait ArchiveSource: Send + Sync + 'static {
     /// State as it is now.
     fn view(&self) -> View;
@@ -97,15 +97,15 @@ impl ArchiveSource for Node {
     }
 }
 
-/// Archives step by step. Keeps nothing that it could not read again.
+/// Archives step by step. It keeps no data that it could not read again.
 pub struct Archiver {
     source: Arc<dyn ArchiveSource>,
     content: Arc<dyn ContentStore>,
     settings: ArchiveSettings,
-    /// When sealing events is tried again.
+    /// The time at which sealing events is tried again.
     seal_events_at: Option<Instant>,
-    /// The end of the gap at which the last try failed. If no server has filled it by the next try,
-    /// the archive goes on after it.
+    /// The end of the gap in the event log at which the last try failed. If no server has filled
+    /// the gap by the next try, the archive continues after it.
     gap_end: Option<EventSeq>,
 }
 
@@ -124,7 +124,7 @@ impl Archiver {
         Self::new(Arc::new(context.node.clone()), Arc::clone(&context.content), context.archive)
     }
 
-    /// Takes the next step; false: nothing is due.
+    /// Takes the next step. Returns false if nothing is due.
     ///
     /// # Errors
     /// When state, events or the content store fail, or the command is refused. Nothing is lost;
@@ -207,7 +207,7 @@ impl Archiver {
         Ok(true)
     }
 
-    /// Puts a segment where it is durable, before state names it.
+    /// Stores a segment durably. This must happen before state refers to it.
     async fn store(&self, sealed: Sealed) -> Result<SegmentSummary, ArchiveError> {
         swell_system::crash::point("archiver::segment_written");
         let Sealed { summary, bytes } = sealed;
@@ -220,7 +220,7 @@ impl Archiver {
     }
 }
 
-/// What is to be done with the oldest events.
+/// The next action for the oldest events.
 enum Due {
     Nothing,
     /// A segment cannot be filled yet.
@@ -231,8 +231,8 @@ enum Due {
     },
 }
 
-/// Seals the oldest events. A segment is one chain, so it ends before a gap, and begins after the
-/// one that ends at `gap_end`.
+/// Seals the oldest events. A segment is one unbroken hash chain, so it ends before a gap in the
+/// log. A gap that ends at `gap_end` is skipped, and the segment begins after it.
 fn due_events(
     view: &View,
     events: &EventStore,
@@ -266,7 +266,7 @@ fn due_events(
         let Some(last) = page.last() else { break };
         cursor = last.seq;
         for event in &page {
-            // What state does not show yet is not sealed either.
+            // Events that are newer than this view of state are not sealed.
             let is_shown = event.seq <= cluster.last_event;
             if !is_shown
                 || event.at >= wanted.before
@@ -319,7 +319,7 @@ fn due_records(
     Ok(Some(DueRecords::Sealed(entries, records::write(kind, sealed)?)))
 }
 
-/// What is archived of `what`.
+/// Returns the record to archive for `what`.
 fn record(view: &View, what: &Archivable) -> Result<Option<ArchivedRecord>, ArchiveError> {
     Ok(match what {
         Archivable::Build(id) => {
@@ -375,7 +375,8 @@ impl PeriodicTask for Archiver {
                 }
                 Err(ArchiveError::Tables(error)) => return Err(error.into()),
                 Err(ArchiveError::Propose(error)) => return Err(error.into()),
-                // What is due stays where it is. Builds and rollouts go on without the archive.
+                // The data that is due stays in place. Builds and rollouts do not depend on the
+                // archive.
                 Err(error) => {
                     tracing::warn!(%error, retry_in_s = POLL_INTERVAL.as_secs(), "failed to archive what is due");
                     context.task_failures.count(Self::NAME, Subject::Archive, error.to_string());

@@ -1,5 +1,5 @@
-//! Cleans up after pipelines and repositories that were removed or renamed. What each step deletes
-//! or moves is the model's to say.
+//! Cleans up after pipelines and repositories that were removed or renamed. The model decides what
+//! each step deletes or moves.
 
 use std::time::Duration;
 
@@ -20,10 +20,11 @@ use swell_model::{
     tables::{ReadTables, Scan},
 };
 
-/// Cleanups that take a step in one pass, so that a long history does not hold up a short one.
+/// Number of cleanups that each take a step in one pass, so that a long history does not block a
+/// short one.
 const CLEANUPS_A_PASS: usize = 16;
 
-/// Between a cache that could not be removed and the next try.
+/// Delay before the removal of a cache is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Takes the steps of all cleanups.
@@ -47,15 +48,15 @@ impl Reconciler for CleanupReconciler {
             context.propose(Self::NAME, ClusterAction::CleanUp { subject }).await?;
             pause = Duration::ZERO;
         }
-        // Artifacts that the steps let expire go now: the pipeline may have been removed to free
-        // the disk.
+        // Delete the artifacts that these steps have expired right away, because the pipeline may
+        // have been removed to free disk space.
         RetentionTask.run(context).await?;
         Ok(Requeue::After(pause))
     }
 }
 
-/// Returns whether the cache is gone. A refresh removes that of a repository which state does not
-/// have.
+/// Removes a repository's cache, and returns whether it is gone. Refreshing a repository that is
+/// not in state removes its cache.
 async fn remove_cache(context: &LeaderContext, name: &RepositoryName) -> bool {
     match context.repositories.refresh(name).await {
         Ok(_) | Err(GitError::NoRepository { .. }) => true,

@@ -1,5 +1,5 @@
-//! Deletes artifacts that the retention of their pipelines no longer keeps. Which those are is the
-//! model's to say.
+//! Deletes artifacts that their pipeline's retention no longer keeps. The model decides which
+//! artifacts those are.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(600);
 /// Artifacts deleted by one command.
 pub(crate) const DELETED_AT_ONCE: usize = 50;
 
-/// Commands of one pass; what is left goes with the next, so that the actor ends in time when it is
-/// told to.
+/// Maximum number of commands in one pass, so that the actor can stop promptly. The next pass does
+/// the rest.
 const COMMANDS_A_PASS: usize = 16;
 
 /// Applies the retention of all pipelines.
@@ -49,7 +49,7 @@ impl PeriodicTask for RetentionTask {
     }
 }
 
-/// Deletes some artifacts that have expired. Returns whether more may have.
+/// Deletes some expired artifacts. Returns whether there may be more.
 async fn delete_expired(
     node: &Node,
     content: &Arc<dyn ContentStore>,
@@ -65,8 +65,8 @@ async fn delete_expired(
     Ok(may_be_more)
 }
 
-/// Deletes artifacts from state, and then the bytes of those that went: a retention that was raised
-/// keeps some.
+/// Deletes artifacts from state, and then deletes the bytes of those that were actually removed.
+/// The command keeps some artifacts if their retention was raised meanwhile.
 pub(crate) async fn delete_artifacts(
     node: &Node,
     digests: Vec<Digest>,
@@ -83,7 +83,8 @@ pub(crate) async fn delete_artifacts(
     };
     for digest in &unshared {
         match content.delete(*digest).await {
-            // The artifacts of a removed pipeline may be too young. The sweep takes them.
+            // The artifacts of a removed pipeline may be so new that they are still leased. The
+            // sweep deletes them later.
             Ok(_) | Err(StoreError::Leased { .. }) => {}
             Err(error) => {
                 tracing::warn!(%digest, %error, "failed to delete an artifact, leaving it to the sweep")
@@ -113,7 +114,8 @@ mod tests {
         node.propose(Proposal::new(action, Principal::system("test"))).await.unwrap();
     }
 
-    /// Starts a server whose pipeline has `count` artifacts, and keeps none for its age.
+    /// Starts a server whose pipeline has `count` artifacts, none of which is retained because of
+    /// its age.
     async fn start(dir: &std::path::Path, count: u8) -> (Node, Arc<dyn ContentStore>) {
         let node = Node::start(Options::new(dir.join("raft"), 1)).await.unwrap();
         let leads = async { node.leadership().wait_for(|now| now.is_leader).await.map(drop) };

@@ -1,5 +1,6 @@
-//! Deletes content that no record of state names any more: what refused pushes, canceled builds and
-//! expired artifacts left in a server's store. What a record is and names is the model's to say.
+//! Deletes content that no record in state refers to anymore, such as the leftovers of refused
+//! pushes, canceled builds and expired artifacts. The model defines which objects a record refers
+//! to.
 
 use std::{
     collections::BTreeSet,
@@ -29,29 +30,30 @@ use swell_model::{
 };
 use swell_raft::{Node, View};
 
-/// How often the task looks whether a sweep is due.
+/// Interval at which the task checks whether a sweep is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long unnamed content is kept: longer than a build or push takes from storing content to
-/// naming it.
+/// How long unreferenced content is kept. This is longer than a build or push takes between storing
+/// content and referring to it.
 const UNNAMED_KEPT: Millis = Millis::from_secs(24 * 3600);
 
-/// So many digests are compared with state at once: more than a large store has, since all of state
-/// is read each time. 132 MiB of memory.
+/// Number of digests that are compared with state at once. It is more than a large store has,
+/// because each comparison reads all of state. The digests take 132 MiB of memory.
 const AT_ONCE: usize = 4 << 20;
 const PAGE: usize = 10_000;
 
 /// Sweeps the content store.
 #[derive(Default)]
 pub(crate) struct SweepTask {
-    /// The time of the last sweep, and the bytes of all caches that were forgotten by then.
+    /// The time of the last sweep, and the total bytes of build caches that had been dropped from
+    /// state by then.
     last: Option<(Instant, u64)>,
 }
 
 impl PeriodicTask for SweepTask {
     const NAME: &'static str = "sweep";
-    /// Also after a sweep that failed. Not at once: interrupted work may be about to name its
-    /// content.
+    /// The delay before the first sweep, and after a failed one. The first sweep waits because
+    /// interrupted work may be about to refer to its content.
     const FIRST_AFTER: Duration = Duration::from_secs(3600);
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
@@ -71,8 +73,8 @@ impl PeriodicTask for SweepTask {
             Err(error) => {
                 tracing::warn!(%error, retry_in_s = Self::FIRST_AFTER.as_secs(), "failed to delete unreferenced content");
                 let why = format!("failed to delete unreferenced content: {error}");
-                // What lasts is a segment that cannot be read. Under the cluster it would hide the
-                // failures of other actors.
+                // A persistent failure here means an unreadable segment, so record it under the
+                // archive. Under the cluster, it would hide the failures of other actors.
                 context.task_failures.count(Self::NAME, Subject::Archive, why);
                 return Ok(Self::FIRST_AFTER);
             }
@@ -84,16 +86,16 @@ impl PeriodicTask for SweepTask {
     }
 }
 
-/// Why content was not swept, or not all of it.
+/// The reason why a sweep failed or was incomplete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SweepError {
-    /// State cannot be read as it is now; without it nothing is known to be garbage.
+    /// The latest state cannot be read. Without it, no object is known to be garbage.
     #[error("the cluster's state cannot be read, so nothing is swept: {0}")]
     NoState(#[from] ProposeError),
     /// State cannot be read at all.
     #[error(transparent)]
     Tables(#[from] TablesError),
-    /// A list of segments cannot be read: then it is not known what the archive names.
+    /// A list of segments cannot be read, so the objects that the archive refers to are unknown.
     #[error("the archive cannot be read, so nothing more is swept: {0}")]
     Archive(#[from] SegmentError),
     /// The store does not answer.
@@ -104,25 +106,27 @@ pub(crate) enum SweepError {
     Ending(#[from] tokio::task::JoinError),
 }
 
-/// Deletes what no record names and nobody put or leased within `unused_for`, which must be longer
-/// than anyone takes from storing content to naming it. Returns how many objects went.
+/// Deletes the objects that no record refers to, and that were neither stored nor leased within
+/// `unused_for`. That time must be longer than anyone takes between storing content and referring
+/// to it. Returns the number of deleted objects.
 ///
 /// # Errors
-/// Where this server does not lead, or its store fails; what was deleted until then was garbage.
+/// When the latest state cannot be read, or the store fails. Everything deleted before the error
+/// was garbage.
 pub(crate) async fn sweep_unnamed(
     node: &Node,
     content: &Arc<dyn ContentStore>,
     unused_for: Millis,
 ) -> Result<usize, SweepError> {
-    // Who does not lead cannot read state, and need not list the store to find out.
+    // Fail early, without listing the store, if the latest state cannot be read.
     drop(node.linearizable_view().await?);
     let (mut deleted, mut after) = (0, None);
     loop {
         let stored = some_stored(&**content, after).await?;
         let Some(last) = stored.last().copied() else { return Ok(deleted) };
         after = Some(last);
-        // Only after the listing, so that whatever was named before its content was seen here is in
-        // it.
+        // Read state after the listing, so that it includes every reference made before the content
+        // was listed.
         let view = node.linearizable_view().await?;
         let read = move || {
             Ok::<_, TablesError>((
@@ -147,7 +151,8 @@ pub(crate) async fn sweep_unnamed(
             }
         }
         for digest in unnamed.into_iter().filter(|digest| !listed.contains(digest)) {
-            // Caches come and go by the gigabyte, and are named within their lease.
+            // Build caches need no extra delay. They turn over by the gigabyte, and are referenced
+            // before their lease ends.
             let is_of_cache =
                 matches!(size_if_begins_with(&**content, digest, MAGIC).await, Ok(Some(_)));
             if is_of_cache && !knows_caches {

@@ -1,5 +1,5 @@
-//! Records in state how full the content store is, and makes room at a water mark. The model says
-//! which artifacts and caches may go then.
+//! Records in state how full the content store is, and frees space when it reaches a water mark.
+//! The model decides which artifacts and caches may be evicted.
 
 use std::{
     sync::atomic::Ordering::Relaxed,
@@ -25,21 +25,21 @@ use swell_model::{
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time for the servers to free the space of deleted artifacts and report it, so that no more go
-/// than must.
+/// Interval between evictions. It gives the servers time to free and report the space of deleted
+/// artifacts, so that no more are evicted than necessary.
 const EVICT_EVERY: Duration = Duration::from_secs(30);
 
-/// Follows the level of the content store.
+/// Monitors how full the content store is.
 #[derive(Default)]
 pub(crate) struct WaterMarksTask {
     evicted_at: Option<Instant>,
-    /// The number of completed sweeps when caches were last forgotten.
+    /// The number of completed sweeps at the time when caches were last evicted.
     caches_evicted_after: Option<u64>,
 }
 
 impl WaterMarksTask {
-    /// Runs `evict` until it has succeeded once since the last sweep: only a sweep frees the space
-    /// of caches that were forgotten.
+    /// Runs `evict` unless it has already succeeded since the last sweep. Only a sweep frees the
+    /// space of evicted caches.
     async fn once_between_sweeps<T, E>(
         &mut self,
         context: &LeaderContext,

@@ -1,5 +1,5 @@
-//! Merges the bundles of hosted repositories. When that is worth it is the model's to say, how it
-//! is done the repositories'.
+//! Merges the bundles of hosted repositories. The model decides when a merge is worthwhile, and the
+//! repositories crate performs it.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3600);
 /// Merges the bundles of one repository after the other.
 #[derive(Default)]
 pub(crate) struct BundlesTask {
-    /// Repositories that are still to be looked at.
+    /// The repositories that remain to be checked.
     left: Vec<RepositoryName>,
 }
 
@@ -26,8 +26,8 @@ impl PeriodicTask for BundlesTask {
     const NAME: &'static str = "bundles";
     const FIRST_AFTER: Duration = POLL_INTERVAL;
 
-    /// Looks at one repository, since merging may take minutes. One that fails is tried again the
-    /// next time.
+    /// Handles only one repository per run, because merging may take minutes. A repository that
+    /// fails is retried in the next round.
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
         if self.left.is_empty() {
             context

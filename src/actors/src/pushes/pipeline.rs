@@ -1,5 +1,6 @@
-//! One pipeline: considers each push to its repository, proposes what its stragglers are to do, and
-//! stops warm releases. Which pushes concern it is for `model::pipeline::push` to say.
+//! The actor of one pipeline. It considers each push to the pipeline's repository, proposes the
+//! next steps for stragglers, and stops warm releases. `model::pipeline::push` decides which pushes
+//! are built.
 
 use std::time::Duration;
 
@@ -26,21 +27,21 @@ use swell_model::{
 };
 use swell_projections::moved_refs::MovedSince;
 
-/// Between a push that could not be read and the next try.
+/// Delay before a push that could not be read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Interval between steps of stragglers, while more are expected.
 const STRAGGLERS_EVERY: Duration = Duration::from_secs(1);
 
-/// Revisions of a pipeline and its hosted repository: while they stand, no branch has moved, and
-/// none was forgotten.
+/// The revisions of a pipeline and of its hosted repository. While both are unchanged, no branch
+/// has moved or been forgotten.
 type Revisions = (u64, Option<u64>);
 
 /// Reconciles one pipeline.
 pub(crate) struct PipelineReconciler {
     name: PipelineName,
     stragglers: Stragglers,
-    /// As of when every branch was considered.
+    /// The revisions at which every branch had been considered.
     considered: Option<Revisions>,
     steps: PushSteps,
     /// Whether a push waits for open builds to end.
@@ -58,9 +59,12 @@ impl PipelineReconciler {
         }
     }
 
-    /// The branches of `repository` that moved since they were considered, and as of when. `since`
-    /// says which refs may have moved since a revision; all are read only where it does not know:
-    /// there may be thousands, and each pipeline of the repository asks after each push.
+    /// Returns the branches of `repository` that moved since they were last considered, and the
+    /// revisions for which the result holds.
+    ///
+    /// `since` returns the refs that may have moved since a revision. All refs are read only if it
+    /// does not know, because there may be thousands, and every pipeline of the repository calls
+    /// this after every push.
     fn moved<T: ReadTables>(
         &self,
         tables: &T,
@@ -78,7 +82,7 @@ impl PipelineReconciler {
             && of_pipeline == pipeline.revision
             && let Some(since) = since(considered)
         {
-            // One of the two may be ahead of the other.
+            // Either the projection or the view may be ahead, so use the lower revision.
             return Ok((
                 self.moved_among(tables, repository, &since.refs)?,
                 (of_pipeline, Some(present.min(since.up_to))),
@@ -106,8 +110,9 @@ impl PipelineReconciler {
         Ok(moved_refs(&considered, &refs))
     }
 
-    /// Considers the branches that moved, the default one before each other: it may move while
-    /// hundreds wait. Returns whether all of them were.
+    /// Considers the branches that moved, and returns whether all of them were considered. The
+    /// default branch is checked again before every other branch, because it may move while
+    /// hundreds of others wait.
     async fn consider_moved(
         &mut self,
         context: &LeaderContext,
@@ -140,9 +145,9 @@ impl PipelineReconciler {
         Ok(considered_all)
     }
 
-    /// Takes a push that is refused while too many builds are open for one that is to be considered
-    /// again. It is no failure of the actor, which would forget for how long stragglers have
-    /// waited.
+    /// If a push was refused because too many builds are open, treats it as one to consider again
+    /// later. The actor must not fail in that case, because a restart would forget how long
+    /// stragglers have waited.
     fn unless_full(
         &mut self,
         considered: Result<bool, ReconcileError>,
@@ -172,7 +177,7 @@ impl Reconciler for PipelineReconciler {
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
         let Some(pipeline) = pipeline else { return Ok(Requeue::Done) };
-        // Where it fails, stragglers do not wait for it.
+        // A failure to read pushes must not delay the stragglers' steps.
         let considered = self.consider_moved(context, &pipeline).await;
         let considered = self.unless_full(considered);
         let NextSteps { actions, is_more_expected } =
@@ -267,7 +272,7 @@ mod tests {
             reconciler.moved(&world.tables, &pipeline, &name("code"), all).unwrap();
         assert_eq!(moved.len(), 1);
         reconciler.considered = Some(revisions);
-        // It would be found if all refs were read.
+        // This change would be found if all refs were read.
         let found: Ref = world.get(key("code").then("refs/heads/a"));
         world.tables.put(&Ref { name: "refs/heads/b".into(), ..found }).unwrap();
         world.ok(push("c"));
@@ -290,7 +295,7 @@ mod tests {
     fn refs_are_compared_again_only_after_a_push_or_a_change_of_the_pipeline() {
         let mut world = world();
         let mut reconciler = PipelineReconciler::new(name("shop"));
-        // How many branches moved; they all count as considered then.
+        // Returns how many branches moved, and marks them all as considered.
         let mut moved = |world: &World| {
             let (moved, revisions) = reconciler
                 .moved(&world.tables, &world.get(key("shop")), &name("code"), |_| None)
@@ -300,7 +305,7 @@ mod tests {
         };
         world.ok(push("a"));
         assert_eq!(moved(&world), 1);
-        // It would be found if refs were read.
+        // This change would be found if any refs were read.
         let found: Ref = world.get(key("code").then("refs/heads/a"));
         world.tables.put(&Ref { name: "refs/heads/b".into(), ..found }).unwrap();
         assert_eq!(moved(&world), 0);

@@ -1,5 +1,5 @@
-//! Reads each push once for all pipelines of its repository: git is asked a few times, however many
-//! they are. The model decides which of them build it.
+//! Reads each push once for all pipelines of its repository, so git runs only a few times however
+//! many pipelines there are. The model decides which of them build the push.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -26,11 +26,12 @@ use swell_model::{
 };
 use swell_repositories::HostedRepositories;
 
-/// How many reads are kept, so that pipelines that come to a push later than others find what these
-/// have read. With 2,000 pipelines in a repository, one takes 300 kB.
+/// Number of reads that are cached, so that a pipeline that reaches a push late can reuse the
+/// result. With 2,000 pipelines in a repository, one read takes 300 kB.
 const READS_KEPT: usize = 32;
 
-/// A branch that moved from `old` (none: it is new, or was never considered) to `new`.
+/// A branch that moved from `old` to `new`. `old` is `None` if the branch is new or was never
+/// considered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PushedRange {
     pub source: Source,
@@ -43,14 +44,14 @@ type Decisions = BTreeMap<String, PushDecision>;
 
 type Read<T> = Shared<BoxFuture<'static, Result<Arc<T>, Arc<GitError>>>>;
 
-/// Reads pushes to hosted repositories and to others.
+/// Reads pushes to hosted and remote repositories.
 pub(crate) struct PushReads {
     repositories: HostedRepositories,
     remotes: Arc<Remotes>,
     reads: SharedReads<Decisions>,
 }
 
-/// The reads under way, and the latest that have ended, oldest first.
+/// The running reads and the latest completed ones, oldest first.
 #[derive(Default)]
 struct SharedReads<T>(Mutex<VecDeque<(PushedRange, Read<T>)>>);
 
@@ -60,8 +61,8 @@ impl PushReads {
         Self { repositories, remotes, reads: SharedReads::default() }
     }
 
-    /// Returns the decision on a push for `pipeline`. `others` are the files of all pipelines of
-    /// the repository, which are read with it.
+    /// Returns the decision on a push for `pipeline`. `others` returns the pipeline files of all
+    /// the repository's pipelines, which are read at the same time.
     ///
     /// # Errors
     /// When the push could not be read.
@@ -80,7 +81,7 @@ impl PushReads {
         if let Some(decision) = self.reads.of(push, read_all).await?.get(file) {
             return Ok(decision.clone());
         }
-        // The pipeline is newer than what was read.
+        // The pipeline was created after the shared read, so read its file separately.
         let own = self.read(pipeline, push, BTreeSet::from([file.to_owned()])).await?;
         Ok(own.get(file).cloned().unwrap_or(PushDecision::Skip(SkipReason::NoPipelineFile)))
     }
@@ -102,8 +103,8 @@ impl PushReads {
 }
 
 impl<T: Send + Sync + 'static> SharedReads<T> {
-    /// What `read` finds of `push`, for all who ask. Those who wait for a read that fails share the
-    /// failure, and the next who asks begins another one.
+    /// Returns the result of `read` for `push`, shared by all callers. If the read fails, all
+    /// waiting callers get the error, and the next caller starts a new read.
     async fn of<F>(
         &self,
         push: &PushedRange,
@@ -141,8 +142,8 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
     }
 }
 
-/// Runs a read in a task of its own: it goes on when whoever began it is gone, and a panic in it is
-/// a failure.
+/// Runs a read in its own task, so that it continues if its first caller is gone. A panic in the
+/// read becomes an error.
 async fn in_own_task<T: Send + 'static>(
     read: impl Future<Output = Result<T, GitError>> + Send + 'static,
 ) -> Result<Arc<T>, Arc<GitError>> {
@@ -154,7 +155,7 @@ async fn in_own_task<T: Send + 'static>(
     read.map_err(failed).flatten().map(Arc::new).map_err(Arc::new)
 }
 
-/// The commits of the source of `pipeline`, with `commit` among them.
+/// Opens the commits of the source of `pipeline`, and ensures that they include `commit`.
 async fn commit_files(
     repositories: &HostedRepositories,
     remotes: &Remotes,
@@ -167,7 +168,8 @@ async fn commit_files(
     }
 }
 
-/// Reads at the pushed commit what the rules need to decide on it, for the pipelines with `files`.
+/// Reads from the pushed commit what the model needs to decide on the push, for the pipelines with
+/// `files`.
 async fn read(
     repositories: HostedRepositories,
     remotes: Arc<Remotes>,

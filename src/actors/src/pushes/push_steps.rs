@@ -1,5 +1,5 @@
-//! From a ref that moved to its build, or to the record that it has none. Knows nothing of how the
-//! move was noticed.
+//! Handles a ref that moved: requests its build, or records that the push is skipped. Hosted and
+//! remote repositories share these steps.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,20 +19,21 @@ use swell_model::{
 /// The actor in whose name pushes are considered.
 pub(crate) const ACTOR: &str = "pipeline";
 
-/// Branches that are considered without a pause. Hundreds that were pushed together would take a
-/// processor from other people's requests, only to wait in the queue of builds.
+/// Number of branches that are considered without a pause. Without pauses, hundreds of branches
+/// pushed together would take CPU from other requests, only to wait in the build queue.
 pub(crate) const BRANCHES_AT_ONCE: usize = 32;
 pub(crate) const BRANCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// Considers the pushes of one pipeline.
 #[derive(Default)]
 pub(crate) struct PushSteps {
-    /// How often a push to each ref could not be read, in a row.
+    /// Number of consecutive failures to read a push, by ref.
     failures: BTreeMap<String, u32>,
 }
 
 impl PushSteps {
-    /// Considers one push. False: it could not be read, and is to be considered again.
+    /// Considers one push. Returns false if the push could not be read and must be considered
+    /// again.
     pub async fn consider(
         &mut self,
         context: &LeaderContext,

@@ -1,5 +1,5 @@
-//! The leader's way to repositories elsewhere: a few requests to a host at a time, and one listing
-//! for all pipelines of a repository. Knows nothing of what follows from refs.
+//! The leader's access to remote repositories. Only a few requests go to a host at a time, and all
+//! pipelines of a repository share one listing of its refs.
 
 use std::{
     collections::BTreeMap,
@@ -23,22 +23,22 @@ use swell_model::{
     },
 };
 
-/// Hosts are spread over so many groups of so many places, so that one that does not answer keeps
-/// few others waiting.
+/// Number of groups into which hosts are hashed. Each group has its own request slots, so an
+/// unresponsive host blocks only a few other hosts.
 const HOST_GROUPS: usize = 8;
 const PLACES_EACH: usize = 4;
-/// Further places of each group, for listings that were requested.
+/// Extra slots in each group, reserved for listings that were explicitly requested.
 const REQUESTED_PLACES_EACH: usize = 2;
-/// Time for which a listing serves other pipelines.
+/// Time for which other pipelines may reuse a listing.
 const SHARED_FOR: Duration = Duration::from_secs(2);
 
-/// Refs, or the reason why there are none.
+/// The listed refs, or the error of the listing.
 type Listed = Result<Arc<RemoteRefs>, Arc<GitError>>;
 
 /// Address, login, and whether pull requests are listed.
 type ListingKey = (String, Option<SecretName>, bool);
 
-/// Reads repositories elsewhere, and sends to their forges.
+/// Reads remote repositories, and sends commit statuses to their forges.
 pub struct Remotes {
     mirrors: Mirrors,
     sender: Arc<dyn StatusSender>,
@@ -50,9 +50,9 @@ pub struct Remotes {
 
 struct Listing {
     begun_at: Instant,
-    /// The log index that was applied when it began.
+    /// The applied log index at the time when the listing began.
     applied: u64,
-    /// Notified once it is requested for any of the pipelines that share it.
+    /// Notified once any pipeline that shares the listing explicitly requests it.
     requested: Notify,
     refs: OnceCell<Listed>,
 }
@@ -70,8 +70,8 @@ impl HostPlaces {
     }
 }
 
-/// The places for listings. Polls get only some, since thousands of them may wait, as when a
-/// leadership begins.
+/// The slots for listings. Polls may use only some of them, because thousands of polls may be
+/// waiting, for example after a change of leader.
 struct ListingPlaces {
     common: HostPlaces,
     requested: HostPlaces,
@@ -85,7 +85,7 @@ impl ListingPlaces {
         }
     }
 
-    /// Waits for a common place and, once `requested` is ready, for one of the others too.
+    /// Waits for a common slot. Once `requested` is ready, a reserved slot is accepted too.
     async fn enter(
         &self,
         url: &str,
@@ -111,9 +111,12 @@ impl Remotes {
         Self { mirrors, sender, listings: Mutex::default(), listing, fetching, sending }
     }
 
-    /// The refs at `url`, from a listing that began after the trigger asked for one and `after` the
-    /// pipeline's last one ended, so that no ref seems to move back. `applied` is the present log
-    /// index. Once `requested` is ready, it no longer waits behind polls.
+    /// Lists the refs at `url`. A shared listing is reused only if it began after the trigger's
+    /// request and after `after`, the end of this pipeline's previous listing. This ensures that no
+    /// ref appears to move backward.
+    ///
+    /// `applied` is the current log index. Once `requested` is ready, the listing no longer waits
+    /// behind polls.
     pub(crate) async fn list(
         &self,
         pipeline: &Pipeline,
@@ -123,7 +126,8 @@ impl Remotes {
         after: Option<Instant>,
         requested: impl Future<Output = ()>,
     ) -> Listed {
-        // Also where another pipeline has listed: this one may not be allowed to use the login.
+        // Do this even if another pipeline's listing is reused, because this pipeline may not be
+        // allowed to use the login.
         let mirrors = self.mirrors.for_pipeline(pipeline).await?;
         let key = (
             url.to_owned(),

@@ -1,5 +1,5 @@
-//! Gathers the pipelines that skip the same push into commands: in a repository with thousands of
-//! them, nearly all skip it at once. Must not know which pushes concern a pipeline.
+//! Batches the pipelines that skip the same push into few commands. In a repository with thousands
+//! of pipelines, nearly all of them skip each push at the same time.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ use swell_model::{
     repository::CommitId,
 };
 
-/// A moved ref and its commit. None if it was deleted.
+/// A moved ref and its commit. The commit is `None` if the ref was deleted.
 pub(crate) type MovedTo = (String, Option<CommitId>);
 
 type ProposeResult = Result<(), ProposeError>;
@@ -26,11 +26,11 @@ struct Waiting {
     answer: oneshot::Sender<ProposeResult>,
 }
 
-/// The pipelines that are to be recorded as skipping a push. Each waits for its answer, so they are
-/// no more than there are pipelines.
+/// The pipelines whose skipped push is not recorded yet. Each pipeline waits for its result, so
+/// there is at most one entry per pipeline.
 pub(crate) struct SkippedPushes {
     waiting: Mutex<BTreeMap<MovedTo, BTreeMap<PipelineName, Waiting>>>,
-    /// The right to propose for those that wait.
+    /// The permit to propose on behalf of the waiting pipelines.
     turn: Semaphore,
 }
 
@@ -39,11 +39,11 @@ impl SkippedPushes {
         Self { waiting: Mutex::default(), turn: Semaphore::new(1) }
     }
 
-    /// Records that `pipeline` skips a push. `propose` is called for it and others that wait, or
-    /// another one's `propose` for it.
+    /// Records that `pipeline` skips a push. Either this call's `propose` records it together with
+    /// other waiting pipelines, or another caller's `propose` does.
     ///
     /// # Errors
-    /// Those of the command that it was in.
+    /// The errors of the command that included the pipeline.
     pub async fn skip<P: Future<Output = ProposeResult>>(
         &self,
         pipeline: PipelineName,
@@ -56,7 +56,8 @@ impl SkippedPushes {
             .entry(moved_to.clone())
             .or_default()
             .insert(pipeline.clone(), Waiting { reason, answer });
-        // Whoever proposed for it has failed, and it is considered again.
+        // The caller that proposed for this pipeline has failed, so the push must be considered
+        // again.
         let lost = |_| Err(ProposeError::NoLeader);
         let _turn = tokio::select! {
             biased;
@@ -72,15 +73,15 @@ impl SkippedPushes {
                 .collect();
             let answer = propose(PipelineAction::SkipPush { git_ref, commit, pipelines }).await;
             for waiting in taken.into_values() {
-                // One that does not wait any more has ended with its actor.
+                // Sending fails only if that pipeline's actor has ended.
                 waiting.answer.send(answer.clone()).ok();
             }
         }
         answered.await.unwrap_or_else(lost)
     }
 
-    /// Takes `pipeline` and as many others that skip the same push as one command may name. Takes
-    /// none where it was taken already.
+    /// Takes `pipeline`, and as many other pipelines that skip the same push as fit in one command.
+    /// Takes nothing if `pipeline` was already taken.
     fn take(&self, pipeline: &PipelineName, moved_to: &MovedTo) -> BTreeMap<PipelineName, Waiting> {
         let mut waiting = self.waiting();
         let mut taken = BTreeMap::new();
@@ -119,7 +120,7 @@ mod tests {
             tokio::task::yield_now().await;
             let mut commands = commands.lock().unwrap();
             commands.push(pipelines.len());
-            // As a busy cluster does with one of them.
+            // Fail one of the commands, as a busy cluster would.
             if commands.len() == 2 { Err(ProposeError::Busy) } else { Ok(()) }
         };
         let skips = (0..2000).map(|number| {

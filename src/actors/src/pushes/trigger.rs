@@ -1,6 +1,6 @@
-//! One pipeline whose repository is elsewhere: lists its refs when a leadership begins, after a
-//! delivery and when it is time to poll, and considers those that moved. An actor of its own, so
-//! that no target waits for a forge.
+//! The actor of one pipeline with a remote repository. It lists the repository's refs after a
+//! change of leader, after a webhook delivery, and when a poll is due. It then considers the refs
+//! that moved. This is separate from the pipeline's actor, so that no target waits for a forge.
 
 use std::{
     collections::VecDeque,
@@ -28,27 +28,28 @@ use swell_model::{
 };
 use swell_system::error_chain;
 
-/// The least time between two listings, however many deliveries come.
+/// Minimum interval between two listings, however many deliveries arrive.
 const LISTINGS_APART: Duration = Duration::from_secs(1);
-/// News is followed by one more listing: a forge may deliver before its replicas, or the ref of a
-/// pull request, show the commit.
+/// Delay of the extra listing that follows a delivery or a change. A forge may deliver a webhook
+/// before its replicas, or the ref of a pull request, have the commit.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
-/// How often a listing that waits looks whether it was requested meanwhile.
+/// Interval at which a waiting listing checks whether it has been explicitly requested meanwhile.
 const REQUEST_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time after which a step stops considering refs, so that a new delivery, perhaps of the default
 /// branch, is noticed.
 const STEP_WITHIN: Duration = Duration::from_secs(5);
-/// The delay after a failure doubles from the first to the time between polls, or to the longest
-/// where the failure may pass.
+/// The first delay after a failure. It doubles up to the polling interval. For a transient failure,
+/// it is also capped by the next constant.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Follows the repository of one pipeline.
 pub(crate) struct TriggerReconciler {
     name: PipelineName,
-    /// The end of the last listing, and [`Trigger::requested`] as it was before.
+    /// The time at which the last listing ended, and the value of [`Trigger::requested`] before
+    /// that listing.
     listed: Option<(Instant, u64)>,
-    /// Time from there to the next listing, unless one is requested.
+    /// Delay from the last listing to the next, unless one is requested earlier.
     pause: Duration,
     retry_delay: Duration,
     /// Refs of the last listing that are still to be considered.
@@ -70,8 +71,8 @@ impl TriggerReconciler {
         self.listed.is_some_and(|(_, requested)| requested != trigger.requested)
     }
 
-    /// Ready once the listing is urgent. While state cannot be read it waits among the polls, and
-    /// the step after it reports the error.
+    /// Completes once the listing is urgent. While state cannot be read, the listing keeps waiting
+    /// among the polls, and the next step reports the error.
     async fn until_requested(&self, context: &LeaderContext, served: u64) {
         loop {
             let trigger: Option<Trigger> =
@@ -163,7 +164,8 @@ impl TriggerReconciler {
             }
             match self.steps.consider(context, pipeline, moved).await {
                 Ok(true) => drop(self.moved.pop_front()),
-                // The forge may be down, which must not count against the pushes: a listing tells.
+                // The forge may be down, which must not count as a failure of each push. List the
+                // refs again to find out.
                 Ok(false) => {
                     self.moved.clear();
                     self.pause = RETRY_DELAY_FIRST;

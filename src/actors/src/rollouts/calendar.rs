@@ -1,6 +1,6 @@
-//! Does what the clock makes due around releases: it moves freeze windows on, queues scheduled
-//! tasks, and looks after the runs that are open. The rules see to it that each happens once,
-//! whichever leaders ask.
+//! Runs the time-based work around releases: it advances freeze windows, queues scheduled tasks,
+//! and advances open task runs. The model ensures that each of these happens once, even if several
+//! leaders propose it.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use swell_model::{
 use swell_system::cron::{CronError, next_time, window_at};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// All schedules are read at least so often, which is how a new one is found.
+/// Maximum interval at which all schedules are read. This is how new schedules are found.
 const SCHEDULES_EVERY: Duration = Duration::from_secs(5);
 
 /// Reads the environments and the open runs in each round, and the schedules when one may be due.
@@ -107,7 +107,7 @@ impl PeriodicTask for CalendarTask {
         let actions = self.due(&context.node.view(), context.node.now())?;
         for action in actions {
             match context.propose(Self::NAME, action).await {
-                // One deployment must not keep the others waiting.
+                // One deployment's rejected step must not block the others.
                 Err(ProposeError::Rejected(rejection)) => {
                     tracing::warn!(%rejection, "failed to take a step that is due")
                 }

@@ -1,5 +1,5 @@
-//! Records which deployments fail their users' requests, by the last minute of every gateway. The
-//! rule is `model::health::failing_change`.
+//! Records which deployments fail their users' requests, based on the last minute at every gateway.
+//! `model::health::failing_change` makes the decision.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,18 +16,18 @@ use swell_model::{
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// Compares the requests of each deployment with what state says of it.
+/// Compares each deployment's recent requests with its recorded status.
 #[derive(Default)]
 pub(crate) struct FailingRequestsTask {
-    /// The deployments that state may call failing: they are looked at also when they have no
-    /// requests. None until state was read.
+    /// The deployments that state may mark as failing. They are checked even if they have no
+    /// requests. `None` until state has been read.
     failing: Option<BTreeSet<(PipelineName, EnvironmentName)>>,
 }
 
 impl PeriodicTask for FailingRequestsTask {
     const NAME: &'static str = "failing-requests";
-    /// After a change of leader, gateways need some seconds to connect again. No deployment has
-    /// recovered meanwhile.
+    /// After a change of leader, gateways need a few seconds to reconnect. The lack of measurements
+    /// until then must not look like a recovery.
     const FIRST_AFTER: Duration = Duration::from_secs(15);
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {

@@ -1,5 +1,6 @@
-//! Looks after instances between rollouts: it moves those of lost targets, and has unhealthy ones
-//! replaced. The rules are `model::rollout::selection` and `model::rollout::healing`.
+//! Maintains instances between rollouts: it moves the instances of lost targets, and has unhealthy
+//! instances replaced. `model::rollout::selection` and `model::rollout::healing` make the
+//! decisions.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -40,7 +41,7 @@ impl InstancesTask {
             (std::mem::take(&mut self.unhealthy), BTreeMap::new(), Vec::new());
         for deployment in tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
             let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
-            // The start of a rollout makes the first choice.
+            // The first choice of targets is made when a rollout starts, not here.
             if !deployment.chosen.is_empty()
                 && selection::choose(tables, &deployment)? != deployment.chosen
             {

@@ -1,6 +1,6 @@
-//! One rollout: asks `model::rollout::decide` what to do next, proposes it, and measures how long
-//! the present gate has been watched. Sleeps until a change concerns the rollout, until its time
-//! has come, or until its checks are to be read again.
+//! The actor of one rollout. It asks `model::rollout::decide` for the next step, proposes that
+//! step, and measures how long the current gate has been watched. It sleeps until a change affects
+//! the rollout, a deadline passes, or its checks must be read again.
 
 mod checks;
 mod gates;
@@ -33,29 +33,31 @@ use swell_model::{
     units::Millis,
 };
 
-/// Between two tries to plan a rollout, while members return or the fleet changes under its plan.
+/// Delay before planning is tried again, while the environment's targets are reconnecting or fleet
+/// changes keep invalidating the plan.
 const PLAN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Steps of one reconciliation, so that one rollout never starves the others.
+/// Maximum number of steps in one reconciliation, so that one rollout never starves the others.
 const STEPS_MAX: usize = 8;
 
 /// Reconciles one rollout.
 pub(crate) struct RolloutReconciler {
     id: RolloutId,
     clock: StageClock,
-    /// Of the last decision, which was to wait.
+    /// The cooldown after the last decision, if that decision was to wait.
     cooldown: Option<Cooldown>,
     /// None while there is nothing to check.
     checks: Option<Checks>,
 }
 
-/// What follows from state as it is.
+/// The next step, as derived from the current state.
 #[derive(Debug, PartialEq)]
 enum Step {
     Propose(RolloutAction),
-    /// Plan this rollout, which takes long.
+    /// Plan this rollout, which is expensive.
     Plan(Box<RolloutHead>),
-    /// See whether the release of this rollout has been healthy elsewhere for long enough.
+    /// Check whether this rollout's release has been healthy in another environment for long
+    /// enough.
     Promotion(Box<RolloutHead>),
     Wait(Requeue),
 }
@@ -65,7 +67,8 @@ impl RolloutReconciler {
         Self { id, clock: StageClock::default(), cooldown: None, checks: None }
     }
 
-    /// The action that follows from the checks of the present step, at `now` of a monotonic clock.
+    /// Returns the action that follows from the checks of the current step. `now` is from a
+    /// monotonic clock.
     async fn check(
         &mut self,
         context: &LeaderContext,
@@ -82,8 +85,8 @@ impl RolloutReconciler {
         self.checks.insert(checks).next(context, &head, (elapsed, now)).await
     }
 
-    /// Reads the rollout, and its targets where a decision is due. The rest is as for
-    /// [`RolloutReconciler::step`].
+    /// Like [`RolloutReconciler::step`], but skips the decision during a cooldown. The rollout's
+    /// targets are read only if a decision is due.
     fn step_unless_cooling<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -111,8 +114,8 @@ impl RolloutReconciler {
         Ok(step)
     }
 
-    /// Decides the next step at `now` of a monotonic clock, by which the leader has led for
-    /// `led_for`. `presence` are the connected and the lost targets.
+    /// Decides the next step. `now` is from a monotonic clock, and `led_for` is how long this
+    /// server has been the leader. `presence` holds the connected and the lost targets.
     fn step<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -176,8 +179,8 @@ impl Reconciler for RolloutReconciler {
                     };
                     match context.propose(Self::NAME, action?).await {
                         Ok(_) => {}
-                        // A fleet that changes all the time makes plans outdated: no failure, and
-                        // no reason to plan without a pause.
+                        // A constantly changing fleet makes plans outdated. That is not a failure,
+                        // but pause before planning again.
                         Err(ProposeError::Rejected(Rejection::PlanOutdated(_))) => {
                             return Ok(Requeue::After(PLAN_AGAIN_AFTER));
                         }
@@ -217,8 +220,8 @@ mod tests {
     /// Time that the tests let pass.
     const HOUR: Millis = Millis::from_secs(3600);
 
-    /// Carries out what the reconciler wants for an hour in which nothing else happens. Returns how
-    /// many records it read and how many commands it proposed after it first waited.
+    /// Runs the reconciler through a simulated hour in which nothing else happens. Returns how many
+    /// records it read and how many commands it proposed after its first wait.
     fn idle_hour(world: &mut World, id: RolloutId) -> (usize, usize) {
         let (mut reconciler, mut now) = (RolloutReconciler::new(id), Millis(0));
         let (mut reads, mut proposals, mut has_waited) = (0, 0, false);
@@ -263,7 +266,7 @@ mod tests {
         let all = world.members();
         world.connect(1, &RoaringBitmap::new());
         world.ok(FleetAction::DeclareLost { targets: all });
-        // It leaves the canary out first.
+        // The reconciler first leaves the canary out.
         let mut left_out = RolloutReconciler::new(id);
         let presence = (RoaringBitmap::new(), world.members());
         let step =

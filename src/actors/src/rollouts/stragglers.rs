@@ -1,6 +1,7 @@
-//! Targets that missed a rollout of one pipeline, or that are to restart: how long they have
-//! waited, and their next steps. How many may change at once is for `model::rollout::stragglers`
-//! and `model::rollout::restart_steps` to say.
+//! Tracks one pipeline's stragglers, which are targets that missed a rollout, and its targets that
+//! must restart. This module measures how long they have waited, and returns their next steps.
+//! `model::rollout::stragglers` and `model::rollout::restart_steps` decide how many may change at
+//! once.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +21,19 @@ use swell_model::{
 /// The stragglers of one pipeline.
 #[derive(Default)]
 pub(crate) struct Stragglers {
-    /// Steps by environment, by [`awake_clock`].
+    /// The clock of the stragglers' current step in each environment, based on [`awake_clock`].
     steps: BTreeMap<EnvironmentName, StepClock>,
-    /// The same for batches of restarts.
+    /// The clock of the current restart batch in each environment.
     batches: BTreeMap<EnvironmentName, StepClock>,
 }
 
-/// What stragglers are to do now.
+/// The steps that stragglers should take now.
 pub(crate) struct NextSteps {
-    /// At most two for each environment.
+    /// The actions to propose, at most two for each environment.
     pub actions: Vec<EnvironmentAction>,
-    /// Whether time alone may make a further step due: some of them or of the last step are
-    /// connected, and nothing holds them. The end of that changes the deployment, which wakes the
-    /// pipeline.
+    /// Whether another step may become due through time alone. That is so during a restart, or if
+    /// some stragglers or targets of the last step are connected and nothing holds them back. No
+    /// timer is needed for a hold: its end changes the deployment, which wakes the pipeline.
     pub is_more_expected: bool,
 }
 
@@ -78,7 +79,8 @@ impl Stragglers {
             )?);
             steps.insert(there.environment, clock);
         }
-        // Last, since they take what stragglers leave of the limit when they are applied.
+        // Restarts go last, because when they are applied they use whatever part of the limit the
+        // stragglers have left.
         next.actions.extend(restarts);
         (self.steps, self.batches) = (steps, batches);
         Ok(next)

@@ -1,13 +1,13 @@
-//! Time in which this process ran. While it was stopped, or its machine suspended or starved, it
-//! heard nobody and watched nothing: nobody was silent for that time, and no rollout proved itself
-//! in it. Knows nothing of what is measured.
+//! A clock that advances only while this process runs. While the process is stopped, or its machine
+//! is suspended or starved, it can neither receive messages nor watch anything. That time must not
+//! count as a machine's silence, nor toward a rollout's bake.
 
 use std::{
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-/// The most that counts between two readings. Each server reads it every second
+/// Maximum time that is counted between two readings. Every server reads the clock once a second
 /// (`gateway_sessions`).
 const GAP_MAX: Duration = Duration::from_secs(5);
 

@@ -1,4 +1,4 @@
-//! The subjects that a leader moves forward, one controller each.
+//! The controllers of a leader, one for each subject that it drives.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ use swell_model::{
     ids::{BuildId, PipelineName, RolloutId},
 };
 
-/// What an actor of the leader is responsible for.
+/// Identifies an actor of the leader by its responsibility.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Controller {
     Scheduler,
@@ -50,7 +50,7 @@ pub(crate) enum Controller {
     Instances,
     Calendar,
     Certificates,
-    /// By its place in [`LeaderContext::receivers`].
+    /// The notifier for the receiver at this index in [`LeaderContext::receivers`].
     Notifier(usize),
     Pipeline(PipelineName),
     Cron(PipelineName),
@@ -61,7 +61,7 @@ pub(crate) enum Controller {
 }
 
 impl Controller {
-    /// Where a failure of the actor is recorded.
+    /// The subject under which the actor's failures are recorded.
     pub fn subject(&self) -> Subject {
         match self {
             Controller::Scheduler => Subject::Scheduler,

@@ -1,4 +1,5 @@
-//! What the leader's actors work with. Whatever they propose is void once another server leads.
+//! The context that the leader's actors share. Their proposals are rejected once another server
+//! leads.
 
 use std::{
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, atomic::AtomicU64},
@@ -29,20 +30,21 @@ use swell_model::{
 use swell_raft::{Node, View};
 use swell_repositories::{Commits, HostedRepositories};
 
-/// How long an actor waits until the projections show what it proposed.
+/// Maximum time that an actor waits for the projections to include its proposal.
 const SHOWN_WITHIN: Duration = Duration::from_secs(5);
 
-/// Reconciliations that read state at once. They read synchronously, some for half a second.
+/// Number of reconciliations that can read state concurrently. They read synchronously, some for
+/// half a second.
 const RECONCILER_THREADS: usize = 4;
 
-/// Builds that pipelines request at once. A push may concern thousands of them, and a rollback that
-/// somebody asks for waits behind these.
+/// Maximum number of concurrent build requests from pipelines. One push may affect thousands of
+/// pipelines, and a user's rollback waits behind their requests.
 const BUILD_REQUESTS_MAX: usize = 100;
 
-/// What a leader is started with.
+/// The arguments with which a leader starts.
 pub(crate) struct LeaderArguments {
     pub node: Node,
-    /// The leadership that begins.
+    /// The epoch of the new leadership.
     pub epoch: Epoch,
     /// This server's number.
     pub server: u64,
@@ -58,10 +60,10 @@ pub(crate) struct LeaderArguments {
     pub archive: ArchiveSettings,
 }
 
-/// What the leader's actors share.
+/// The state and services that the leader's actors share.
 pub(crate) struct LeaderContext {
     pub node: Node,
-    /// The leadership for which they act.
+    /// The epoch of the leadership for which the actors act.
     pub epoch: Epoch,
     pub sessions: Sessions,
     pub runners: Arc<RunnerLiveness>,
@@ -73,11 +75,11 @@ pub(crate) struct LeaderContext {
     pub pushes: PushReads,
     pub skipped_pushes: SkippedPushes,
     pub task_failures: TaskFailures,
-    /// Sweeps of the content store that were completed.
+    /// Number of completed sweeps of the content store.
     pub sweeps: AtomicU64,
-    /// The right to request a build after a push.
+    /// Limits concurrent build requests after pushes.
     pub build_requests: Semaphore,
-    /// Where reconcilers read and decide.
+    /// The threads on which reconcilers read and decide.
     pub threads: Threads,
     pub archive: ArchiveSettings,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
@@ -89,7 +91,7 @@ pub(crate) struct LeaderContext {
 }
 
 impl LeaderContext {
-    /// Starts the threads of its reconcilers.
+    /// Creates the context, and starts the threads for its reconcilers.
     pub fn start(arguments: LeaderArguments) -> std::io::Result<Self> {
         let LeaderArguments {
             remotes,
@@ -131,14 +133,14 @@ impl LeaderContext {
         })
     }
 
-    /// The present projections. Not to be held across a wait.
+    /// The current projections. Do not hold the guard across an await.
     pub fn projections(&self) -> RwLockReadGuard<'_, LeaderProjections> {
         self.projections.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The targets whose agents are connected to any server, and those that are lost, with a view
-    /// of state that is not older. A target counts as connected once its reports are applied, which
-    /// an older view may lack.
+    /// Returns the connected and the lost targets, and a view of state that is at least as new. The
+    /// order matters: a target counts as connected once its reports are applied, and an older view
+    /// may lack those reports.
     pub fn presence_and_view(&self) -> ((RoaringBitmap, RoaringBitmap), View) {
         let presence = {
             let projections = self.projections();
@@ -152,12 +154,13 @@ impl LeaderContext {
         self.projections.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The projections show what was applied up to `index`.
+    /// Records that the projections include everything up to the log index `index`.
     pub fn set_applied(&self, index: u64) {
         self.applied.send_replace(index);
     }
 
-    /// Waits until the projections show what was applied up to `index`.
+    /// Waits until the projections include everything up to the log index `index`. After a timeout,
+    /// it logs a warning and returns anyway.
     pub async fn wait_until_applied(&self, index: u64) {
         let mut applied = self.applied.subscribe();
         if tokio::time::timeout(SHOWN_WITHIN, applied.wait_for(|applied| *applied >= index))
@@ -168,8 +171,8 @@ impl LeaderContext {
         }
     }
 
-    /// Proposes as `actor`, in this epoch. Tests let an actor panic just after, when the step is
-    /// agreed and the actor has not noted it.
+    /// Proposes as `actor`, in this epoch. Tests can make the actor panic just afterward, when the
+    /// step is committed but the actor does not know it yet.
     pub async fn propose(
         &self,
         actor: &str,
@@ -178,7 +181,7 @@ impl LeaderContext {
         self.propose_for(Principal::system(actor), actor, action).await
     }
 
-    /// The same in the name of whoever caused it.
+    /// Like `propose`, but on behalf of the principal who caused the action.
     pub async fn propose_for(
         &self,
         principal: Principal,
@@ -213,7 +216,7 @@ pub(crate) mod tests {
 
     const WAIT_MAX: Duration = Duration::from_secs(20);
 
-    /// Reaches no instance, and has no Prometheus.
+    /// A gate client that reaches no instance and has no Prometheus.
     struct NoGates;
 
     impl GateClient for NoGates {
@@ -231,7 +234,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// What the leader of a new cluster is started with. Nobody else records presence there.
+    /// The arguments for the leader of a new cluster, in which nothing else records presence.
     pub(crate) async fn arguments(dir: &Path) -> LeaderArguments {
         let node = Node::start(swell_raft::Options::new(dir.join("node"), 1)).await.unwrap();
         let mut leadership = node.leadership();

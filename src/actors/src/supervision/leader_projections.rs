@@ -1,6 +1,5 @@
-//! What a leader knows of state without reading it: the queue, open rollouts, who is connected or
-//! lost, which pipelines a repository has. Says whom changes affect. Knows nothing of the actors
-//! themselves.
+//! The leader's in-memory projections of state: the build queue, open rollouts, connected and lost
+//! targets, and each repository's pipelines. Also determines which subjects a change affects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +20,7 @@ use swell_projections::{
     presence::Presence,
 };
 
-/// Whom a batch affects. Those whose subject has not ended are spawned where they are missing.
+/// The subjects that a batch affects. If a subject has not ended and has no actor, one is spawned.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Affected {
     pub scheduler: bool,
@@ -34,7 +33,7 @@ pub(crate) struct Affected {
     pub crons: BTreeSet<PipelineName>,
     /// Pipelines whose trigger or commit statuses changed.
     pub triggers: BTreeSet<PipelineName>,
-    /// With whether the build has not ended.
+    /// The affected builds, each with whether it is still open.
     pub builds: BTreeMap<BuildId, bool>,
     pub rollouts: BTreeMap<RolloutId, bool>,
 }
@@ -67,7 +66,7 @@ impl LeaderProjections {
         Ok(projections)
     }
 
-    /// Takes a batch in and says whom it affects.
+    /// Applies a batch, and returns the subjects that it affects.
     pub fn update(&mut self, batch: &AppliedBatch) -> Affected {
         let mut affected = Affected {
             scheduler: self.queue.update(batch),
@@ -96,7 +95,7 @@ impl LeaderProjections {
     fn add_affected(&mut self, change: &Change, affected: &mut Affected) {
         match change {
             Change::Pipeline(pipeline) => {
-                // Its source may be another one now.
+                // The pipeline's source may have changed.
                 if !self
                     .pipelines
                     .get(&pipeline.source)
@@ -166,7 +165,7 @@ mod tests {
         rollout::Purpose,
     };
 
-    /// Whom the last command affects.
+    /// Returns the subjects that the last command affects.
     fn last(projections: &mut LeaderProjections, world: &World) -> Affected {
         let changes = world.applied.last().unwrap().changes.clone();
         projections.update(&AppliedBatch { index: world.index, changes, events: Vec::new() })

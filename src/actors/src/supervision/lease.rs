@@ -1,6 +1,6 @@
-//! Whether this server is in touch with the majority, which it proves to itself by linearizable
-//! reads. That it knows a leader proves nothing: a server that is cut off may go on believing in
-//! one, or in itself. Knows nothing of what ends with the lease.
+//! Tracks whether this server is in contact with the majority, which it verifies with linearizable
+//! reads. Knowing a leader is no proof: a partitioned server may still believe that another server,
+//! or it itself, is the leader.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use tokio::{
 use swell_model::{cluster::Cluster, tables::TablesError};
 use swell_raft::{Node, View};
 
-/// Several elections long, and short enough for a runner to find another server within its grace.
+/// Duration of the lease. It spans several elections, but is short enough for a runner to find
+/// another server within its grace period.
 const LEASE: Duration = Duration::from_secs(10);
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 pub(crate) enum Lease {
     /// The server has just started, and its state may be of any age.
     Requested,
-    /// The cluster had this revision when the lease was renewed.
+    /// The lease is valid. The cluster had this revision when it was last renewed.
     Held {
         revision: u64,
     },
@@ -37,7 +38,7 @@ impl Lease {
     }
 }
 
-/// Renews the lease again and again.
+/// Renews the lease in a loop.
 pub(crate) async fn renew(node: Node, lease: watch::Sender<Lease>) -> Result<(), TablesError> {
     let Some(peers) = node.peers() else { return Ok(()) };
     loop {
@@ -54,7 +55,7 @@ pub(crate) async fn renew(node: Node, lease: watch::Sender<Lease>) -> Result<(),
         }
         drop(view);
         sleep(RENEW_EVERY).await;
-        // The only server sends nobody away, however slow it is.
+        // A single server needs no renewal, and never sends machines away however slow it is.
         if peers.addresses().wait_for(|members| members.keys().ne([&peers.id()])).await.is_err() {
             return Ok(());
         }

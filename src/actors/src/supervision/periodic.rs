@@ -1,5 +1,5 @@
-//! The leader's actors that time alone makes due: whoever wakes one early, its task runs only when
-//! its time has come. Knows nothing of what the tasks do.
+//! The leader's timer-driven actors. Even if such an actor is woken early, its task runs only when
+//! it is due.
 
 use std::time::{Duration, Instant};
 
@@ -8,16 +8,16 @@ use crate::supervision::{
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
 
-/// Something to do again and again while this server leads.
+/// A task that runs periodically while this server leads.
 pub(crate) trait PeriodicTask: Send + Sync + 'static {
     /// Name of the actor, as [`Reconciler::NAME`].
     const NAME: &'static str;
 
-    /// How long after the actor was started the task runs first.
+    /// Delay between the actor's start and the task's first run.
     const FIRST_AFTER: Duration;
 
-    /// Does what is due, or a part of it: the actor must end soon when it is told to. Returns the
-    /// time until the next run; zero where more is due.
+    /// Does the work that is due, or only part of it, because the actor must be able to stop
+    /// promptly. Returns the time until the next run, which is zero if more work is due.
     fn run(
         &mut self,
         context: &LeaderContext,

@@ -1,9 +1,9 @@
-//! The one shape of the leader's actors: compare state with what should be, take the step that
-//! follows, wait for a change or for a while.
+//! The loop that all of the leader's actors share: compare state with the desired state, take the
+//! resulting step, and wait for a change or a timer.
 //!
-//! A reconciliation is caused by a change that concerns the subject or by the timer that the last
-//! one asked for; however many causes pile up, one reconciliation serves them all, so the mailbox
-//! stays small.
+//! A reconciliation is triggered by a change that affects the subject, or by the timer that the
+//! previous reconciliation requested. One reconciliation serves all triggers that have accumulated,
+//! so the mailbox stays small.
 
 use std::{
     marker::PhantomData,
@@ -21,11 +21,11 @@ use tracing::{Instrument as _, Span};
 use crate::supervision::leader_context::LeaderContext;
 use swell_model::{interfaces::ProposeError, tables::TablesError};
 
-/// The time of the next reconciliation, as the last one asked for.
+/// A reconciliation's request for when to run the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requeue {
     OnChange,
-    /// After so long, or when something changes.
+    /// After this delay, or earlier if something changes.
     After(Duration),
     /// Never: the subject has ended, and so does the actor.
     Done,
@@ -44,30 +44,30 @@ pub(crate) enum ReconcileError {
 
 /// Moves one subject forward.
 pub(crate) trait Reconciler: Send + Sync + 'static {
-    /// Name of the actor: in what it proposes, and where tests let it panic.
+    /// Name of the actor, used in its proposals and as the point at which tests make it panic.
     const NAME: &'static str;
 
-    /// Names the subject in all that a reconciliation logs.
+    /// The span that adds the subject to all log lines of a reconciliation.
     fn span(&self) -> Span {
         Span::none()
     }
 
-    /// Compares state with what should be and takes the step that follows.
+    /// Compares state with the desired state, and takes the resulting step.
     fn reconcile(
         &mut self,
         context: &LeaderContext,
     ) -> impl Future<Output = Result<Requeue, ReconcileError>> + Send;
 }
 
-/// Before the first retry of a step that was refused, or while the cluster is busy; each further
-/// refusal doubles it.
+/// Delay before a step is retried after a rejection, or while the cluster is busy. Each further
+/// rejection doubles the delay.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Refusals in a row after which the actor fails, so that the supervisor backs off further and
-/// records why the subject stands still.
+/// Consecutive rejections after which the actor fails, so that the supervisor backs off further and
+/// records why the subject is stuck.
 const REJECTIONS_MAX: u32 = 4;
 
-/// Time to reconcile.
+/// The message that triggers a reconciliation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reconcile;
 
@@ -77,16 +77,16 @@ impl ractor::Message for Reconcile {}
 pub(crate) struct ReconcilerActor<R>(PhantomData<R>);
 
 pub(crate) struct ReconcilerState<R> {
-    /// `None` only while it reconciles.
+    /// `None` only during a reconciliation.
     reconciler: Option<R>,
     context: Arc<LeaderContext>,
     is_due: Arc<AtomicBool>,
-    /// Refused steps since the last one that was not.
+    /// Number of consecutive rejected steps.
     rejections: u32,
     timer: Option<AbortOnDropHandle<()>>,
 }
 
-/// A way to make an actor reconcile. Cheap to clone.
+/// A handle that makes an actor reconcile. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Waker {
     actor: ActorRef<Reconcile>,
@@ -94,7 +94,7 @@ pub(crate) struct Waker {
 }
 
 impl Waker {
-    /// Makes it reconcile soon; at most one message waits.
+    /// Makes the actor reconcile soon. At most one message is queued.
     pub fn wake(&self) {
         if !self.is_due.swap(true, Ordering::AcqRel) && self.actor.send_message(Reconcile).is_err()
         {
@@ -148,7 +148,8 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
         _: Reconcile,
         state: &mut ReconcilerState<R>,
     ) -> Result<(), ActorProcessingErr> {
-        // Before reading state, so that a change meanwhile causes another reconciliation.
+        // Clear the flag before reading state, so that a concurrent change triggers another
+        // reconciliation.
         state.is_due.store(false, Ordering::Release);
         state.timer = None;
         swell_system::crash::panic_point(R::NAME);
@@ -182,8 +183,8 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
     }
 }
 
-/// When to reconcile after `outcome`. A step that is refused again and again is an error: state
-/// will not come to allow it by itself.
+/// Decides when to reconcile after `outcome`. A step that keeps being rejected is an error, because
+/// waiting will not make state accept it.
 fn requeue(
     outcome: Result<Requeue, ReconcileError>,
     rejections: &mut u32,
@@ -192,8 +193,7 @@ fn requeue(
         Err(ReconcileError::Propose(ProposeError::Rejected(rejection)))
             if *rejections < REJECTIONS_MAX =>
         {
-            // Mostly state moved on between reading it and the proposal, or another leader took
-            // over.
+            // Usually state changed between the read and the proposal, or another leader took over.
             tracing::debug!(%rejection, in_a_row = *rejections + 1, "step rejected, trying again");
             let delay = RETRY_AFTER * (1 << *rejections);
             *rejections += 1;

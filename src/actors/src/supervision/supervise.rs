@@ -1,5 +1,6 @@
-//! Restarting what failed: after a growing delay, for ever, because the work is still there.
-//! Whoever keeps failing is told loudly and lets the rest run.
+//! Restarts failed actors and tasks with exponential backoff. It never gives up, because the work
+//! still has to be done. A child that keeps failing is reported prominently, and does not stop the
+//! others.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +13,13 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The longest delay between restarts.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// After so long without a failure, the count begins anew.
+/// Time without a failure after which the failure count is reset.
 pub(crate) const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
 
-/// From this many failures in a row on, a child counts as failing.
+/// Consecutive failures after which a child is reported as failing.
 const FAILING_FROM: u32 = 5;
 
-/// How often a child failed lately.
+/// The recent failures of a child.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     in_a_row: u32,
@@ -36,15 +37,15 @@ impl Failures {
         BACKOFF_MIN.saturating_mul(1 << (self.in_a_row - 1).min(16)).min(BACKOFF_MAX)
     }
 
-    /// Whether it fails again and again, also lately.
+    /// Whether the child keeps failing, and has failed recently.
     pub fn is_failing(&self, now: Instant) -> bool {
         self.in_a_row >= FAILING_FROM
             && self.last.is_some_and(|last| now.duration_since(last) <= FORGIVEN_AFTER)
     }
 }
 
-/// Runs `task` in a task of its own, again and again after failures, until it ends without one or
-/// the returned handle is dropped.
+/// Spawns `task`, and restarts it after each failure. It runs until it succeeds or the returned
+/// handle is dropped.
 pub(crate) fn keep_running<T, F, E>(name: &'static str, task: T) -> AbortOnDropHandle<()>
 where
     T: Fn() -> F + Send + Sync + 'static,
@@ -71,8 +72,8 @@ where
     }))
 }
 
-/// Runs `task` beside `actor`. When the task panics the actor stops, so that its supervisor starts
-/// both anew.
+/// Runs `task` alongside `actor`. If the task panics, the actor stops, so that its supervisor
+/// restarts both.
 pub(crate) fn beside<M: Message>(
     actor: ActorRef<M>,
     task: impl Future<Output = ()> + Send + 'static,
@@ -84,7 +85,8 @@ pub(crate) fn beside<M: Message>(
     }))
 }
 
-/// Runs `work` on a thread that may block; a panic there goes on here. `None`: the runtime stops.
+/// Runs `work` on a blocking thread, and propagates its panic. Returns `None` if the runtime is
+/// shutting down.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {

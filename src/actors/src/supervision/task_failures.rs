@@ -1,6 +1,6 @@
-//! Counts the failed runs of tasks that outlive their errors, so that the leader records them as it
-//! does actors that keep failing. Such a task runs too seldom for its supervisor to count restarts.
-//! Knows nothing of what the tasks do.
+//! Counts the failed runs of tasks that handle their own errors, so that the leader can record them
+//! like actors that keep failing. Such tasks run too rarely for their supervisor to detect this by
+//! counting restarts.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use std::{
 
 use swell_model::event::Subject;
 
-/// From this many failed runs in a row on, a task counts as failing.
+/// Consecutive failed runs after which a task is reported as failing.
 const FAILING_FROM: u32 = 3;
 
 /// The tasks whose last run failed.
@@ -22,13 +22,14 @@ pub(crate) struct TaskFailures {
     is_changed: AtomicBool,
 }
 
-/// By the subject under which a failure is recorded, and the task's name.
+/// Failed tasks, keyed by the subject under which the failure is recorded and by the task's name.
 type FailedTasks = BTreeMap<(Subject, &'static str), FailedRuns>;
 
 #[derive(Default)]
 struct FailedRuns {
     in_a_row: u32,
-    /// The error of the run that made it count as failing. Later ones would be an event each.
+    /// The error of the run at which the task began to count as failing. Later errors are not kept,
+    /// because each would produce an event.
     why: Option<String>,
 }
 

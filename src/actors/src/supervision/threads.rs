@@ -1,17 +1,17 @@
-//! Threads of their own for some tasks, which then neither wait behind requests and sessions nor
-//! keep those waiting. Knows nothing of the tasks.
+//! Dedicated threads for some tasks, so that those tasks neither wait behind requests and sessions
+//! nor delay them.
 
 use std::{io, thread, time::Duration};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long a thread of sessions pauses when it runs out of work. Frames that arrive meanwhile
-/// share one wake-up, which saves about a tenth of the processor time of an idle server. A thread
-/// that has been idle for longer answers at once.
+/// How long a session thread pauses when it runs out of work. Frames that arrive during the pause
+/// share one wake-up, which saves about a tenth of an idle server's CPU time. A thread that has
+/// been idle for longer responds immediately.
 const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
-/// A runtime that may be dropped anywhere; what still runs on it then is aborted.
+/// A runtime that may be dropped anywhere, even in async code. Dropping it aborts its tasks.
 pub(crate) struct Threads(Option<Runtime>);
 
 impl Threads {
@@ -23,8 +23,8 @@ impl Threads {
         Self::build(Builder::new_multi_thread().worker_threads(count).thread_name(name))
     }
 
-    /// Starts a thread for each core, on which tasks that other threads wake come before those that
-    /// sockets wake: a session sends an abort before the next one reads a report.
+    /// Starts one thread per core. Tasks woken by other threads have priority over tasks woken by
+    /// sockets, so one session sends an abort before the next one reads a report.
     ///
     /// # Errors
     /// When the system allows no further thread.
@@ -43,19 +43,19 @@ impl Threads {
         Ok(Self(Some(runtime)))
     }
 
-    /// For spawning tasks on them; `None`: they are stopping.
+    /// Returns a handle for spawning tasks on these threads, or `None` if they are stopping.
     pub fn handle(&self) -> Option<Handle> {
         self.0.as_ref().map(|runtime| runtime.handle().clone())
     }
 
-    /// Calls `spawn` here; the tasks that it spawns run on these threads.
+    /// Calls `spawn` on the current thread. The tasks that it spawns run on these threads.
     pub fn enter<T>(&self, spawn: impl FnOnce() -> T) -> T {
         let _entered = self.0.as_ref().map(Runtime::enter);
         spawn()
     }
 
-    /// Runs `work` on them, and what it spawns. A panic there goes on here; `None`: they are
-    /// stopping.
+    /// Runs `work`, and the tasks that it spawns, on these threads. Propagates a panic of `work`.
+    /// Returns `None` if the threads are stopping.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -71,7 +71,7 @@ impl Threads {
 impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
-            // Waiting for them is not allowed in async code.
+            // Shut down in the background, because async code must not block on the threads.
             runtime.shutdown_background();
         }
     }
@@ -112,7 +112,7 @@ mod tests {
             .max()
             .unwrap();
         let pauses = began.elapsed().as_millis() / IDLE_PAUSE.as_millis();
-        // A thread may also wake for nothing, and then parks without a pause.
+        // A thread may also wake spuriously, and then parks without a pause.
         assert!(u128::from(parks) <= 3 * pauses, "{parks} wake-ups in the time of {pauses} pauses");
     }
 }

@@ -34,9 +34,9 @@ pub enum ClusterCommand {
     Ca(AuthorityCommand),
     /// Shows the servers, the leader, and any problems with advice on fixing them
     Status,
-    /// Permanently removes the server at --addr from the cluster
+    /// Removes the server at --addr from the cluster permanently
     Leave(ServerRemovalArgs),
-    /// Permanently removes a server from the cluster, whether or not it is running
+    /// Removes a server from the cluster permanently, whether or not it is running
     Remove {
         /// Name or id of the server
         server: ServerName,

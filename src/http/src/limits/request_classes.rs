@@ -39,7 +39,7 @@ pub enum RequestClass {
     Transfer,
     /// Artifacts and logs that runners upload. A busy cluster has many of these at once.
     Results,
-    /// Build caches. A build waits only seconds for one before it goes on without it.
+    /// Build caches. A build gives up on a cache that it cannot get within seconds.
     Caches,
     /// Image layers. All runners may fetch them at the same time, and for minutes.
     Layers,

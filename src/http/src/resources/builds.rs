@@ -229,7 +229,12 @@ pub async fn create(
         .await?;
     let found = match commit {
         Some(commit) => {
-            FoundCommit { commit, git_ref: git_ref.unwrap_or_else(|| "HEAD".to_owned()) }
+            let git_ref = match git_ref {
+                None => "HEAD".to_owned(),
+                Some(full) if full == "HEAD" || full.starts_with("refs/") => full,
+                Some(branch) => format!("refs/heads/{branch}"),
+            };
+            FoundCommit { commit, git_ref }
         }
         None => app.commits.resolve(&registered, git_ref).await?,
     };

@@ -1,6 +1,6 @@
-//! The server's end of a session's WebSocket (RFC 6455), in which each message is one frame. It has
-//! a buffer only while a frame is under way, so a session at rest is small whatever it has carried.
-//! Knows nothing of what the messages say.
+//! The server's end of a session's WebSocket (RFC 6455), with one frame per message. A buffer
+//! exists only while a frame is in transit, so an idle session stays small however much it has
+//! carried.
 
 use std::{
     io::{self, Cursor},
@@ -34,13 +34,13 @@ use tungstenite::{
 use crate::problem::Problem;
 use swell_model::{interfaces::LinkClosed, wire::FRAME_BYTES_MAX};
 
-/// What is read at once, in bytes: one record of TLS.
+/// Size of one read, in bytes. This is one TLS record.
 const READ_BYTES: usize = 16 << 10;
 
-/// What is buffered before it is written without a flush, in bytes.
+/// Number of bytes that are buffered before they are written even without a flush.
 const WRITE_BYTES: usize = 4096;
 
-/// RFC 6455, 5.5.
+/// Maximum payload of a control frame (RFC 6455, 5.5).
 const CONTROL_BYTES_MAX: usize = 125;
 
 /// A request to open a session.
@@ -57,7 +57,7 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionUpgrade {
             let hint = "agents, gateways and runners connect here by themselves";
             Problem::new(StatusCode::UPGRADE_REQUIRED, "not_a_websocket", detail, hint)
         };
-        // axum checks the request, and takes the connection out of it.
+        // axum validates the request, but removes the connection from it, so clone that first.
         let connection = request.extensions.get::<OnUpgrade>().cloned();
         drop(
             WebSocketUpgrade::from_request_parts(request, state)
@@ -72,8 +72,8 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionUpgrade {
 }
 
 impl SessionUpgrade {
-    /// Returns the answer that opens the session. Once it is sent, `serve` runs in a task of its
-    /// own.
+    /// Returns the response that opens the session. Once that is sent, `serve` runs in its own
+    /// task.
     pub fn accept<F>(self, serve: impl FnOnce(SessionSocket) -> F + Send + 'static) -> Response
     where
         F: Future<Output = ()> + Send + 'static,
@@ -81,8 +81,8 @@ impl SessionUpgrade {
         let Self { connection, accept_key } = self;
         tokio::spawn(async move {
             match connection.await {
-                // Another task, since this one is as large as `serve`, the connection and the
-                // session together.
+                // Serve in a new task to save memory: this task is as large as `serve`, the
+                // connection and the session together.
                 Ok(connection) => {
                     drop(tokio::spawn(serve(SessionSocket::new(TokioIo::new(connection)))))
                 }
@@ -102,11 +102,11 @@ impl SessionUpgrade {
 #[derive(Debug)]
 pub enum Frame {
     Binary(Vec<u8>),
-    /// Must be UTF-8.
+    /// A text frame, whose payload must be UTF-8.
     Text(Bytes),
 }
 
-/// Why a session receives nothing more.
+/// The reason why a session cannot receive any more messages.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     #[error("the connection broke off: {0}")]
@@ -117,16 +117,17 @@ pub enum ReceiveError {
     Malformed,
 }
 
-/// A stream of the payloads that a client sends, each at most [`FRAME_BYTES_MAX`], and a sink of
-/// frames to it. The stream ends when the client closes the session, and must not be read after an
-/// error.
+/// A stream of the payloads that a client sends, and a sink of frames for that client. A payload
+/// has at most [`FRAME_BYTES_MAX`] bytes. The stream ends when the client closes the session, and
+/// must not be read after an error.
 pub struct SessionSocket<T = TokioIo<Upgraded>> {
     connection: T,
-    /// Grows with what arrives, not with what a header announces.
+    /// The receive buffer. It grows with the bytes that arrive, not with the length that a header
+    /// announces.
     received: BytesMut,
     unsent: Cursor<Vec<u8>>,
-    /// The last ping, whose answer leaves with the next frame: only the sink writes, so that
-    /// neither half takes the other's wake-up.
+    /// The last ping, whose pong is sent with the next frame. Only the sink writes, so that the
+    /// stream and the sink never replace each other's waker.
     ping: Option<Bytes>,
     is_closed: bool,
 }
@@ -142,7 +143,7 @@ impl<T> SessionSocket<T> {
         }
     }
 
-    /// Takes the first frame out of what was received, if it is whole.
+    /// Removes the first frame from the receive buffer, if it is complete.
     fn take_frame(&mut self) -> Result<Option<(OpCode, Bytes)>, ReceiveError> {
         let mut cursor = Cursor::new(&self.received[..]);
         let Some((header, length)) =
@@ -175,8 +176,8 @@ impl<T> SessionSocket<T> {
         }
         self.received.advance(self.received.len() - cursor.remaining());
         let mut payload = self.received.split_to(bytes);
-        // What follows a frame would keep its buffer. Copying that after each of many small frames
-        // would take quadratic time.
+        // The bytes after a frame would keep the frame's buffer alive, so copy them. This is
+        // skipped after small frames, because copying after each of them would take quadratic time.
         if self.received.is_empty() || bytes > READ_BYTES {
             self.received = BytesMut::from(&self.received[..]);
         }
@@ -202,7 +203,7 @@ impl<T: AsyncRead + Unpin> Stream for SessionSocket<T> {
             match self.take_frame()? {
                 Some((OpCode::Data(_), payload)) => return Poll::Ready(Some(Ok(payload))),
                 Some((OpCode::Control(Control::Close), _)) => return Poll::Ready(None),
-                // A copy, which does not keep the buffer.
+                // Copy the payload, so that it does not keep the buffer alive.
                 Some((OpCode::Control(Control::Ping), payload)) => {
                     self.ping = Some(Bytes::copy_from_slice(&payload))
                 }
@@ -276,7 +277,7 @@ impl<T: AsyncWrite + Unpin> Sink<Frame> for SessionSocket<T> {
     }
 }
 
-/// RFC 6455, 5.3.
+/// Removes the client's mask from a payload (RFC 6455, 5.3).
 fn unmask(payload: &mut [u8], mask: [u8; 4]) {
     let (words, rest) = payload.as_chunks_mut();
     for word in words {

@@ -1,5 +1,5 @@
-//! The tail of the event log that all streams of this server share: an event is encoded once. Knows
-//! nothing of single streams.
+//! The in-memory tail of the event log. All streams of this server share it, so each event is
+//! encoded only once.
 
 use std::{
     sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
@@ -22,17 +22,17 @@ use swell_model::{
 use swell_projections::event_tail::EventTail;
 use swell_raft::{FeedItem, Node, View};
 
-/// Bounds of the tail: a minute of a busy cluster.
+/// Limits of the tail. They hold about a minute of a busy cluster's events.
 const TAIL_EVENTS_MAX: usize = 10_000;
 const TAIL_BYTES_MAX: usize = 8 << 20;
-/// How many streams read the database at the same time; the others wait in turn. Few, so that
-/// hundreds of streams that start at the oldest event cannot starve requests of processors or
+/// Maximum number of streams that read the database concurrently; further ones queue. The limit is
+/// low, so that hundreds of streams that start at the oldest event cannot starve requests of CPU or
 /// blocking threads.
 const DATABASE_READS_MAX: usize = 2;
-/// Streams wake up no more often than this, unless the tail is behind: each wake-up is one for
-/// every stream.
+/// Minimum interval between announcements of new events, unless the tail is behind. Each
+/// announcement wakes every stream.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(50);
-/// Most batches that are taken in between two announcements.
+/// Maximum number of batches that are processed between two announcements.
 const FEED_ITEMS_MAX: usize = 1024;
 
 /// The newest events, kept up to date from the change feed. Cheap to clone.
@@ -46,9 +46,9 @@ struct Shared {
 }
 
 struct Tail {
-    /// None until the feed's first item.
+    /// `None` until the change feed has delivered its first item.
     events: RwLock<Option<EventTail>>,
-    /// The newest event in the tail. Receivers see it change after the tail serves the event.
+    /// The newest event in the tail. It is updated only after the event can be read from the tail.
     newest: watch::Sender<EventSeq>,
 }
 
@@ -71,19 +71,20 @@ impl SharedEventTail {
         }))
     }
 
-    /// Changes after the tail serves a new event.
+    /// Returns a receiver that changes once a new event can be read from the tail.
     pub fn newest(&self) -> watch::Receiver<EventSeq> {
         self.0.tail.newest.subscribe()
     }
 
-    /// Reads the tail; nothing until the feed's first item. Must not block.
+    /// Reads the tail. Returns `None` until the change feed has delivered its first item. `read`
+    /// must not block.
     pub fn read<T>(&self, read: impl FnOnce(&EventTail) -> Option<T>) -> Option<T> {
         self.0.tail.events.read().unwrap_or_else(PoisonError::into_inner).as_ref().and_then(read)
     }
 
-    /// The right to read the database once.
+    /// Waits for a permit for one read of the database.
     pub async fn database_read_permit(&self) -> Result<SemaphorePermit<'_>, Problem> {
-        // Never closed while a stream holds the tail.
+        // The semaphore is never closed while a stream holds the tail.
         self.0.database_reads.acquire().await.map_err(Problem::internal)
     }
 }
@@ -110,24 +111,24 @@ async fn follow(node: Node, tail: Arc<Tail>) {
     }
 }
 
-/// Where the event's JSON begins in its frame.
+/// The prefix that precedes the event's JSON in its frame.
 const DATA: &[u8] = b"data: ";
 
-/// The frame that all streams of server-sent events send of an event.
+/// Encodes an event as the server-sent event frame that all streams share.
 pub fn encode(event: &Event) -> Vec<u8> {
-    // Names, numbers and strings: nothing in it can fail to serialize.
+    // The view has only names, numbers and strings, so serializing it cannot fail.
     let json = serde_json::to_vec(&EventView::from(event.clone())).unwrap_or_default();
     [DATA, &json, format!("\nevent: event\nid: {}\n\n", event.seq).as_bytes()].concat()
 }
 
 /// The event's JSON in the frame that [`encode`] made.
 pub fn json_of(frame: &[u8]) -> &[u8] {
-    // JSON has no line break.
+    // The JSON contains no line break.
     frame[DATA.len()..].split(|byte| *byte == b'\n').next().unwrap_or_default()
 }
 
 impl Tail {
-    /// Begins after the newest event of `view`, and returns that.
+    /// Restarts the tail after the newest event of `view`, and returns that event's position.
     async fn start_over(&self, view: View) -> Option<EventSeq> {
         // After a failure, streams read the database until the feed starts over.
         *self.events() = None;
@@ -140,8 +141,8 @@ impl Tail {
         Some(last)
     }
 
-    /// Takes a batch in, and returns its newest event. Nothing is encoded or kept while no stream
-    /// is open.
+    /// Adds a batch to the tail, and returns its newest event. Nothing is encoded or kept while no
+    /// stream is open.
     fn update(&self, batch: &AppliedBatch) -> Option<EventSeq> {
         let last = batch.events.last()?.seq;
         match self.events().as_mut() {

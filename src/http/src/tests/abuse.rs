@@ -1,5 +1,5 @@
-//! One sender that asks too often, too much at once, or in a form that costs the server more than
-//! the sender: refused by name, and others are served.
+//! Tests a sender that sends too many requests, too many at once, or requests that cost the server
+//! more than the sender. That sender is refused by name, and others are still served.
 
 use std::num::NonZeroU32;
 
@@ -15,12 +15,12 @@ use super::*;
 use crate::{Limits, Quota, app::read_blocking};
 use swell_model::{cluster::Cluster, command::ClusterAction};
 
-/// All that the server answers to `request` until it closes the connection.
+/// Sends `request`, and returns everything that the server sends until it closes the connection.
 async fn raw(server: &Server, request: &str) -> String {
     let mut stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
-    // A server that leaves something unread resets the connection after its answer.
+    // If the server leaves part of the request unread, it resets the connection after its response.
     timeout(SOON, stream.read_to_end(&mut answer)).await.unwrap().ok();
     String::from_utf8(answer).unwrap()
 }

@@ -6,7 +6,7 @@ use reqwest::{Method, StatusCode};
 use super::*;
 use crate::{Needs, openapi, rules};
 
-/// A path that the router matches, of a resource that does not exist.
+/// Turns a path pattern into a path to a resource that does not exist.
 fn concrete(path: &str) -> String {
     let digest = format!("sha256:{}", "0".repeat(64));
     let id = if path.contains("rollouts") {
@@ -31,7 +31,7 @@ fn concrete(path: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_without_valid_token_is_refused_except_for_health_document_and_page() {
     let server = browsers::with_page().await;
-    // The sign-in has its credential in the body, and tests of its own.
+    // The sign-in has its credential in the body, and is tested separately.
     for rule in rules().into_iter().filter(|rule| rule.path != "/v1/browser-sessions") {
         let method = rule.method.clone();
         for token in [None, Some("swell_admin_0000"), Some("")] {
@@ -120,12 +120,13 @@ async fn role_is_refused_what_it_may_not_do() {
     );
 }
 
-/// The other tests follow the table of endpoints, so they would not notice a wrong role in it.
+/// The other tests derive their expectations from the table of endpoints, so they would not notice
+/// a wrong role in it.
 #[test]
 fn developer_changes_and_machines_reach_only_what_is_listed_here() {
     let reached = |role: Role| {
         let is_allowed = |rule: &crate::Rule, role: Role| matches!(rule.needs, Needs::OneOf(roles) if roles.iter().any(|one| role.allows(*one)));
-        // What a viewer may do changes nothing, as the test above shows.
+        // Skip the endpoints that a viewer may call. The test above shows that they change nothing.
         let is_read = |rule: &crate::Rule| role.is_person() && is_allowed(rule, Role::Viewer);
         let rules = rules().into_iter().filter(|rule| is_allowed(rule, role) && !is_read(rule));
         // Each of these checks that the attempt is live and assigned to the runner.

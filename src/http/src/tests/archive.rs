@@ -1,4 +1,5 @@
-//! What left state is read as if it had not: single records, lists across the border, and events.
+//! Tests that archived data reads as if it were still in state: single records, lists that span
+//! state and archive, and events.
 
 use std::collections::BTreeSet;
 
@@ -85,7 +86,7 @@ async fn archive(server: &Server, builds: &[BuildId]) {
     assert!(builds.iter().all(|id| view.get::<Build>(&key(id.0)).unwrap().is_none()));
 }
 
-/// Moves every event from the event log to the archive but for those of the newest command.
+/// Moves all events from the event log to the archive, except those of the newest command.
 async fn seal_events(server: &Server) -> EventSeq {
     let cluster: Cluster = server.node.view().get(&Key::all()).unwrap().unwrap();
     let mut writer = EventsWriter::new(cluster.events_archived_head);
@@ -108,7 +109,7 @@ async fn listed(server: &Server, path: &str) -> Vec<String> {
     listed_by(server, path, 2).await
 }
 
-/// The same with pages of `limit` items.
+/// Like `listed`, with pages of `limit` items.
 async fn listed_by(server: &Server, path: &str, limit: usize) -> Vec<String> {
     let (mut ids, mut cursor) = (Vec::new(), String::new());
     loop {
@@ -139,7 +140,7 @@ async fn archived_builds_are_shown_and_listed_with_those_in_state() {
         all.into_iter().map(|id| BuildId(id).to_string()).collect::<Vec<_>>()
     };
     let before = server.get(&format!("/v1/builds/{}", shop[1])).await.1;
-    // The border between state and archive is not a number: some of both pipelines are archived.
+    // No single number separates state from the archive: some builds of each pipeline are archived.
     archive(&server, &[shop[0], shop[1], site[1]]).await;
     archive(&server, &[shop[3], site[0]]).await;
     assert_eq!(server.get(&format!("/v1/builds/{}", shop[1])).await, (StatusCode::OK, before));
@@ -256,7 +257,7 @@ async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_oth
         server.done("/v1/environments", json!({ "name": format!("other-{number}") })).await;
     }
     server.done("/v1/environments", json!({ "name": "production" })).await;
-    // By no person, and so not audited.
+    // No person made this change, so it is not audited.
     server
         .apply(EnvironmentAction::Freeze {
             name: "production".parse().unwrap(),
@@ -283,7 +284,7 @@ async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_oth
 #[tokio::test(flavor = "multi_thread")]
 async fn first_page_has_the_events_of_a_release_however_many_others_are_archived_before_them() {
     let server = rollouts::fleet_with(Options::default(), 0).await;
-    // More than one request decodes.
+    // Create more events than one request may decode.
     for _ in 0..21 {
         futures::future::join_all(
             (0..100).map(|_| server.apply(ServerAction::RecordTransfer { server: 1 })),

@@ -1,5 +1,5 @@
-//! The endpoints that sum up many resources: the overview, the map of the fleet, changes, and what
-//! ran at a past time.
+//! Tests the endpoints that summarize many resources: the overview, the fleet map, changes, and
+//! what ran at a past time.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
@@ -20,7 +20,8 @@ fn each(list: &Value, name: &str) -> Vec<Value> {
     list.as_array().unwrap().iter().map(|item| item[name].clone()).collect()
 }
 
-/// Waits until `shown` of the answer at `path` is `expected`. A summary may be reused for a moment.
+/// Waits until `shown` returns `expected` for the response at `path`. A summary may be cached for a
+/// moment.
 async fn until(server: &Server, path: &str, shown: impl Fn(&Value) -> Value, expected: Value) {
     let deadline = tokio::time::Instant::now() + SOON;
     loop {

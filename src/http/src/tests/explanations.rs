@@ -1,4 +1,4 @@
-//! What the API says about builds, rollouts and deployments that did not take the straight way.
+//! Tests how the API explains builds, rollouts and deployments that did not run straight through.
 
 use serde_json::json;
 
@@ -56,7 +56,7 @@ async fn wait_for_an_earlier_attempt_is_not_given_again() {
     end_attempt(&server, 1, AttemptEnd::Lost(LossReason::NeedsMore(more))).await;
     let asked = [first, server.node.view()]
         .map(|view| (view.get::<Build>(&key(1_u64)).unwrap().unwrap(), view));
-    // One right after the other, while the first answer is kept.
+    // Ask twice in quick succession, while the first result is still cached.
     let waits = Waits::new(server.sessions.clone());
     let [before, after] = asked.map(|(build, view)| waits.of_builds(&view, &[build]).unwrap());
     assert_ne!(before[&BuildId(1)], after[&BuildId(1)]);

@@ -1,5 +1,5 @@
-//! A push over HTTP with the real git: it is durable before git answers, and a ref's name then
-//! leads to its commit.
+//! Tests a push over HTTP with the real git. The push is durable before git returns, and the ref
+//! then resolves to its commit.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::*;
 
-/// Runs git in `dir` without the machine's own configuration; whether it succeeded, and what it
-/// said.
+/// Runs git in `dir` without the machine's own configuration. Returns whether it succeeded, and its
+/// output.
 async fn git(dir: &Path, arguments: &[&str]) -> (bool, String) {
     let mut command = tokio::process::Command::new("git");
     command.current_dir(dir).args([

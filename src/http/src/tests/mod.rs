@@ -1,5 +1,5 @@
-//! The API as its clients meet it: a real server on loopback with a real node, in a folder of its
-//! own. Table of contents, and the server that every test starts.
+//! Tests of the API from a client's point of view. This file has the server that every test starts:
+//! a real server on loopback, with a real node in its own directory.
 
 mod abuse;
 mod access;
@@ -121,7 +121,8 @@ impl Server {
         server
     }
 
-    /// Waits until the node leads, so that a test's first proposal is not the one that finds out.
+    /// Waits until the node is the leader, so that a test's first proposal does not arrive before
+    /// the election.
     async fn leads(&self) {
         let mut leadership = self.node.leadership();
         let led = leadership.wait_for(|leadership| leadership.is_leader);
@@ -173,7 +174,7 @@ impl Server {
         answer(self.request(Method::POST, path, Role::Admin).json(&body)).await
     }
 
-    /// A 2xx answer.
+    /// Sends a request that must get a 2xx response, and returns the response's body.
     pub async fn done(&self, path: &str, body: Value) -> Value {
         let (status, answer) = self.post(path, body).await;
         assert!(status.is_success(), "{path}: {status} {answer}");
@@ -188,7 +189,7 @@ impl Server {
         .await
     }
 
-    /// What an actor would propose.
+    /// Proposes `action` directly, as an actor would.
     pub async fn apply(&self, action: impl Into<Action>) -> Outcome {
         self.try_apply(action).await.unwrap()
     }
@@ -205,7 +206,7 @@ pub async fn answer(request: RequestBuilder) -> (StatusCode, Value) {
     (status, serde_json::from_str(&text).unwrap_or(Value::String(text)))
 }
 
-/// A problem is of RFC 9457's kind and says what to do.
+/// Asserts that an error follows RFC 9457, has the given code, and includes a hint.
 pub fn assert_problem(status: StatusCode, body: &Value, code: &str) {
     assert_eq!(body["code"], code, "{body}");
     assert_eq!(body["status"], status.as_u16(), "{body}");
@@ -219,17 +220,17 @@ pub fn assert_problem(status: StatusCode, body: &Value, code: &str) {
 #[derive(Default)]
 pub struct Sessions {
     pub received: Mutex<Vec<String>>,
-    /// How often tasks of agents' sessions ran.
+    /// Number of times that the tasks of agent sessions were polled.
     pub polls: AtomicUsize,
     /// Takes the requests for logs, each with the number of its target.
     pub log_requests: Mutex<Option<tokio::sync::mpsc::Sender<(u32, LogRequest)>>>,
     /// Routes for the next gateway.
     pub routes: Mutex<Option<RouteUpdate>>,
-    /// What gateways have measured in the last minute.
+    /// The gateways' measurements of the last minute.
     pub recent: Mutex<RecentTotals>,
-    /// What gateways have measured in any round.
+    /// The gateways' measurements that are returned for every round.
     pub trial: Mutex<TrialTraffic>,
-    /// The leader's assessments in any bake.
+    /// The leader's assessments that are returned for every bake.
     pub series: Mutex<Vec<SeriesPoint>>,
 }
 
@@ -333,7 +334,7 @@ impl LogSource for Logs {
     }
 }
 
-/// A small artifact, as a package phase would leave it: its bytes.
+/// The bytes of a small artifact, as a package phase would produce it.
 pub fn packed(dir: &Path, text: &str) -> Vec<u8> {
     use swell_artifacts::pack::{PackOptions, pack};
     let tree = dir.join(text);

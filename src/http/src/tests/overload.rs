@@ -1,5 +1,5 @@
-//! A server whose sessions and downloads are all taken, beset by connections that say nothing:
-//! changes are still made.
+//! Tests that changes still succeed while all slots for sessions and downloads are taken, and
+//! silent connections flood the server.
 
 use std::time::Instant;
 
@@ -19,7 +19,7 @@ use swell_artifacts::{
 };
 use swell_model::{apply::testing::FILE, digest::Digest};
 
-/// Well below the time after which silent connections are closed by themselves.
+/// This is well below the timeout after which silent connections are closed anyway.
 const WITHOUT_WAITING: Duration = Duration::from_secs(5);
 
 async fn session(server: &Server, path: &str, role: Role) -> Result<impl Sized + use<>, Error> {
@@ -32,7 +32,7 @@ async fn session(server: &Server, path: &str, role: Role) -> Result<impl Sized +
     tokio_tungstenite::connect_async(request).await.map(|(socket, _)| socket)
 }
 
-/// A connection on which a download was asked for and is not read.
+/// A connection that has requested a download and does not read it.
 async fn stuck_download(server: &Server, token: &str, digest: &str) -> TcpStream {
     let mut stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let request = format!(
@@ -50,7 +50,7 @@ async fn large_artifact(server: &Server) -> String {
     let tree = server.dir.path().join("large");
     std::fs::create_dir_all(tree.join("bin")).unwrap();
     std::fs::write(tree.join("bin/web"), "web").unwrap();
-    // Incompressible.
+    // The content must be incompressible.
     let noise: Vec<u8> =
         (0..1_u64 << 19).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
     std::fs::write(tree.join("noise"), noise).unwrap();
@@ -110,7 +110,7 @@ async fn rollout_is_aborted_while_sessions_downloads_and_silent_connections_take
     let address = server.base.trim_start_matches("http://");
     let silent = join_all((0..200).map(async |number| {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        // Some have said a part of something.
+        // Some connections have sent a partial request.
         if number % 2 == 0 {
             stream.write_all(b"GET /v1/rollouts HTTP/1.1\r\n").await.unwrap();
         }
@@ -165,7 +165,7 @@ async fn output_of_a_failing_fleet_leaves_pushes_their_places() {
         "POST /v1/blobs HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 9\r\nexpect: 100-continue\r\n\r\n"
     );
     stuck.write_all(head.as_bytes()).await.unwrap();
-    // The server asks for the content once the request has its place.
+    // The server asks for the body once the request has its slot.
     let mut answer = [0; 12];
     tokio::time::timeout(SOON, stuck.read_exact(&mut answer)).await.unwrap().unwrap();
     assert_eq!(&answer, b"HTTP/1.1 100");

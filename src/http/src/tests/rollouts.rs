@@ -1,4 +1,4 @@
-//! From a pushed artifact to a rollout and back, as a person does it.
+//! Tests the path from a pushed artifact to a rollout and a rollback, as a user takes it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,7 +23,7 @@ async fn fleet(count: u32) -> Server {
     fleet_with(Options::default(), count).await
 }
 
-/// The same on a server with these options.
+/// Like `fleet`, on a server with these options.
 pub async fn fleet_with(options: Options, count: u32) -> Server {
     let server = Server::with(options).await;
     server.pipeline("shop").await;
@@ -54,7 +54,7 @@ fn of_tier(number: u32, tier: &str) -> swell_model::fleet::TargetInfo {
     }
 }
 
-/// Pushes an artifact that holds `text`; the answer's status and body.
+/// Pushes an artifact, and returns the response's status and body.
 pub async fn push(
     server: &Server,
     number: u32,
@@ -86,7 +86,7 @@ pub async fn start_or_reject(server: &Server, id: &str) -> Value {
     server.get(&format!("/v1/rollouts/{id}")).await.1
 }
 
-/// Drives a rollout to its end, as its actor would: every target healthy at once.
+/// Drives a rollout to its end, as its actor would, with every target healthy immediately.
 pub async fn carry_out(server: &Server, id: &str) {
     start_or_reject(server, id).await;
     while server.get(&format!("/v1/rollouts/{id}")).await.1["ended"] == false {
@@ -121,7 +121,7 @@ pub async fn pass_step(server: &Server, id: &str) {
     }
 }
 
-/// Newer than any before, of the target's only agent.
+/// Returns a report origin for the target's only agent that is newer than any before.
 pub fn next_origin(target: u32) -> ReportOrigin {
     static SEQUENCE: AtomicU64 = AtomicU64::new(1);
     let sequence = SEQUENCE.fetch_add(1, Ordering::Relaxed);
@@ -245,7 +245,7 @@ async fn truncated_copy_of_an_artifact_is_set_aside_and_not_served() {
     assert!(content.join("corrupt").join(digits).exists());
 }
 
-/// An archive with a file and one entry more, as no packer of ours would write it.
+/// An archive with a file and one extra entry that our own packer would never write.
 fn with_entry(kind: tar::EntryType, path: &str, link: &str) -> Vec<u8> {
     let entry = |kind, path: &str, link: &str| {
         let mut header = tar::Header::new_gnu();
@@ -264,8 +264,8 @@ fn with_entry(kind: tar::EntryType, path: &str, link: &str) -> Vec<u8> {
     zstd::encode_all(&tar[..], 1).unwrap()
 }
 
-/// The beginning of an archive with 20 GiB in one file. Whoever went on to read the file would find
-/// the archive damaged.
+/// The beginning of an archive that announces a 20 GiB file. A reader that went on to read the file
+/// would find the archive damaged.
 fn head_of_a_bomb() -> Vec<u8> {
     let mut header = tar::Header::new_gnu();
     header.set_path("zeros").unwrap();
@@ -301,7 +301,7 @@ async fn harmful_archive_is_refused_and_makes_no_release() {
         (&json!([]), &json!([])),
         "{builds} {releases}"
     );
-    // Nothing is lost: a good one makes the first release.
+    // The refusals left nothing behind: a valid artifact makes the first release.
     assert_eq!(release(&server, 2).await, "shop@1");
 }
 

@@ -1,5 +1,5 @@
-//! The output of services on its way from agents to a reader, also from agents that answer what
-//! nobody asked.
+//! Tests how the output of services gets from agents to a reader, including agents that send pages
+//! that nobody requested.
 
 use reqwest::{Method, StatusCode};
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! Events that are followed without gap or repeat, and sessions of agents and gateways.
+//! Tests that event streams have no gaps or duplicates, and tests the sessions of agents and
+//! gateways.
 
 use std::collections::BTreeMap;
 
@@ -106,7 +107,7 @@ async fn resumed_stream_has_no_gap_or_repeat() {
 async fn stream_from_oldest_event_has_each_event_once_in_order() {
     let options = Options { heartbeat: Duration::from_millis(200), ..Options::default() };
     let server = Server::with(options).await;
-    // More than one read returns.
+    // Create more events than one read returns.
     let names: Vec<String> = (0..300).map(|number| format!("p{number}")).collect();
     futures::future::join_all(names.iter().map(|name| server.pipeline(name))).await;
     let newest = server.node.last_event().borrow().to_string();
@@ -356,8 +357,8 @@ async fn heartbeat_of_an_agent_wakes_its_session_once() {
         exchange(&mut agent).await;
     }
     let polls = server.sessions.polls.load(Ordering::Relaxed) - before;
-    // The connection has a waker each way: now and then the task runs already when the second one
-    // is called.
+    // The connection has one waker per direction. Sometimes the task is already running when the
+    // second one is called.
     assert!(polls < 200, "{polls} polls for 100 heartbeats");
 }
 

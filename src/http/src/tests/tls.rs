@@ -1,4 +1,4 @@
-//! Handshakes that never end.
+//! Tests TLS handshakes that never complete.
 
 use std::{sync::Arc, time::Duration};
 

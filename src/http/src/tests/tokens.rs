@@ -1,4 +1,4 @@
-//! Tokens through the API: their secrets, their end, and what the audit says of them.
+//! Tests tokens through the API: their secrets, how they end, and their audit events.
 
 use serde_json::json;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -6,7 +6,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use super::*;
 use swell_model::event::EventSeq;
 
-/// Creates a viewer's token; its path and its secret.
+/// Creates a viewer's token, and returns its path and its secret.
 async fn viewer(server: &Server) -> (String, String) {
     let created = server.done("/v1/tokens", json!({ "name": "grace", "role": "viewer" })).await;
     (
@@ -144,8 +144,8 @@ async fn event_that_was_changed_on_the_disk_breaks_the_chain() {
     );
 }
 
-/// A name is free again once its token is revoked, and a target keeps its environments until an
-/// agent of its name says other labels.
+/// A name can be reused once its token is revoked. The target of that name stays in its
+/// environments until an agent with the name reports other labels.
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_with_the_name_of_a_target_and_other_labels_gets_neither_its_secrets_nor_its_artifacts()
  {

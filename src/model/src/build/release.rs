@@ -10,7 +10,7 @@ use crate::{
     command::StoredArtifact,
     event::{DataKey, EventKind, Subject},
     image::pin::pin,
-    pipeline::SkipReason,
+    pipeline::{SkipReason, apply::record_built_skip},
     pipeline_file::PipelineFile,
     protection::Authors,
     rejection::RuleError,
@@ -81,6 +81,7 @@ pub(super) fn create_release<T: Tables>(
         // A scheduled build must not silently redeploy a commit that somebody rolled back.
         return save(context, build.clone());
     }
+    record_built_skip(context.tables, &release)?;
     let is_current = match RefState::of(context.tables, build)? {
         RefState::Current => true,
         RefState::Elsewhere(head) => {

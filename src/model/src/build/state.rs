@@ -313,7 +313,7 @@ pub struct Attempt {
     pub facts: AttemptFacts,
     /// Digest of the attempt's log in the content store. None until the attempt ends.
     pub log: Option<Digest>,
-    /// How the attempt ended. None while it is live.
+    /// The outcome of the attempt. None while it is live.
     pub end: Option<AttemptEnd>,
     pub ended_at: Option<Timestamp>,
 }

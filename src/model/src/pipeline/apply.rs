@@ -18,10 +18,11 @@ use crate::{
     pipeline_file::paths::is_repository_path,
     protection::apply::check_source_change,
     rejection::{Rejection, RuleError},
+    release::Release,
     repository::{CommitId, Repository},
     rollout::FORMER_RELEASES_KEPT,
     secret::lifecycle::check_new_source,
-    tables::{Tables, key},
+    tables::{Tables, TablesError, key},
     token::grant::{joined, joined_labels},
     trigger::apply::follow_source,
     units::Timestamp,
@@ -258,4 +259,20 @@ pub(crate) fn consider<T: Tables>(
         deploys_from,
     })?;
     Ok(true)
+}
+
+/// If `release` was built by hand from a push that was skipped, makes its commit the last built one
+/// of the ref, so that a retry of an older commit cannot replace it.
+pub(crate) fn record_built_skip<T: Tables>(
+    tables: &mut T,
+    release: &Release,
+) -> Result<(), TablesError> {
+    let head: Option<ConsideredRef> =
+        tables.get(&considered_key(&release.id.pipeline, &release.git_ref))?;
+    match head.filter(|head| head.commit == release.commit && head.skipped.is_some()) {
+        Some(head) => {
+            tables.put(&ConsideredRef { before_skips: Some(release.commit.clone()), ..head })
+        }
+        None => Ok(()),
+    }
 }

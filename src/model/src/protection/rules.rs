@@ -285,3 +285,13 @@ pub fn time_for<T: ReadTables>(
         || environment.policy.protection.promotion.is_some();
     Ok(if is_needed { Cluster::load(tables)?.clock.now } else { Timestamp(0) })
 }
+
+/// The demand or the freeze of `environment` that keeps the deploy `rollout` from starting.
+pub fn policy_block(
+    environment: &Environment,
+    rollout: &RolloutHead,
+    now: Timestamp,
+) -> Option<BlockReason> {
+    let frozen = freeze(environment, now).filter(|_| rollout.clearance.freeze_override.is_none());
+    unmet_demand(environment, rollout).or(frozen)
+}

@@ -14,7 +14,7 @@ use crate::{
     },
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy},
-    protection::rules::{freeze, time_for, unmet_demand},
+    protection::rules::{policy_block, time_for},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
@@ -506,8 +506,7 @@ pub fn blocked(
     if rollout.purpose == Purpose::Rollback {
         return None;
     }
-    let frozen = freeze(environment, now).filter(|_| rollout.clearance.freeze_override.is_none());
-    unmet_demand(environment, rollout).or(frozen).or_else(|| other_work(deployment))
+    policy_block(environment, rollout, now).or_else(|| other_work(deployment))
 }
 
 /// The rollout or restart that must end before a deploy can start.

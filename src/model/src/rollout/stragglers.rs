@@ -15,9 +15,10 @@ use crate::{
     fleet::{Environment, ObservedSets, by_zone, connected_of, cordoned_of, lost_of, members},
     ids::ReleaseId,
     pipeline_file::Spread,
+    protection::rules::{policy_block, time_for},
     release::{Release, release_key},
     rollout::{
-        Deployment,
+        Deployment, RolloutHead,
         plan::{BatchInput, Timing, next_batch},
     },
     tables::{ReadTables, TablesError, key},
@@ -184,8 +185,8 @@ pub fn next<T: ReadTables>(
     }))
 }
 
-/// Whether a rollout is changing the stragglers or is about to. A rollout that a freeze blocks does
-/// not count.
+/// Whether a rollout is changing the stragglers or is about to. A rollout that waits for an
+/// approval, a promotion or the end of a freeze does not count, because that may take days.
 pub(super) fn is_taken_along<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -193,7 +194,9 @@ pub(super) fn is_taken_along<T: ReadTables>(
     if deployment.running_rollout().is_some() {
         return Ok(true);
     }
+    let Some(next) = deployment.next else { return Ok(false) };
     let environment: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;
-    Ok(deployment.next.is_some()
-        && environment.is_some_and(|environment| environment.frozen.is_none()))
+    let rollout: Option<RolloutHead> = tables.get(&key(next.0))?;
+    let Some((environment, rollout)) = environment.zip(rollout) else { return Ok(false) };
+    Ok(policy_block(&environment, &rollout, time_for(tables, &environment)?).is_none())
 }

@@ -11,6 +11,7 @@ use crate::{
     build::{Build, BuildByCommit, BuildState, Cause},
     change::Change,
     ids::{BuildId, PipelineName},
+    pipeline::{Pipeline, push::default_ref},
     repository::CommitId,
     tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
     units::{Millis, Timestamp},
@@ -124,6 +125,17 @@ pub(crate) fn queue<T: Tables>(
     if !is_news
         || !matches!(build.cause, Cause::Push | Cause::Manual)
         || destination(tables, &build.pipeline)?.is_none()
+    {
+        return Ok(());
+    }
+    // A forge has one status for each commit. Once the default branch has a build of the commit,
+    // the builds of other refs must not overwrite its status.
+    if let Some(pipeline) = tables.get::<Pipeline>(&key(build.pipeline.as_str()))?
+        && let Some(default) =
+            default_ref(tables, &pipeline)?.filter(|default| *default != build.git_ref)
+        && tables
+            .get::<BuildByCommit>(&BuildByCommit::key_of(&build.pipeline, &build.commit, &default))?
+            .is_some()
     {
         return Ok(());
     }

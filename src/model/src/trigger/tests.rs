@@ -259,7 +259,7 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
     world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
     assert_eq!(all::<PendingStatus>(&world), []);
     let older = world.request(2);
-    let (git_ref, resources) = ("HEAD".into(), Default::default());
+    let (git_ref, resources) = ("refs/heads/main".into(), Default::default());
     world.ok(BuildAction::Request {
         pipeline: name("shop"),
         commit: commit(2),
@@ -276,6 +276,19 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
     );
     world.ok(TriggerAction::RemoveForge { name: name("hub") });
     assert!(all::<PendingStatus>(&world).is_empty() && all::<Trigger>(&world).is_empty());
+}
+
+#[test]
+fn other_branch_does_not_overwrite_the_status_of_a_commit_of_the_default_branch() {
+    let mut world = world();
+    let (pipeline, default_ref) = (name("shop"), Some("refs/heads/main".to_owned()));
+    world.ok(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None });
+    let of_main = world.request(1);
+    let mut of_topic = request(1);
+    let BuildAction::Request { git_ref, .. } = &mut of_topic else { unreachable!() };
+    *git_ref = "refs/heads/topic".into();
+    world.ok(of_topic);
+    assert_eq!(all::<PendingStatus>(&world)[0].build, of_main);
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn server_accepts_its_own_version_and_the_previous_one() {
 }
 
 #[test]
-fn frames_of_accepted_versions_are_read_and_those_of_this_version_are_written_the_same() {
+fn frames_of_accepted_versions_are_read_and_written_the_same() {
     for (version, message, frame) in
         frames().filter(|(version, ..)| is_accepted(*version, PROTOCOL_VERSION))
     {
@@ -62,9 +62,12 @@ fn frames_of_accepted_versions_are_read_and_those_of_this_version_are_written_th
         });
         // This prints the lines that a newly raised version needs.
         println!("{PROTOCOL_VERSION} {message} {}", hex::encode(&written));
+        // Machines hash routes and desired state as they encode them, so a server must not add a
+        // field that an older machine would drop.
+        let is_frozen = version == PROTOCOL_VERSION || message.starts_with("ServerTo");
         assert!(
-            version != PROTOCOL_VERSION || written == frame,
-            "{message} has changed: raise PROTOCOL_VERSION"
+            !is_frozen || written == frame,
+            "{message} of version {version} has changed: see docs/reference/compatibility.md"
         );
     }
 }

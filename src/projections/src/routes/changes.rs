@@ -1,5 +1,5 @@
-//! Which services changed lately, gone ones among them. Bounded: what is older is not known any
-//! more.
+//! Tracks which services changed recently, including removed ones. The history is bounded, so older
+//! changes are forgotten.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -18,12 +18,13 @@ pub struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Nothing changed yet after `index`.
+    /// Creates an empty history that starts after `index`.
     pub fn since(index: u64) -> Self {
         Self { complete_after: index, changes: VecDeque::new() }
     }
 
-    /// Adds what changed at `index`, which is not before any index added so far.
+    /// Adds the services that changed at `index`, which must not be lower than any index added
+    /// before.
     pub fn push(&mut self, index: u64, services: impl Iterator<Item = ServiceKey>) {
         self.changes.extend(services.map(|service| (index, service)));
         while self.changes.len() > CHANGES_MAX {

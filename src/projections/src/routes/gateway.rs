@@ -1,6 +1,6 @@
-//! What one gateway holds of the routes, and what to send it next: one update at a time, so that a
-//! slow gateway gets one change that takes in all that happened meanwhile. Knows nothing of
-//! connections or clocks.
+//! Tracks which routes one gateway has, and decides what to send it next. Only one update is in
+//! flight at a time, so a slow gateway gets a single update with everything that changed meanwhile.
+//! This module uses neither connections nor clocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,23 +21,25 @@ use swell_model::{
 
 use super::projection::{Candidate, Routes};
 
-/// The most instances of a service that one gateway is sent, of all releases together: so a wave
-/// gets the share of the requests that it has of the targets. Each gateway gets others. While
-/// traffic is split, the bound holds for each arm.
+/// Maximum number of a service's instances that one gateway is sent. Each gateway gets a different
+/// subset.
+///
+/// The limit covers all releases together, so a wave's share of the requests equals its share of
+/// the targets. While traffic is split, the limit applies to each arm.
 pub const INSTANCES_MAX: usize = 200;
 
-/// Of these, how many of other zones than the gateway's there are at most while its own has enough:
-/// they take over when it fails.
+/// Maximum number of those instances that are in other zones, as long as the gateway's own zone has
+/// enough. They take over if its zone fails.
 const OTHER_ZONES_MAX: usize = 50;
 
-/// What to do next for a gateway.
+/// The next action for a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// The gateway holds what it should, or has not acknowledged the last update.
+    /// The gateway is up to date, or has not acknowledged the last update.
     Wait,
     /// Send this update.
     Send(RouteUpdate),
-    /// The gateway holds later routes than are known here: this server must not send it anything.
+    /// The gateway has newer routes than this server, which must not send it anything.
     Stale,
 }
 
@@ -46,18 +48,19 @@ pub enum Step {
 pub struct GatewayRoutes {
     serves: ServedServices,
     subset: Subset,
-    /// State version and hash of the table that the gateway said it holds; `None` once it is known
-    /// what that is.
+    /// State version and hash of the table that the gateway claims to have. `None` once that table
+    /// has been compared with the routes.
     claimed: Option<(StateVersion, RoutesHash)>,
-    /// Hashes of the services that the gateway holds once it took everything that was sent.
+    /// Hashes of the services that the gateway will have once it has applied all updates sent so
+    /// far.
     services: BTreeMap<ServiceKey, ServiceHash>,
     hash: RoutesHash,
     /// State version of that table.
     sent: StateVersion,
     is_acknowledged: bool,
-    /// State as of which `services` were compared with the routes.
+    /// The state version at which `services` was last compared with the routes.
     compared: StateVersion,
-    /// State up to which the table in force obeys.
+    /// The state version up to which the gateway's active table is current.
     in_force: StateVersion,
     /// State version of the table on the gateway's disk, if there is one.
     saved: Option<StateVersion>,
@@ -103,8 +106,8 @@ impl GatewayRoutes {
         step
     }
 
-    /// The gateway routes by the table of this state version. Returns whether that confirms an
-    /// update.
+    /// Records that the gateway routes by the table of this state version. Returns whether that
+    /// confirms an update.
     pub fn acknowledge(&mut self, state_version: StateVersion) -> bool {
         let confirms = state_version == self.sent && !self.is_acknowledged;
         if confirms {
@@ -115,14 +118,14 @@ impl GatewayRoutes {
         confirms
     }
 
-    /// The table of this state version is on the gateway's disk.
+    /// Records that the gateway has saved the table of this state version to its disk.
     pub fn saved(&mut self, state_version: StateVersion) {
         self.saved = Some(state_version);
         self.advance();
     }
 
-    /// What is in force counts once it is saved as well. Before that a restart may bring back the
-    /// table on the disk.
+    /// Advances `applied_routes`. The active table counts only once it is also saved, because until
+    /// then a restart would bring back the older table on the disk.
     fn advance(&mut self) {
         let durable = self
             .saved
@@ -131,14 +134,15 @@ impl GatewayRoutes {
         self.applied_routes = self.applied_routes.max(durable);
     }
 
-    /// The gateway asks for the whole table.
+    /// Handles the gateway's request for the whole table.
     pub fn start_over(&mut self) {
-        // No table has this state version, so that the hash decides nothing.
+        // No table has this state version, so the whole table is sent even if the hash matches.
         self.claimed = Some((StateVersion::default(), RoutesHash::default()));
         self.is_acknowledged = true;
     }
 
-    /// State version of the table that the gateway holds once it took everything that was sent.
+    /// State version of the table that the gateway will have once it has applied all updates sent
+    /// so far.
     pub fn sent(&self) -> StateVersion {
         self.sent
     }
@@ -148,29 +152,30 @@ impl GatewayRoutes {
         self.services.contains_key(service)
     }
 
-    /// Whether the gateway owes an acknowledgement.
+    /// Whether the gateway has yet to acknowledge the last update.
     pub fn is_unacknowledged(&self) -> bool {
         !self.is_acknowledged
     }
 
-    /// State up to which the gateway obeys, also after a restart: changes of it that do not concern
-    /// the gateway count as obeyed. A gateway that held no table obeys the first one that it is
-    /// sent: it can route by nothing older.
+    /// The state version up to which the gateway has durably applied the routes. Changes that do
+    /// not affect the gateway count as applied. If the gateway had no table, the first one that it
+    /// is sent counts as applied, because it cannot route by anything older.
     pub fn applied_routes(&self) -> StateVersion {
         self.applied_routes
     }
 
-    /// Whether it is known what the gateway holds: before that it may be of a state that was lost.
+    /// Whether the gateway's table has been compared with the routes. Until then, the table may
+    /// come from a state that was lost.
     pub fn is_compared(&self) -> bool {
         self.claimed.is_none()
     }
 
-    /// Whether the gateway obeys all routes that it was compared with, also after a restart.
+    /// Whether the gateway has durably applied all routes as of the last comparison.
     pub fn is_confirmed(&self) -> bool {
         self.is_acknowledged && self.is_compared() && self.applied_routes == self.compared
     }
 
-    /// Finds out whether the gateway holds the present table; if not, it gets the whole of it.
+    /// Checks whether the gateway has the current table. If not, it is sent the whole table.
     fn begin(
         &mut self,
         routes: &Routes,
@@ -251,8 +256,8 @@ impl GatewayRoutes {
     }
 }
 
-/// Which instances of a large service a gateway is sent: the same ones while they are there
-/// (rendezvous hashing), others than its neighbors.
+/// Chooses which instances of a large service a gateway is sent. Rendezvous hashing keeps the
+/// choice stable while the instances exist, and gives each gateway a different subset.
 #[derive(Debug)]
 struct Subset {
     seed: u64,
@@ -276,9 +281,9 @@ impl Subset {
         })
     }
 
-    /// Chooses among the new instances, and among the old ones on unchanged targets. Of the other
-    /// old ones it takes those that run beside a chosen new instance, so that the gateway has a
-    /// control group on the same hosts.
+    /// Chooses separately among the new release's instances, and among the old release's instances
+    /// on unchanged targets. It also takes the old instances that run beside a chosen new one, so
+    /// that the gateway has a control group on the same hosts.
     fn choose_for_each_arm(&self, instances: &mut Vec<Candidate<'_>>, split: &Split) {
         let serving =
             instances.drain(..).filter(|instance| instance.state == InstanceState::Serving);
@@ -298,7 +303,8 @@ impl Subset {
         instances.sort_by_key(|instance| (instance.release, instance.target));
     }
 
-    /// Whether `instance` is in the gateway's zone and region, as far as the gateway names them.
+    /// Whether `instance` is in the gateway's zone and region. Only those of the two that the
+    /// gateway has declared are compared.
     fn is_near(&self, instance: &Candidate<'_>) -> bool {
         let fits = |own: &str, other: &str| own.is_empty() || own == other;
         !(self.zone.is_empty() && self.region.is_empty())
@@ -321,9 +327,9 @@ impl Subset {
         instances.sort_by_key(|instance| (instance.release, instance.target));
     }
 
-    /// Keeps the `count` instances with the lowest scores, without sorting all the others. One of
-    /// each release is among them, so that a canary gets requests; if possible one that is not
-    /// lost, so that a retry has somewhere to go.
+    /// Keeps the `count` instances with the lowest scores, without a full sort. At least one
+    /// instance of each release is kept, so that a canary gets requests. That instance is not a
+    /// lost one if possible, so that a retry has somewhere to go.
     fn keep_first(&self, instances: &mut Vec<Candidate<'_>>, count: usize) {
         if count < instances.len() {
             let lowest = |of_release: &[Candidate<'_>]| {

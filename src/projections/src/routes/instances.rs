@@ -1,5 +1,4 @@
-//! The instances that targets report of one pipeline, by service and release. Knows nothing of
-//! environments or addresses.
+//! The instances that targets report for one pipeline, by service and release.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,16 +16,16 @@ use swell_model::{
 /// An instance as its target reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
-    /// Shared with the next target that has the same, as most have: a fleet has as many instances
-    /// as targets times pipelines.
+    /// Shared with the neighboring target if it has the same value, as most do. This saves memory,
+    /// because a fleet has an instance for each target and pipeline.
     reached: Arc<Reached>,
     pub state: InstanceState,
-    /// Whether it is kept beside the assigned release, and so routed to only while a split names
-    /// its release.
+    /// Whether the instance is kept warm beside the assigned release. A warm instance is routed
+    /// only while a split includes its release.
     pub is_warm: bool,
 }
 
-/// Where an instance is reached.
+/// The environment and ports at which an instance is reached.
 #[derive(Debug, PartialEq, Eq)]
 struct Reached {
     environment: EnvironmentName,
@@ -39,8 +38,8 @@ impl Observed {
         &self.reached.environment
     }
 
-    /// The port named `traffic`; its first one where its release is not known or has another name
-    /// for it.
+    /// Returns the port named `traffic`. Falls back to the first port if the release is unknown, or
+    /// uses another name for that port.
     pub fn port(&self, traffic: Option<&PortName>) -> Option<u16> {
         let ports = &self.reached.ports;
         let named = ports.iter().find(|(name, _)| Some(name) == traffic);
@@ -48,7 +47,7 @@ impl Observed {
     }
 }
 
-/// By target number, and by their place in the target's report.
+/// Instances by target number and by their position in the target's report.
 type ByTarget = BTreeMap<(u32, u32), Observed>;
 
 #[derive(Debug, Default)]
@@ -114,9 +113,9 @@ impl PipelineInstances {
             .map(|(name, _)| name)
     }
 
-    /// The instances of a service on `targets`, by release, each release's by target number. The
-    /// cost of a release is bounded by the number of `targets`: a pipeline may run in hundreds of
-    /// environments, each of which asks for its own.
+    /// Returns a service's instances on `targets`, grouped by release and sorted by target number.
+    /// The cost per release is bounded by the number of `targets`. That matters because a pipeline
+    /// may run in hundreds of environments, and each asks for its own instances.
     pub fn of(
         &self,
         service: &ServiceName,
@@ -157,8 +156,8 @@ impl ServiceInstances {
     }
 }
 
-/// Goes through the instances or through the runs of consecutive targets, by which of the two sets
-/// is smaller.
+/// Returns the instances on `targets`. It iterates over all instances, or over the ranges of
+/// consecutive targets, depending on which set is smaller.
 fn on_targets<'i>(
     by_target: &'i ByTarget,
     targets: &RoaringBitmap,
@@ -176,7 +175,7 @@ fn on_targets<'i>(
         .filter(|(target, _)| targets.contains(*target))
 }
 
-/// Adds the instances of one target, which has none there.
+/// Adds the instances of a target that has none in `by_target` yet.
 fn insert(by_target: &mut ByTarget, target: u32, now: Vec<Observed>) {
     for (place, mut observed) in (0..).zip(now) {
         if let Some((_, before)) = by_target.range(..(target, place)).next_back()

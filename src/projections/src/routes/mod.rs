@@ -1,6 +1,6 @@
-//! Routes, so that a gateway is sent only what changed: the instances of every service that takes
-//! traffic ([`Routes`]), and what one gateway holds of them ([`GatewayRoutes`]). Knows nothing of
-//! sessions or of how traffic is balanced.
+//! Routes, in a form that lets a gateway be sent only the changes. [`Routes`] has the instances of
+//! every service that takes traffic, and [`GatewayRoutes`] tracks which of them one gateway has.
+//! Sessions and load balancing are implemented elsewhere.
 
 mod changes;
 mod gateway;

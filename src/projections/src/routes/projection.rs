@@ -1,8 +1,7 @@
-//! The instances of every service that takes traffic, with a version for each service. Knows
-//! nothing of gateways.
+//! The instances of every service that takes traffic, with a version for each service.
 //!
-//! `swell_model::routing::derive` computes the same table from state alone: the two are kept apart
-//! so that each checks the other.
+//! `swell_model::routing::derive` computes the same table directly from state. The two
+//! implementations are kept separate so that each checks the other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,12 +39,14 @@ use super::{
 pub struct Routes {
     state_version: StateVersion,
     members: BTreeMap<EnvironmentName, RoaringBitmap>,
-    /// By target number, with some 80 bytes for each target that ever joined: a gateway's
-    /// comparison looks up every instance of a service.
+    /// Addresses indexed by target number, which costs about 80 bytes for each target that ever
+    /// joined. Lookups must be fast, because a gateway's comparison looks up every instance of a
+    /// service.
     targets: Vec<Option<TargetAddress>>,
     lost: RoaringBitmap,
-    /// The traffic port of each service by release; `None` for services that take no traffic. Only
-    /// of releases that were in use since the projection was built: state has those of a month.
+    /// The traffic port of each service by release, or `None` for a service that takes no traffic.
+    /// This has only releases that were in use since the projection was built, because state keeps
+    /// a month's worth of releases.
     releases: BTreeMap<ReleaseId, TrafficPorts>,
     rollouts: BTreeMap<RolloutId, KnownRollout>,
     deployments: BTreeMap<PipelineName, BTreeMap<EnvironmentName, Deployed>>,
@@ -66,7 +67,8 @@ struct TargetAddress {
     is_cordoned: bool,
 }
 
-/// An instance that a gateway may be sent: a service may have 50,000, of which a gateway gets few.
+/// An instance that may be sent to a gateway. A service may have 50,000 of them, of which a gateway
+/// gets only a few.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'r> {
     /// Number of its target.
@@ -109,7 +111,7 @@ struct KnownRollout {
     is_ended: bool,
 }
 
-/// What of a deployment decides which services it routes.
+/// The parts of a deployment that determine which services it routes.
 #[derive(Debug, Default)]
 struct Deployed {
     stable: Option<ReleaseId>,
@@ -125,7 +127,7 @@ struct Touched {
     services: BTreeSet<ServiceKey>,
     deployments: BTreeSet<(PipelineName, EnvironmentName)>,
     rollouts: BTreeSet<RolloutId>,
-    /// Releases that changed, and those that something began to name and that are not known.
+    /// Releases that changed, and unknown releases that something now refers to.
     releases: BTreeSet<ReleaseId>,
 }
 
@@ -161,7 +163,8 @@ impl Routes {
                 routes.set_rollout(&rollout, &mut touched);
             }
         }
-        // Every service that is routed is touched by its deployment.
+        // The changed services can be ignored, because every routed service is touched by its
+        // deployment.
         tables.for_each_report(|target, report| {
             drop(routes.set_instances(target, report, &mut touched))
         })?;
@@ -170,13 +173,15 @@ impl Routes {
         Ok(routes)
     }
 
-    /// Takes in what was applied next, and returns the services whose routes may have changed:
-    /// their version is the batch's index. The cost follows the number of changes, not the size of
-    /// the fleet. `tables` holds at least that batch; only releases that were not in use before are
+    /// Applies the next batch, and returns the services whose routes may have changed. Their
+    /// version becomes the batch's index. The cost is proportional to the number of changes, not to
+    /// the size of the fleet.
+    ///
+    /// `tables` must include at least that batch. Only releases that were not in use before are
     /// read from it.
     ///
     /// # Errors
-    /// When state cannot be read. The projection must then be built anew.
+    /// When state cannot be read. The projection must then be rebuilt.
     pub fn update<T: ReadTables>(
         &mut self,
         batch: &AppliedBatch,
@@ -221,7 +226,7 @@ impl Routes {
         self.finish(touched)
     }
 
-    /// State that the routes follow from.
+    /// The state version that the routes were computed from.
     pub fn state_version(&self) -> StateVersion {
         self.state_version
     }
@@ -231,15 +236,15 @@ impl Routes {
         self.versions.keys()
     }
 
-    /// Services that changed after the log index `index`, gone ones among them; `None` when that is
-    /// too long ago to be known.
+    /// Returns the services that changed after the log index `index`, including removed ones.
+    /// Returns `None` if that index is too old.
     pub fn changed_since(&self, index: u64) -> Option<BTreeSet<&ServiceKey>> {
         self.recent.after(index)
     }
 
-    /// The route of a service with those of its instances that `choose` keeps; `None` when it is
-    /// not routed. `choose` is given the instances by release and target with the service's split,
-    /// and leaves them in that order.
+    /// Returns the route of a service with the instances that `choose` keeps, or `None` if the
+    /// service is not routed. `choose` receives the service's split and its instances, sorted by
+    /// release and target, and must preserve that order.
     pub fn route(
         &self,
         service: &ServiceKey,
@@ -363,12 +368,12 @@ impl Routes {
         }
     }
 
-    /// Touches what names the release, which changed or was removed.
+    /// Touches everything that refers to a release that changed or was removed.
     fn touch_release(&self, release: &ReleaseId, touched: &mut Touched) {
         touched.releases.insert(release.clone());
         let environments =
             || self.deployments.get(&release.pipeline).into_iter().flat_map(BTreeMap::keys);
-        // Instances may run a release of which no deployment speaks any more.
+        // Instances may run a release that no deployment refers to anymore.
         for service in self
             .instances
             .get(&release.pipeline)
@@ -385,14 +390,14 @@ impl Routes {
         );
     }
 
-    /// Notes that something names the release.
+    /// Records a reference to the release, so that it is read if it is unknown.
     fn note_release(&self, release: &ReleaseId, touched: &mut Touched) {
         if !self.releases.contains_key(release) && !touched.releases.contains(release) {
             touched.releases.insert(release.clone());
         }
     }
 
-    /// Reads those of the touched releases that are in use.
+    /// Reads the touched releases that are in use.
     fn read_releases<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -459,7 +464,7 @@ impl Routes {
         self.touch_observed(&observation.report.pipeline, observation.target, changed, touched);
     }
 
-    /// Returns the services whose instances changed.
+    /// Replaces a target's instances, and returns the services whose instances changed.
     fn set_instances(
         &mut self,
         target: u32,
@@ -553,7 +558,8 @@ impl Routes {
         }
     }
 
-    /// Decides which services the touched deployments route, and gives what changed its version.
+    /// Decides which services the touched deployments route, and updates the version of every
+    /// changed service.
     fn finish(&mut self, mut touched: Touched) -> BTreeSet<ServiceKey> {
         let index = self.state_version.index;
         for (pipeline, environment) in &touched.deployments {
@@ -577,8 +583,8 @@ impl Routes {
         for id in touched.rollouts {
             self.forget_ended_rollout(id);
         }
-        // What is touched and routed has changed; what is touched and not known to `versions` has
-        // gone, or never was routed.
+        // A touched service that is routed has changed. A touched service that is not in `versions`
+        // was removed, or was never routed.
         for service in &touched.services {
             if let Some(version) = self.versions.get_mut(service) {
                 *version = index;
@@ -588,8 +594,9 @@ impl Routes {
         touched.services
     }
 
-    /// Services with a traffic port of either release of the deployment: one that a release drops
-    /// is routed until the rollout ends.
+    /// Returns the services that have a traffic port in the deployment's stable release or in the
+    /// release of its rollout. A service that the new release drops stays routed until the rollout
+    /// ends.
     fn routed_services(
         &self,
         pipeline: &PipelineName,

@@ -1,5 +1,5 @@
-//! Random histories of records, against routes that start over and against the table that is
-//! derived from state alone.
+//! Applies random histories of records, and compares the result with freshly built routes and with
+//! the table derived directly from state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ fn file(variant: u8) -> PipelineFile {
     PipelineFile::parse(&text).unwrap()
 }
 
-/// Records of every kind that routes follow from, to be varied.
+/// Template records of every kind that routes depend on, which tests vary.
 struct Templates {
     environment: Environment,
     target: Target,
@@ -205,7 +205,7 @@ fn split(old: ReleaseId, new: ReleaseId) -> Split {
     }
 }
 
-/// Makes `members` all of the environment's.
+/// Replaces the environment's members with `members`.
 fn set_members(tables: &mut impl Tables, environment: &EnvironmentName, members: &RoaringBitmap) {
     let gone = RoaringBitmap::from_iter(0..TARGETS) - members;
     change_set::<EnvironmentMembers, _>(tables, environment, members, &gone).unwrap();
@@ -255,7 +255,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// A gateway as `swell-gateway` behaves: it takes what it is sent, and says so.
+/// A gateway that behaves like `swell-gateway`: it applies each update and acknowledges it.
 struct Gateway {
     session: GatewayRoutes,
     table: RouteTable,
@@ -350,8 +350,8 @@ proptest! {
         prop_assert!(!gateway.step(&routes));
         prop_assert_eq!(gateway.table.hash(), routes.table().hash());
         prop_assert_eq!(gateway.session.applied_routes(), routes.state_version());
-        // A session that begins with these routes is sent nothing, also by a server that started
-        // over.
+        // A session that begins with these routes is sent nothing, even by a server that rebuilt
+        // its routes.
         let mut again = Gateway::connect(gateway.table.clone());
         prop_assert!(!again.step(&Routes::from_tables(&tables, routes.state_version().index).unwrap()));
     }
@@ -594,7 +594,7 @@ fn gateway_is_sent_only_services_that_it_serves() {
 #[test]
 fn route_has_the_instances_of_members_alone_however_those_are_scattered() {
     let (templates, mut routes) = large(6000);
-    // Single targets, and runs of several lengths; so many that the bitmap is dense.
+    // Single targets and ranges of several lengths, enough of them to make the bitmap dense.
     let members: RoaringBitmap =
         (0..6000).filter(|target| target % 7 != 0 && target % 11 != 0 || *target > 5000).collect();
     let mut tables = MemoryTables::new();

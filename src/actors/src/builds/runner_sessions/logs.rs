@@ -1,6 +1,6 @@
-//! Live logs through the session of one runner. A reader asks for a batch when it has passed on the
-//! last one, so the server holds one batch for each reader, and nothing of a log that nobody
-//! follows. Knows nothing of the connection.
+//! Relays live logs through one runner's session. A reader requests the next batch only after it
+//! has passed on the previous one. The server therefore holds one batch per reader, and nothing of
+//! a log that nobody follows.
 
 use std::{
     collections::HashMap,
@@ -18,7 +18,7 @@ use swell_model::build::{
     messages::{LOG_BATCH_BYTES, LOG_READERS_MAX, LogChunk, ServerToRunner},
 };
 
-/// The largest batch that is accepted: a full one, and the line that filled it.
+/// Maximum size of an accepted batch: a full batch plus the line that filled it.
 const BATCH_BYTES_MAX: usize = 2 * LOG_BATCH_BYTES;
 
 /// The readers of one runner's logs.
@@ -30,15 +30,15 @@ pub(super) struct LogRelay {
 #[derive(Default)]
 struct Readers {
     last_number: u64,
-    /// By number, each with the way to answer it while it waits for a batch.
+    /// The open readers by number. A reader that waits for a batch has a channel for it.
     open: HashMap<u64, Option<oneshot::Sender<Vec<LogChunk>>>>,
 }
 
 impl LogRelay {
-    /// Makes a relay and the requests that the session is to send. All logs end when those are
-    /// dropped.
+    /// Creates a relay, and the channel of requests that the session must send. All logs end when
+    /// that channel is dropped.
     pub fn new() -> (Arc<Self>, mpsc::Receiver<ServerToRunner>) {
-        // Each reader has one request to read under way, and a place for the one to close.
+        // Each reader needs capacity for one read request and one close request.
         let (requests, outbox) = mpsc::channel(2 * LOG_READERS_MAX);
         (Arc::new(Self { requests, readers: Mutex::default() }), outbox)
     }
@@ -47,7 +47,8 @@ impl LogRelay {
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Streams a log from byte `start` on. None beyond [`LOG_READERS_MAX`] readers.
+    /// Streams a log from byte `start`. Returns `None` if there are already [`LOG_READERS_MAX`]
+    /// readers.
     pub fn follow(
         self: &Arc<Self>,
         attempt: AttemptKey,
@@ -67,8 +68,8 @@ impl LogRelay {
         Some(stream::unfold(reader, next).flat_map(stream::iter).boxed())
     }
 
-    /// Hands a batch to its reader, unless that has left. Returns false for one that is too large
-    /// or was not asked for.
+    /// Passes a batch to its reader, unless the reader has left. Returns false if the batch is too
+    /// large or was not requested.
     pub fn deliver(&self, reader: u64, chunks: Vec<LogChunk>) -> bool {
         if chunks.iter().map(LogChunk::bytes).sum::<usize>() > BATCH_BYTES_MAX {
             return false;

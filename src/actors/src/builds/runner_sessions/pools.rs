@@ -1,5 +1,5 @@
-//! The advice for runners of pools. Working it out reads the whole queue, so it is done once for
-//! all of this server's runners.
+//! Scaling advice for runners in pools. Computing it reads the whole queue, so it is computed once
+//! for all of this server's runners.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use swell_model::{
 };
 use swell_raft::View;
 
-/// Age at which advice is worked out anew.
+/// Age at which the advice is recomputed.
 const KEPT_FOR: Duration = Duration::from_secs(2);
 
 /// The last advice for each runner, with its time.

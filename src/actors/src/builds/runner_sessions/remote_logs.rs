@@ -1,5 +1,5 @@
-//! Live logs between servers: a stream on the peer port from the server that has the runner's
-//! session, read only as fast as the client reads. Knows nothing of runners.
+//! Relays live logs between servers. The server that has the runner's session streams the log over
+//! the peer port, only as fast as the client reads.
 
 use std::{future::ready, io, sync::Arc};
 
@@ -16,12 +16,12 @@ use tokio_util::{
 use swell_model::build::{assignment::AttemptKey, messages::LogChunk};
 use swell_peers::{Channel, Method, Peers, no_bytes};
 
-/// Asks for the log of an attempt from a byte on. Chunks follow the answer, each after four bytes
-/// of its length.
+/// Requests the log of an attempt from a byte offset. Chunks follow the response, each prefixed by
+/// its length in four bytes.
 const FOLLOW: Method<(AttemptKey, u64), ()> = Method::new("logs/build", Channel::Bulk);
 
-/// Most logs that are read from other servers at once: a quarter of the streams that they share
-/// with snapshots and content.
+/// Maximum number of logs that are read from other servers at once. This is a quarter of the
+/// streams that they share with snapshots and content.
 const READERS_MAX: usize = 128;
 
 type Log = BoxStream<'static, LogChunk>;
@@ -33,7 +33,7 @@ pub(super) struct RemoteLogs {
 }
 
 impl RemoteLogs {
-    /// Also serves other servers the logs that `local` has.
+    /// Creates the reader, and also starts serving the logs from `local` to other servers.
     pub fn new(
         peers: Peers,
         local: impl Fn(AttemptKey, u64) -> Option<Log> + Send + Sync + 'static,
@@ -47,8 +47,9 @@ impl RemoteLogs {
         Self { peers, readers: Arc::new(Semaphore::new(READERS_MAX)) }
     }
 
-    /// Streams a log from `server`. It ends at the first failure, as with the runner's session: the
-    /// client asks for the rest. None beyond [`READERS_MAX`].
+    /// Streams a log from `server`. As with a runner's session, the stream ends at the first
+    /// failure, and the client requests the rest. Returns `None` if there are already
+    /// [`READERS_MAX`] readers.
     pub fn follow(&self, server: u64, attempt: AttemptKey, start: u64) -> Option<Log> {
         let (peers, place) =
             (self.peers.clone(), Arc::clone(&self.readers).try_acquire_owned().ok()?);

@@ -1,5 +1,5 @@
-//! The two actors of a node of the mesh: ractor_cluster's server without its port, and the one that
-//! other nodes can address. Knows nothing of where connections come from.
+//! The two actors of a mesh node: ractor_cluster's server, with its port closed, and the actor that
+//! other nodes can address. The caller supplies the connections.
 
 use std::{
     io,
@@ -18,13 +18,13 @@ use ractor_cluster::{
 };
 use tokio::{io::DuplexStream, sync::oneshot, task::JoinHandle};
 
-/// No secret: a connection gets here only with the certificate of a server.
+/// The cookie need not be secret, because a connection gets here only with a server's certificate.
 const COOKIE: &str = "swell";
 
-/// How often a handshake is looked at.
+/// Interval at which a handshake's progress is polled.
 const HANDSHAKE_CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// Numbers connections, by which their sessions are found.
+/// Counter that numbers connections, so that their sessions can be found.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// Makes the encoded answer to an encoded question.
@@ -66,13 +66,13 @@ impl MeshActors {
         Ok((Self { server, responder }, running))
     }
 
-    /// The number by which other nodes address this one.
+    /// The id by which other nodes address this node's actor.
     pub fn pid(&self) -> u64 {
         self.responder.get_id().pid()
     }
 
-    /// Begins a session over `stream`, and waits without a limit until the other side has announced
-    /// its actor `pid`.
+    /// Begins a session over `stream`, and waits until the other side has announced its actor
+    /// `pid`. The wait has no timeout.
     pub async fn open(
         &self,
         stream: DuplexStream,
@@ -122,7 +122,8 @@ impl Drop for Running {
     }
 }
 
-/// Asks the actor of another node, which has `limit` to answer. The caller bounds its own wait.
+/// Asks the actor of another node, which must answer within `limit`. The caller must apply its own
+/// timeout.
 pub async fn call(actor: &ActorCell, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
     let (reply, answer) = oneshot::channel::<Vec<u8>>();
     let call = SerializedMessage::Call {
@@ -148,8 +149,8 @@ impl ClusterBidiStream for Labeled {
     }
 }
 
-/// ractor_cluster's server insists on a port of its own. This one closes it at once, and drops
-/// whoever connected in that moment.
+/// ractor_cluster's server always opens its own port. This wrapper closes the port immediately, and
+/// drops any connection that was made in between.
 struct ClosedServer(NodeServer);
 
 impl Actor for ClosedServer {
@@ -164,7 +165,7 @@ impl Actor for ClosedServer {
     ) -> Result<Self::State, ActorProcessingErr> {
         let state = self.0.pre_start(myself.clone(), ()).await?;
         for listener in myself.get_children() {
-            // Its supervisor would start it again.
+            // Unlink the listener, because its supervisor would otherwise restart it.
             listener.unlink(myself.get_cell());
             listener.kill();
         }
@@ -193,7 +194,7 @@ impl Actor for ClosedServer {
     }
 }
 
-/// A question of another node, with the way to answer it.
+/// A question from another node, with the port for its answer.
 struct Call(Vec<u8>, RpcReplyPort<Vec<u8>>);
 
 impl Message for Call {
@@ -227,7 +228,7 @@ impl Actor for Responder {
         _: &mut (),
     ) -> Result<(), ActorProcessingErr> {
         if let Some(answer) = (self.0)(&question) {
-            // Its time may be over.
+            // The question may have timed out.
             reply.send(answer).ok();
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Carries bytes between a connection and a session of ractor_cluster, which would neither notice
-//! silence nor let go of the connection. Knows nothing of frames.
+//! Copies bytes between a connection and a ractor_cluster session. On its own, ractor_cluster would
+//! neither detect a silent connection nor release it.
 
 use std::{convert::Infallible, io, time::Duration};
 
@@ -10,14 +10,14 @@ use tokio::{
     time::timeout,
 };
 
-/// Time after which a direction that moves no byte ends the connection. ractor_cluster pings at
+/// The connection ends if either direction carries no data for this long. ractor_cluster pings at
 /// least every 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(12);
 
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Returns the session's end, and the work of carrying its bytes. Both sides are closed when that
-/// fails or is dropped.
+/// Returns the session's end of the stream, and the future that copies its bytes. Both sides are
+/// closed when that future fails or is dropped.
 pub fn carry(
     stream: impl AsyncRead + AsyncWrite,
 ) -> (DuplexStream, impl Future<Output = io::Result<Infallible>>) {

@@ -1,6 +1,11 @@
-//! Which routes the gateways of all servers obey, connected or lost, and which of them no longer
-//! count. Pure; knows nothing of how sessions are served. Times are those of `awake_clock`: a
-//! server that was stopped has given no gateway its grace.
+//! Tracks which routes the gateways of all servers have applied, whether they are connected or
+//! lost.
+//!
+//! A departure is an instance leaving the routes before it is stopped. Departures wait until every
+//! gateway has applied the change, except for gateways whose grace period is over.
+//!
+//! This module is pure. Times come from `awake_clock`, so the time during which a server was
+//! suspended does not count toward a grace period.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -11,19 +16,21 @@ use serde::{Deserialize, Serialize};
 
 use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
 
-/// How long a gateway counts that does not confirm what it was sent, or whose session ended: it may
-/// still route by the table before. Counted from the first of these until it confirms, however
-/// often it reconnects, so that no gateway delays departures for longer.
+/// How long departures wait for a gateway that has not confirmed an update, or whose session has
+/// ended. Such a gateway may still route by its previous table.
+///
+/// The period starts with the first of these two events. Only a confirmation resets it, and
+/// reconnecting does not, so no gateway can delay departures for longer.
 pub const GATEWAY_GRACE: Duration = Duration::from_secs(60);
 
-/// How long a gateway is remembered after its last session, so that one that comes back begins no
-/// new grace.
+/// How long a gateway is remembered after its last session, so that reconnecting does not start a
+/// new grace period.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
-/// The most lost gateways that are remembered. Beyond it those lost first no longer are.
+/// Maximum number of lost gateways that are remembered. Beyond it, those lost first are forgotten.
 const LOST_MAX: usize = 4096;
 
-/// The session of a gateway, as its server tells the others.
+/// The status of a gateway's session, as its server reports it to the other servers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GatewayStatus {
     session: u64,
@@ -31,7 +38,7 @@ pub struct GatewayStatus {
     name: String,
     applied_routes: Option<StateVersion>,
     is_confirmed: bool,
-    /// Whether it owes a confirmation, so that its grace runs.
+    /// Whether a confirmation is outstanding, which means that the grace period is running.
     is_awaited: bool,
 }
 
@@ -40,11 +47,11 @@ pub struct AppliedRoutes {
     grace: Duration,
     next_session: u64,
     connected: BTreeMap<u64, Gateway>,
-    /// For each other server, the numbers in `connected` of its sessions.
+    /// For each other server, maps its sessions to their numbers in `connected`.
     mirrored: BTreeMap<u64, BTreeMap<(u64, GatewayId), u64>>,
-    /// With the end of their last session, in that order.
+    /// The lost gateways with the time at which their last session ended, in that order.
     lost: VecDeque<(Duration, Gateway)>,
-    /// The newest state, and the one with which routes changed last.
+    /// The newest state version. The next field is the version at which the routes last changed.
     newest: StateVersion,
     changed: StateVersion,
 }
@@ -53,26 +60,27 @@ pub struct AppliedRoutes {
 struct Gateway {
     id: GatewayId,
     name: String,
-    /// The oldest table that it may route by; `None`: it holds none.
+    /// The oldest table that the gateway may be routing by. `None` if it has no table.
     applied_routes: Option<StateVersion>,
-    /// When it was first sent something that it has not confirmed, or when its session ended.
+    /// The time of the first update that the gateway has not confirmed, or the time at which its
+    /// session ended.
     unconfirmed_since: Option<Duration>,
-    /// Confirmed all routes as of `applied_routes`: it obeys later states, too, until routes
-    /// change.
+    /// Whether the gateway has confirmed all routes as of `applied_routes`. If so, later states
+    /// count as applied too, until the routes change.
     is_confirmed: bool,
-    /// Counts no more: its grace is over.
+    /// Whether the grace period is over, so that departures no longer wait for this gateway.
     is_excluded: bool,
-    /// The newest session of any gateway when this one last said something.
+    /// The number of the newest session of any gateway at the time of this gateway's last message.
     alive_beside: u64,
-    /// Whether it was lost while another gateway had the same id, as copies of one machine do. Who
-    /// connects with that id may be the other.
+    /// Whether the gateway was lost while another one had the same id, as happens with clones of a
+    /// machine. A later connection with that id may be the other gateway.
     is_copy: bool,
     /// Whether its session is with another server.
     is_mirrored: bool,
 }
 
 impl AppliedRoutes {
-    /// Without a gateway; each counts for `grace` without a confirmation.
+    /// Creates an empty tracker. Each gateway is waited for during `grace` without a confirmation.
     pub fn new(grace: Duration) -> Self {
         Self {
             grace,
@@ -85,8 +93,8 @@ impl AppliedRoutes {
         }
     }
 
-    /// Counts a registered gateway as lost from now on, unless it has a session. It may route by
-    /// any older table.
+    /// Treats a registered gateway as lost from now on, unless it has a session. It may be routing
+    /// by any older table.
     pub fn remember(&mut self, id: &GatewayId, name: &str, now: Duration) {
         if self.connected.values().all(|gateway| gateway.id != *id) {
             let session = self.connect(id, name, None);
@@ -106,7 +114,7 @@ impl AppliedRoutes {
         self.connected.values().map(|gateway| gateway.id.clone())
     }
 
-    /// Lets the grace of lost gateways begin anew, unless it is over.
+    /// Restarts the grace period of lost gateways, unless it is already over.
     pub fn renew_grace(&mut self, now: Duration) {
         for (since, gateway) in &mut self.lost {
             (*since, gateway.unconfirmed_since) = (now, Some(now));
@@ -135,8 +143,8 @@ impl AppliedRoutes {
         self.connected.iter().filter(|(_, gateway)| !gateway.is_mirrored).map(status).collect()
     }
 
-    /// Counts the sessions in the [`status`](Self::status) of another server as if they were here.
-    /// Those that it no longer lists have ended.
+    /// Tracks the sessions in the [`status`](Self::status) of another server as if they were local.
+    /// Sessions that it no longer lists count as ended.
     pub fn mirror(&mut self, server: u64, sessions: Vec<GatewayStatus>, now: Duration) {
         let mut before = self.mirrored.remove(&server).unwrap_or_default();
         for GatewayStatus { session, id, name, applied_routes, is_confirmed, is_awaited } in
@@ -157,15 +165,15 @@ impl AppliedRoutes {
         before.into_values().for_each(|ended| self.disconnect(ended, now));
     }
 
-    /// Counts a gateway that holds the table of state version `held`, if any, and returns the
-    /// number of its session.
+    /// Adds the session of a gateway, and returns the session's number. `held` is the state version
+    /// of the gateway's table, if it has one.
     pub fn connect(&mut self, id: &GatewayId, name: &str, held: Option<StateVersion>) -> u64 {
         let before = self.connected.values().rev().find(|other| other.id == *id);
         let before = before
             .or_else(|| self.lost.iter().map(|(_, lost)| lost).find(|lost| lost.id == *id))
             .cloned();
         self.lost.retain(|(_, lost)| lost.id != *id || lost.is_copy);
-        // A newer table than before is as good as a confirmation.
+        // A table that is newer than before counts as a confirmation.
         let unconfirmed = before
             .filter(|before| before.unconfirmed_since.is_some() && held <= before.applied_routes);
         let (unconfirmed_since, is_excluded) = unconfirmed
@@ -188,15 +196,15 @@ impl AppliedRoutes {
         self.next_session
     }
 
-    /// Notes a message of the gateway of a session.
+    /// Records that the session's gateway has sent a message.
     pub fn note_alive(&mut self, session: u64) {
         if let Some(gateway) = self.connected.get_mut(&session) {
             gateway.alive_beside = self.next_session;
         }
     }
 
-    /// Notes the state that routes follow from now, and whether they changed with it. If not, who
-    /// obeys all of them obeys this state as well.
+    /// Records the newest state version, and whether the routes changed with it. If they did not,
+    /// every gateway that has applied all routes counts as having applied this version too.
     pub fn published(&mut self, state: StateVersion, are_changed: bool) {
         self.newest = state;
         if are_changed {
@@ -212,9 +220,12 @@ impl AppliedRoutes {
             .for_each(|gateway| gateway.applied_routes = Some(state));
     }
 
-    /// Notes that the gateway of a session routes by a table that this server does not know, or not
-    /// yet. It may lack any change, so departures wait for it, and no grace ends that: a gateway
-    /// that is refused for it comes back until a person acts.
+    /// Records that the session's gateway routes by a table that this server does not know, or not
+    /// yet.
+    ///
+    /// That table may lack any change, so departures wait for the gateway, and the grace period is
+    /// reset. A gateway that is refused for such a table keeps reconnecting, so the wait lasts
+    /// until a person intervenes.
     pub fn found_ahead(&mut self, session: u64) {
         if let Some(gateway) = self.connected.get_mut(&session) {
             (gateway.applied_routes, gateway.unconfirmed_since, gateway.is_excluded) =
@@ -222,11 +233,12 @@ impl AppliedRoutes {
         }
     }
 
-    /// Notes that the gateway of a session is sent an update; until it confirms that, it may route
-    /// by the table of `applied_routes`.
+    /// Records that an update is sent to the session's gateway. Until the gateway confirms it, it
+    /// may route by the table of `applied_routes`.
     pub fn sent(&mut self, session: u64, applied_routes: StateVersion, now: Duration) {
         if let Some(gateway) = self.connected.get_mut(&session) {
-            // It obeys all states since it confirmed, up to the change that it is sent.
+            // A gateway that had confirmed everything counts as having applied all states up to
+            // this change.
             let since_confirmed =
                 gateway.applied_routes.filter(|_| std::mem::take(&mut gateway.is_confirmed));
             gateway.applied_routes = since_confirmed.max(Some(applied_routes));
@@ -234,10 +246,10 @@ impl AppliedRoutes {
         }
     }
 
-    /// Notes that the gateway of a session obeys all routes as of `applied_routes`.
+    /// Records that the session's gateway has applied all routes as of `applied_routes`.
     pub fn confirmed(&mut self, session: u64, applied_routes: StateVersion) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
-        // Routes may have been the same ever since.
+        // If the routes have not changed since, the newest state counts as applied too.
         gateway.applied_routes = Some(if applied_routes >= self.changed {
             applied_routes.max(self.newest)
         } else {
@@ -249,27 +261,30 @@ impl AppliedRoutes {
         }
     }
 
-    /// Notes that the gateway of a session obeys routes as of `applied_routes` and lacks later
-    /// ones, if only on its disk. Where it obeys more than before, its grace begins anew: it
-    /// confirms what it is sent, only not as fast as routes change.
+    /// Records that the session's gateway has applied the routes as of `applied_routes`, but lacks
+    /// later ones, possibly only on its disk. If it has made progress, its grace period restarts:
+    /// it does confirm updates, just not as fast as the routes change.
     pub fn advanced(&mut self, session: u64, applied_routes: StateVersion, now: Duration) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
         if gateway.applied_routes < Some(applied_routes) {
             self.confirmed(session, applied_routes);
             self.sent(session, applied_routes, now);
         } else {
-            // It may have been sent nothing since this server was started.
+            // Start the grace period here, because this server may not have sent the gateway
+            // anything since it started.
             gateway.unconfirmed_since.get_or_insert(now);
         }
     }
 
-    /// Ends a session. The gateway counts for the rest of its grace, unless it has another session.
+    /// Ends a session. Departures wait for the gateway for the rest of its grace period, unless it
+    /// has another session.
     pub fn disconnect(&mut self, session: u64, now: Duration) {
         let Some(mut gateway) = self.connected.remove(&session) else { return };
-        // A gateway that connects again says nothing more in its session before: who does is a copy
-        // of it.
+        // A gateway that reconnects sends nothing more on its previous session. So if the older
+        // session was active after the newer one began, the two gateways are clones.
         let is_copy = |number: u64, other: &Gateway| match number > session {
-            // News of other servers comes in any order.
+            // The test does not work for mirrored sessions, because other servers' updates arrive
+            // in any order.
             _ if gateway.is_mirrored => false,
             true => gateway.alive_beside >= number,
             false => other.alive_beside >= session,
@@ -285,7 +300,8 @@ impl AppliedRoutes {
         }
     }
 
-    /// What every gateway that counts obeys; `None` when none counts.
+    /// The state version that all gateways have applied, ignoring those whose grace period is over.
+    /// `None` if there is no gateway to wait for.
     pub fn lowest(&mut self, now: Duration) -> Option<StateVersion> {
         while self
             .lost
@@ -302,7 +318,8 @@ impl AppliedRoutes {
 }
 
 impl Gateway {
-    /// The table that departures wait for it to leave; `None`: they do not wait for it.
+    /// Returns the state version at which this gateway holds departures back. `None` if departures
+    /// do not wait for it.
     fn counts(&mut self, now: Duration, grace: Duration) -> Option<StateVersion> {
         let is_over =
             self.unconfirmed_since.is_some_and(|since| now.saturating_sub(since) >= grace);

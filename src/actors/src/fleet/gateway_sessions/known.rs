@@ -1,5 +1,5 @@
-//! The gateways that state knows. Every server waits for these, since they route on by the last
-//! table that any server sent. Knows nothing of routes.
+//! Registers gateways in state. Every server waits for all registered gateways, because a gateway
+//! keeps routing by the last table that any server sent it.
 
 use crate::fleet::disconnect_reason::DisconnectReason;
 use swell_model::{
@@ -20,9 +20,9 @@ pub fn registered(view: &View) -> Result<Vec<RegisteredGateway>, TablesError> {
     Ok(gateways)
 }
 
-/// Makes sure that a gateway is registered before it is sent routes, and returns the least log
-/// index of those: departures up to there may not have waited for it, so older routes may lead to
-/// instances that are gone.
+/// Ensures that a gateway is registered before it is sent routes. Returns the minimum log index of
+/// the routes that it may be sent. Departures up to that index may not have waited for the gateway,
+/// so older routes may point to stopped instances.
 pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
     let view = node.linearizable_view().await.map_err(failed)?;
     if is_registered(&view, hello)? {
@@ -32,14 +32,15 @@ pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectR
     }
 }
 
-/// Whether state has the gateway of `hello`, with the services that it serves now.
+/// Whether the gateway of `hello` is registered in state with the services that it now serves.
 pub fn is_registered(view: &View, hello: &GatewayHello) -> Result<bool, DisconnectReason> {
     let registered =
         view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?;
     Ok(registered.is_some_and(|gateway| gateway.serves == hello.serves))
 }
 
-/// Has every server wait for a gateway, with a new grace. Returns the log index from which they do.
+/// Registers a gateway, so that every server waits for it with a new grace period. Returns the log
+/// index from which they do.
 pub async fn register(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
     let action = FleetAction::RegisterGateway {
         id: hello.gateway.clone(),

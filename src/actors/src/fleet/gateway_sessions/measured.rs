@@ -1,6 +1,5 @@
-//! The last measurements of the gateways that are connected to this server. Each report replaces
-//! the one before it, and counts only while it is fresh. Times are those of `awake_clock`. Knows
-//! nothing of verdicts.
+//! The latest measurements of the gateways connected to this server. Each report replaces the
+//! previous one, and is used only while it is fresh. Times come from `awake_clock`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,8 +15,8 @@ use swell_model::{
 /// Age at which a report on a trial no longer counts. Gateways send one each second.
 const TRIAL_FRESH_FOR: Duration = Duration::from_secs(3);
 
-/// Age at which the totals of a gateway's last minute no longer count. It sends none once the
-/// minute had no request.
+/// Age at which a gateway's totals for the last minute no longer count. A gateway stops sending
+/// totals after a minute without requests.
 const RECENT_FRESH_FOR: Duration = Duration::from_secs(6);
 
 /// The most reports that are kept for one gateway. Further ones are dropped.
@@ -56,7 +55,7 @@ impl Measured {
         self.0.remove(&session);
     }
 
-    /// Takes reports on trials that arrived at `now`.
+    /// Records reports on trials that arrived at `now`.
     pub fn record_trials(&mut self, session: u64, reports: Vec<TrialReport>, now: Duration) {
         let Some(OfGateway { trials, region, .. }) = self.0.get_mut(&session) else { return };
         let reports = reports
@@ -70,7 +69,7 @@ impl Measured {
         }
     }
 
-    /// Takes totals of the last minute that arrived at `now`.
+    /// Records totals for the last minute that arrived at `now`.
     pub fn record_recent(&mut self, session: u64, totals: Vec<RecentTraffic>, now: Duration) {
         let Some(OfGateway { recent, .. }) = self.0.get_mut(&session) else { return };
         drop_stale(recent, now, RECENT_FRESH_FOR);

@@ -167,13 +167,14 @@ async fn gateway_that_keeps_routes_on_disk_applies_them_when_they_are_saved() {
     let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
-    // A gateway that comes before the first routes is ahead of them, and obeys nothing.
+    // Wait for the first routes. A gateway that connects earlier is ahead of them, and counts as
+    // having applied nothing.
     timeout(WAIT_MAX, sessions.0.published.subscribe().wait_for(|published| published.index > 1))
         .await
         .unwrap()
         .unwrap();
     let mut applied_routes = sessions.applied_routes();
-    // It holds another table than it should.
+    // The gateway has the wrong table.
     let old = StateVersion { cluster: 1, index: 1 };
     let mut hash = RoutesHash::default();
     hash.add(ServiceRoute::default().hash(&"other/production/web".parse().unwrap()));
@@ -212,7 +213,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(Duration::ZERO, None);
-    // Without it, routes may be published before anything is applied, and not again.
+    // Without this change, routes may be published before anything is applied, and never again.
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     let mut published = sessions.0.published.subscribe();
@@ -222,7 +223,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
         .unwrap();
     let mut applied_routes = sessions.applied_routes();
     timeout(WAIT_MAX, applied_routes.wait_for(Option::is_none)).await.unwrap().unwrap();
-    // Both tables are without a service, so that it is sent nothing.
+    // Neither table has a service, so the gateway is sent nothing.
     let saved = Some(StateVersion { index: 0, ..newest });
     let _gateway = Gateway::connect(
         &sessions,
@@ -290,7 +291,7 @@ async fn gateway_with_later_routes_than_the_cluster_had_applies_nothing_and_is_r
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
-    // No grace: what a lost gateway routes by counts for no time.
+    // With no grace period, departures never wait for a lost gateway.
     let sessions = GatewaySessions::new(Duration::ZERO, None);
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     let mut applied_routes = sessions.applied_routes();

@@ -1,5 +1,5 @@
-//! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the
-//! two do not wait for each other.
+//! One agent's session: admits the agent, and sends it changes. `receiver` handles the agent's
+//! reports, and the two halves do not wait for each other.
 
 use std::{
     collections::BTreeMap,
@@ -44,15 +44,15 @@ use swell_model::{
 };
 use swell_projections::flags::SentFlags;
 
-/// Sessions being opened at once; the others wait.
+/// Maximum number of sessions that are being opened concurrently. Further ones wait.
 pub(super) const OPENING_MAX: usize = 256;
 
-/// How long an agent waits to be let in, as when a fleet comes back to a server that starts. Agents
-/// wait longer for an answer.
+/// Maximum time that an agent waits for admission, for example when a fleet reconnects to a
+/// starting server. It is shorter than the agent's own timeout.
 const OPENED_WITHIN: Duration = Duration::from_secs(20);
 const _: () = assert!(OPENED_WITHIN.as_millis() < SILENCE_MAX.0 as u128);
 
-/// How long an agent stays away that this server has no room for now.
+/// Retry delay for an agent that this server cannot take now.
 const BUSY_FOR: Millis = Millis::from_secs(3);
 
 /// An open session.
@@ -65,18 +65,19 @@ struct Session<'s> {
     agent: AgentId,
     number: u64,
     outbox: Arc<Outbox>,
-    /// What the agent follows, as far as this server knows.
+    /// The state version that the agent follows, as far as this server knows.
     following: StateVersion,
     desired_hash: Option<Digest>,
     assigned_by: BTreeMap<PipelineName, AssignedBy>,
-    /// Identifies the releases that the agent has for certain, as `DesiredIdentity` does: those
-    /// that this session sent last, or found it to follow.
+    /// Hashes of the releases that the agent is known to have, as in `DesiredIdentity`. These are
+    /// the releases that this session last sent, or found the agent to follow already.
     known: Vec<u64>,
-    /// This server is behind what the agent follows: it looks again with each heartbeat.
+    /// Whether this server is behind the agent's state version. If so, the session checks again at
+    /// each heartbeat.
     is_behind: bool,
     /// Hash of the distribution plan that this session sent last.
     plan_hash: Option<u64>,
-    /// The runs of tasks that this session listed last.
+    /// The task runs that this session last sent.
     tasks: Vec<AssignedTask>,
     flags: SentFlags,
 }
@@ -90,8 +91,8 @@ impl Drop for Session<'_> {
 
 /// Serves an agent until its session ends.
 ///
-/// This future is part of a session at rest. What a step needs is on the heap, and only while the
-/// step lasts.
+/// Every idle session holds this future, so it must stay small. Each step is boxed, and takes
+/// memory only while it runs.
 pub(super) async fn serve(shared: &Shared, link: &mut Link<AgentToServer, ServerToAgent>) {
     let Some((mut session, receiver, returning)) = Box::pin(begin(shared, link)).await else {
         return;
@@ -104,7 +105,8 @@ pub(super) async fn serve(shared: &Shared, link: &mut Link<AgentToServer, Server
     tracing::info!(target = %session.name, ?reason, "agent disconnected");
 }
 
-/// Answers an agent's hello. Returns both halves of its session, unless it is refused or gone.
+/// Answers an agent's hello. Returns both halves of its session, unless the agent is refused or has
+/// disconnected.
 async fn begin<'s>(
     shared: &'s Shared,
     Link { incoming, outgoing }: &mut Link<AgentToServer, ServerToAgent>,
@@ -139,8 +141,8 @@ async fn begin<'s>(
     Some((session, receiver, returning))
 }
 
-/// Lets an agent in; `Err` is the answer where it is refused. With a [`ReturningAgent`] its target
-/// does not count as connected yet.
+/// Admits an agent. `Err` is the message to send if it is refused. If a [`ReturningAgent`] is
+/// returned, the target does not count as connected yet.
 async fn open(
     shared: &Shared,
     hello: AgentHello,
@@ -158,15 +160,15 @@ async fn open(
     } = hello;
     check_version(version).map_err(|server| ServerToAgent::Refused(Refusal::Version { server }))?;
     check_text("id", &agent.0).map_err(ServerToAgent::Refused)?;
-    // The newest is sent away, so that those who are here are served.
+    // Under load, new agents are turned away so that connected ones are still served.
     let busy = ServerToAgent::Busy { retry_after: BUSY_FOR };
     let opening = async {
         Box::pin(until_current(shared)).await;
         shared.opening.acquire().await
     };
     let Ok(Ok(_opening)) = timeout(OPENED_WITHIN, opening).await else { return Err(busy) };
-    // Only now: the server may have lost touch while the agent waited, and has sent the others
-    // away.
+    // Check only after the wait: the server may have lost contact with the majority meanwhile, and
+    // already sent the other agents away.
     if shared.reports.is_overloaded() || *shared.lease.borrow() == Lease::Expired {
         return Err(busy);
     }
@@ -207,8 +209,8 @@ async fn open(
     Ok((session, returning))
 }
 
-/// Waits until sessions see state as of the lease. A server that is catching up would send releases
-/// that were rolled back long ago.
+/// Waits until the sessions' view is at least as new as the lease. A server that is still catching
+/// up would send releases that were rolled back long ago.
 async fn until_current(shared: &Shared) {
     let lease =
         shared.lease.clone().wait_for(|lease| *lease != Lease::Requested).await.map(|lease| *lease);
@@ -217,15 +219,16 @@ async fn until_current(shared: &Shared) {
     }
 }
 
-/// Records who joins, unless state knows all of it, and returns the target's number. Nothing is
-/// recorded of an agent that is refused.
+/// Records the joining target unless state already has the same details, and returns the target's
+/// number. Nothing is recorded for an agent that is refused.
 async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32, ServerToAgent> {
     let name = info.name.clone();
     let refused = |refusal| Err(ServerToAgent::Refused(refusal));
     let known = {
         let projections = shared.view.read();
         let mut others = projections.targets.sharing(info.address, info.ports, &name);
-        // One that is gone may have left its address to this one.
+        // Only connected targets conflict. This agent may have inherited the address of one that is
+        // gone.
         if let Some(other) =
             others.find(|other| projections.presence.connected().contains(other.index))
         {
@@ -272,7 +275,7 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
 }
 
 impl Session<'_> {
-    /// Sends what its outbox is filled with, until the session ends. Says why it ended.
+    /// Sends the contents of the outbox until the session ends. Returns the reason why it ended.
     async fn send_changes(&mut self, outgoing: &mut Outgoing<ServerToAgent>) -> DisconnectReason {
         loop {
             let pending = self.outbox.take().await;
@@ -282,7 +285,7 @@ impl Session<'_> {
         }
     }
 
-    /// `Err` ends the session.
+    /// Sends the pending messages. An error ends the session.
     async fn send_pending(
         &mut self,
         pending: Pending,
@@ -295,7 +298,8 @@ impl Session<'_> {
         }
         let changes = if looks { self.changes() } else { Vec::new() };
         self.outbox.changes_seen();
-        // As it came, nobody could tell whether this server only lags.
+        // Check again. When the agent connected, it may have been impossible to tell whether this
+        // server merely lags.
         if heartbeat
             && self.is_behind
             && let Some(refusal) =
@@ -341,8 +345,9 @@ impl Session<'_> {
         Err(reason)
     }
 
-    /// The servers with lower ids that have the target too, if any. Two agents may have got in at
-    /// two servers at once, or while those were cut apart: the one at the lower id stays.
+    /// Returns the servers with lower ids that also have this target connected, if any. Two agents
+    /// may have been admitted by two servers simultaneously, or during a partition. The one on the
+    /// server with the lower id stays.
     fn preceding_servers(&self) -> Option<Vec<u64>> {
         let projections = self.shared.view.read();
         let preceding = projections.presence.by_server().range(..self.shared.server);
@@ -353,8 +358,8 @@ impl Session<'_> {
         (!servers.is_empty()).then_some(servers)
     }
 
-    /// Whether the agent serves the target that it joined as. Else it must join again, and may be
-    /// refused.
+    /// Whether the agent still serves the target that it joined as. If not, it must join again, and
+    /// may be refused.
     fn is_of_target(&self) -> bool {
         let projections = self.shared.view.read();
         projections
@@ -368,7 +373,8 @@ impl Session<'_> {
     fn changes(&mut self) -> Vec<ServerToAgent> {
         let projections = self.shared.view.read();
         let desired = self.changed_desired(&projections);
-        // A server that is behind would name neighbors that were revoked since.
+        // Send no plan while this server is behind, because it could name neighbors that have since
+        // been revoked.
         let plan =
             projections.distribution_plan(self.target).filter(|_| !self.is_behind).filter(|plan| {
                 let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
@@ -391,21 +397,23 @@ impl Session<'_> {
             .collect()
     }
 
-    /// What the target should run, where the agent does not follow it yet and this server is not
-    /// behind the agent. Also where it runs that already and a rollout assigned it anew: its
-    /// reports from before do not answer that.
+    /// Returns the desired state if the agent does not follow it yet, unless this server is behind
+    /// the agent.
+    ///
+    /// The desired state is also sent if the target already runs it but a rollout has assigned it
+    /// again. The agent's earlier reports do not answer that new assignment.
     fn changed_desired(&mut self, projections: &Projections) -> Option<ServerToAgent> {
         let assigned = projections.assignments.of(self.target)?;
         let identity = assigned.identity();
         self.is_behind = projections.assignments.state_version() < self.following;
-        // A step whose rollout has ended waits for no answer.
+        // Only current steps are compared, because a step whose rollout has ended needs no answer.
         let is_answered = assigned
             .assigned_by
             .iter()
             .all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
         let is_followed = self.desired_hash == Some(identity.hash);
         if is_followed {
-            // Also where a session before sent it.
+            // The agent has these releases even if an earlier session sent them.
             self.known.clone_from(&identity.releases);
         }
         if self.is_behind || is_followed && is_answered {
@@ -424,7 +432,7 @@ impl Session<'_> {
     }
 }
 
-/// Sends frames together, and returns whether the agent took them.
+/// Sends the frames with a single flush, and returns whether the agent accepted them in time.
 async fn send(outgoing: &mut Outgoing<ServerToAgent>, frames: Vec<ServerToAgent>) -> bool {
     let sent = async {
         for frame in frames {

@@ -1,12 +1,11 @@
-//! The reports of this server's agents on the artifacts that they fetch. Knows nothing of other
-//! servers.
+//! Keeps the reports of this server's agents on the artifacts that they fetch.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::view::Projections;
 use swell_model::distribution::{FetchReport, Ledger};
 
-/// The most reports of one message that count, and the most machines of each list in a report.
+/// Maximum number of reports used from one message, and of machines in each list of a report.
 const LISTED_MAX: usize = 64;
 
 /// The ledger of this server.
@@ -18,8 +17,9 @@ impl Fetches {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the reports of `target`. A hostile agent can neither name machines outside its
-    /// region, nor push the figures of real rollouts out with invented ones.
+    /// Records the reports of `target`. The reports are filtered, so a hostile agent can neither
+    /// name machines outside its region, nor displace the figures of real rollouts with invented
+    /// ones.
     pub fn record(&self, target: u32, reports: Vec<FetchReport>, projections: &Projections) {
         let info = |target: u32| projections.targets.get(target).map(|target| &target.info);
         let Some(own) = info(target) else { return };

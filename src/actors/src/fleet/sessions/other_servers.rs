@@ -1,6 +1,5 @@
-//! Sessions on other servers, as far as they matter here: each server asks each other one over the
-//! mesh. Answers are whole and repeated, so a lost one only delays. Knows nothing of how they
-//! travel.
+//! Queries other servers about their sessions. Each server polls every other one over the mesh.
+//! Answers are complete and repeated, so a lost answer only causes a delay.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,23 +30,25 @@ use swell_model::{
 };
 use swell_peers::Peers;
 
-/// Between two questions for a server's status: the most that another server adds to a departure.
+/// Interval at which another server's status is polled. It is the longest delay that the polling
+/// adds to a departure.
 const STATUS_EVERY: Duration = Duration::from_millis(200);
 
-/// Time for a server to hand over its measurements. A verdict and a status are made without those
-/// of a slower one.
+/// Timeout for a server to return its measurements. Verdicts and statuses are computed without the
+/// measurements of a slower server.
 const TRAFFIC_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 enum Question {
     Status,
-    /// Asks for the address of another agent that serves the target there, or did so lately.
+    /// Asks for the address of another agent that serves the target on that server, or did so
+    /// recently.
     OtherAgent {
         target: u32,
         agent: AgentId,
     },
     TrialTraffic(TrialKey),
-    /// Asks for the last minute of this pipeline, or of all.
+    /// Asks for the last minute's request totals of this pipeline, or of all pipelines.
     RecentTraffic(Option<PipelineName>),
     BakeSeries(SeriesKey),
     /// Asks for the spread of this rollout, or of the newest ones.
@@ -72,7 +73,7 @@ struct ServerStatus {
     runners: BTreeMap<RunnerName, RelayedHeartbeat>,
 }
 
-/// Asks the other servers about their sessions, and answers for those here.
+/// Asks the other servers about their sessions, and answers their questions about this server's.
 pub(super) struct OtherServers {
     pub mesh: Mesh,
     pub lease: watch::Receiver<Lease>,
@@ -81,7 +82,7 @@ pub(super) struct OtherServers {
     pub runners: Arc<RunnerLiveness>,
     pub series: RunningSeries,
     pub fetches: Fetches,
-    /// The servers that answered the last question for their status.
+    /// The servers that answered the last status poll.
     pub answering: Mutex<BTreeSet<u64>>,
 }
 
@@ -101,8 +102,8 @@ impl OtherServers {
         self.answering.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The address of another agent than `agent` that serves `target` at one of `servers`. Those
-    /// that are silent are not waited for.
+    /// Returns the address of an agent other than `agent` that serves `target` on one of `servers`.
+    /// Unresponsive servers are skipped.
     pub async fn other_agent(
         &self,
         mut servers: Vec<u64>,
@@ -121,7 +122,8 @@ impl OtherServers {
         })
     }
 
-    /// What the gateways of this server and of those that answer have measured in the round `key`.
+    /// The measurements in the round `key`, from the gateways of this server and of all responsive
+    /// servers.
     pub async fn trial_traffic(&self, key: TrialKey) -> TrialTraffic {
         let mut traffic = self.gateways.trial_traffic(&key);
         for answer in self.ask_all(&Question::TrialTraffic(key)).await {
@@ -132,7 +134,8 @@ impl OtherServers {
         traffic
     }
 
-    /// The requests of the last minute at the gateways of this server and of those that answer.
+    /// The last minute's request totals, from the gateways of this server and of all responsive
+    /// servers.
     pub async fn recent_traffic(&self, pipeline: Option<PipelineName>) -> RecentTotals {
         let mut totals = self.gateways.recent_traffic(pipeline.as_ref());
         for answer in self.ask_all(&Question::RecentTraffic(pipeline)).await {
@@ -159,8 +162,8 @@ impl OtherServers {
         watched.unwrap_or_default()
     }
 
-    /// The spread of `rollout`, or of the newest ones, by the agents of this server and of those
-    /// that answer.
+    /// The spread of `rollout`, or of the newest rollouts, as reported by the agents of this server
+    /// and of all responsive servers.
     pub async fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
         let mut spreads = self.fetches.ledger().spreads(rollout);
         for answer in self.ask_all(&Question::Spreads(rollout)).await {
@@ -205,7 +208,8 @@ impl OtherServers {
         }
     }
 
-    /// Without a majority no gateway can come back. Afterwards agents may be faster than they are.
+    /// Keeps restarting the gateways' grace periods while the lease is expired. No gateway can
+    /// reconnect without a majority, and afterward agents may reconnect before the gateways do.
     async fn suspend_grace(&self) {
         let mut lease = self.lease.clone();
         while lease.wait_for(|lease| *lease == Lease::Expired).await.is_ok() {
@@ -215,8 +219,8 @@ impl OtherServers {
     }
 }
 
-/// Follows the status of one server. The sessions of one that is silent or was removed count as
-/// ended.
+/// Polls the status of one server. If that server is unresponsive or was removed, its sessions
+/// count as ended.
 struct Watcher {
     servers: Arc<OtherServers>,
     server: u64,

@@ -1,5 +1,5 @@
-//! What waits to be sent to one agent. Every kind has one slot and the newest wins, so that an
-//! agent that is slow to read costs no memory.
+//! The messages that wait to be sent to one agent. Each kind of message has one slot, and the
+//! newest message wins, so an agent that reads slowly costs no extra memory.
 
 use std::sync::{
     Mutex, MutexGuard, PoisonError,
@@ -11,7 +11,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use swell_model::{service_logs::LogRequest, units::Millis, wire::Refusal};
 
-/// The most requests for logs that wait for an agent to read them.
+/// Maximum number of log requests that wait to be sent to one agent.
 const LOG_REQUESTS_MAX: usize = 64;
 
 /// Why a server ends a session.
@@ -21,29 +21,29 @@ pub(super) enum End {
     Replaced,
     /// The agent sent no frame for too long.
     Silent,
-    /// This server cannot record or learn anything at the moment; another may.
+    /// This server currently cannot record reports or get updates. Another server may be able to.
     Busy { retry_after: Millis },
-    /// The rules reject what it reports.
+    /// The model rejects the agent's reports.
     Refused(Refusal),
 }
 
 /// Messages that wait to be sent to one agent; a newer one replaces an older one of its kind.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Pending {
-    /// Its desired state or its distribution plan may have changed.
+    /// Whether the agent's desired state or distribution plan may have changed.
     pub desired: bool,
     pub acknowledged: Option<u64>,
     pub routed: Option<u64>,
     pub heartbeat: bool,
-    /// The one kind of which several wait, at most [`LOG_REQUESTS_MAX`].
+    /// Requests for logs. This is the only kind of message that queues, up to [`LOG_REQUESTS_MAX`].
     pub logs: Vec<LogRequest>,
     pub end: Option<End>,
 }
 
-/// A message that is applied and that gateways do not obey yet.
+/// An agent's message that is applied to state, but whose routes the gateways have not applied yet.
 #[derive(Debug, Clone, Copy)]
 struct Unrouted {
-    /// The log index that they must obey.
+    /// The log index up to which the gateways must apply the routes.
     index: u64,
     sequence: u64,
 }
@@ -51,19 +51,19 @@ struct Unrouted {
 #[derive(Debug, Default)]
 struct Slots {
     pending: Pending,
-    /// The first message that waits for gateways, and the newest. Those between are covered by the
-    /// newest.
+    /// The oldest message that waits for gateways. The next field is the newest, which also covers
+    /// those in between.
     first_unrouted: Option<Unrouted>,
     newest_unrouted: Option<Unrouted>,
-    /// The session waits to be filled.
+    /// Whether the session is waiting for something to send.
     is_idle: bool,
-    /// Held until the session has looked at a change of the desired state.
+    /// A token that is held until the session has read a change of the desired state.
     unseen: Option<TaskTrackerToken>,
 }
 
 impl Slots {
-    /// Keeps a message until gateways obey `index`. Returns whether the session begins to wait for
-    /// that; else it waits already.
+    /// Keeps a message until the gateways have applied its index. Returns true if the session was
+    /// not already waiting for gateways.
     fn await_routes(&mut self, unrouted: Unrouted) -> bool {
         let begins = self.first_unrouted.is_none();
         let slot = if begins { &mut self.first_unrouted } else { &mut self.newest_unrouted };
@@ -79,11 +79,11 @@ pub(super) struct Outbox {
     filled: Notify,
     /// Tick of the wheel at which the agent last sent a frame.
     last_frame_at: AtomicU32,
-    /// The session does not read, because the agent has used its credits: its silence means
-    /// nothing.
+    /// Whether the session has stopped reading because the agent has used up its credits. The
+    /// agent's silence does not count during that time.
     is_held_back: AtomicBool,
-    /// The message up to which the agent's reports must be applied before its target counts as
-    /// connected.
+    /// The sequence number up to which the agent's messages must be applied before its target
+    /// counts as connected.
     awaited_sequence: AtomicU64,
     applied_sequence: AtomicU64,
 }
@@ -101,12 +101,12 @@ impl Outbox {
         }
     }
 
-    /// Lets [`Outbox::has_reported`] wait for the message `sequence`.
+    /// Makes [`Outbox::has_reported`] false until the message `sequence` is applied.
     pub fn await_reports(&self, sequence: u64) {
         self.awaited_sequence.store(sequence, Ordering::Relaxed);
     }
 
-    /// Whether the reports that waited for this session are applied.
+    /// Whether the reports that the agent had pending when it connected are applied.
     pub fn has_reported(&self) -> bool {
         self.applied_sequence.load(Ordering::Relaxed)
             >= self.awaited_sequence.load(Ordering::Relaxed)
@@ -116,8 +116,9 @@ impl Outbox {
         self.fill(|pending| pending.desired = true);
     }
 
-    /// The same while reports wait until the session has seen the change. `unseen` is dropped then,
-    /// and at once if the session is sending: an agent that does not read keeps nobody waiting.
+    /// Flags a change of the desired state, and makes reports wait until the session has read it.
+    /// `unseen` is dropped at that point. If the session is busy sending, `unseen` is dropped
+    /// immediately, so that an agent that does not read delays nobody.
     pub fn desired_changed_first(&self, unseen: TaskTrackerToken) {
         let mut slots = self.slots();
         slots.pending.desired = true;
@@ -126,14 +127,15 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// The session has looked at what it was filled with.
+    /// Records that the session has read the pending changes.
     pub fn changes_seen(&self) {
         let unseen = self.slots().unseen.take();
         drop(unseen);
     }
 
-    /// The reports up to message `sequence` are applied at log index `index`, which gateways obey
-    /// already or not yet. Returns whether the session begins to wait for them.
+    /// Records that the reports up to message `sequence` are applied at log index `index`.
+    /// `are_routes_applied` says whether the gateways have applied that index too. Returns true if
+    /// the session now starts to wait for the gateways.
     pub fn applied(&self, sequence: u64, index: u64, are_routes_applied: bool) -> bool {
         self.applied_sequence.fetch_max(sequence, Ordering::Relaxed);
         let mut slots = self.slots();
@@ -149,8 +151,8 @@ impl Outbox {
         begins_to_wait
     }
 
-    /// Tells the agent which of its messages gateways obey; `None`: there is no gateway. Returns
-    /// the index to wait for next, if any.
+    /// Tells the agent which of its messages the gateways have applied. `applied_routes` is `None`
+    /// if there is no gateway. Returns the next index to wait for, if any.
     pub fn routes_applied(&self, applied_routes: Option<u64>) -> Option<u64> {
         let mut slots = self.slots();
         let mut routed = None;
@@ -167,7 +169,7 @@ impl Outbox {
         slots.first_unrouted.map(|first| first.index)
     }
 
-    /// Returns whether there was room for the request.
+    /// Queues a request for logs. Returns false if the queue is full.
     pub fn request_logs(&self, request: LogRequest) -> bool {
         let mut has_capacity = false;
         self.fill(|pending| {
@@ -181,7 +183,7 @@ impl Outbox {
         self.fill(|pending| pending.heartbeat = true);
     }
 
-    /// Ends the session; the first reason counts.
+    /// Ends the session. If this is called several times, the first reason is used.
     pub fn end(&self, end: End) {
         self.fill(|pending| {
             pending.end.get_or_insert(end);

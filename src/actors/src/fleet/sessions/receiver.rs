@@ -1,5 +1,5 @@
-//! The half of an agent's session that receives: hands its reports over to be recorded, and notices
-//! when a returning agent has said enough to count as connected. Sends nothing.
+//! The receiving half of an agent's session. It passes reports on to be recorded, and detects when
+//! a returning agent has reported enough to count as connected. It sends nothing.
 
 use std::sync::Arc;
 
@@ -20,10 +20,12 @@ use swell_model::{
     wire::AgentToServer,
 };
 
-/// Messages of one agent that are not yet applied; it is not read while it has so many.
+/// Maximum number of an agent's messages that are not applied yet. At this limit, the session stops
+/// reading from the agent.
 const CREDITS: u32 = 4;
 
-/// Returning agents whose reports are read from state at once. Each takes a thread.
+/// Maximum number of returning agents whose reports are read from state concurrently. Each read
+/// occupies a thread.
 pub(super) const READING_MAX: usize = 4;
 
 /// Receives the messages of one agent.
@@ -33,7 +35,7 @@ pub(super) struct Receiver<'s> {
     outbox: Arc<Outbox>,
     agent: AgentId,
     incarnation: u64,
-    /// A credit returns when its message is applied or given up.
+    /// A credit is returned when its message is applied or dropped.
     credits: Arc<Semaphore>,
 }
 
@@ -55,7 +57,7 @@ impl<'s> Receiver<'s> {
         }
     }
 
-    /// Runs until the agent is gone or says what it may not. Says why it ended.
+    /// Runs until the agent disconnects or violates the protocol. Returns the reason why it ended.
     pub async fn run(
         &self,
         mut returning: Option<ReturningAgent>,
@@ -63,8 +65,8 @@ impl<'s> Receiver<'s> {
     ) -> DisconnectReason {
         let Self { shared, target, outbox, .. } = self;
         loop {
-            // After each heartbeat too: what it has not reported on may have been taken from its
-            // target.
+            // Check after heartbeats too, because a pipeline that the agent has not reported on may
+            // no longer be assigned to its target.
             let sufficient = returning.as_ref().and_then(|agent| {
                 agent.sufficient(&shared.view.read().assignments.pipelines(*target))
             });
@@ -105,7 +107,8 @@ impl<'s> Receiver<'s> {
         }
     }
 
-    /// Waits for `work` without reading the agent, whose silence does not count meanwhile.
+    /// Waits for `work` without reading from the agent. The agent's silence does not count during
+    /// that time.
     async fn holding_back<T>(&self, work: impl Future<Output = T>) -> T {
         self.outbox.hold_back(true);
         let done = work.await;
@@ -114,14 +117,14 @@ impl<'s> Receiver<'s> {
         done
     }
 
-    /// Lets the target count as connected once the messages up to `sequence` are applied, and its
-    /// [`ReturningAgent::missing_reports`]. `None` when the server stops.
+    /// Lets the target count as connected once the messages up to `sequence` and its
+    /// [`ReturningAgent::missing_reports`] are applied. Returns `None` if the server is stopping.
     async fn count_as_returned(&self, returning: ReturningAgent, sequence: u64) -> Option<()> {
         let missing = self.missing_reports(returning).await?;
         if !missing.is_empty() {
             self.hand_over(sequence, missing).await?;
-            // With all credits back they are applied. Until then gateways would route by the
-            // reports that they replace.
+            // Once all credits are back, the missing reports are applied. Until then, gateways
+            // would route by the outdated reports that they replace.
             drop(self.credits.acquire_many(CREDITS).await.ok()?);
         }
         self.outbox.await_reports(sequence);
@@ -130,14 +133,14 @@ impl<'s> Receiver<'s> {
 
     async fn missing_reports(&self, returning: ReturningAgent) -> Option<Vec<Report>> {
         let target = self.target;
-        // State need not be read for most agents: a whole fleet returns at once.
+        // Avoid reading state for most agents, because a whole fleet may reconnect at once.
         if !self.shared.view.read().observations.runs_others(target, returning.reported()) {
             return Some(Vec::new());
         }
         let permit = Arc::clone(&self.shared.reading).acquire_owned().await.ok()?;
         let (view, agent) = (self.shared.node.view(), self.agent.clone());
         let read = move || {
-            // The thread goes on when the session ends.
+            // The thread holds the permit, because it keeps running if the session ends.
             let _permit = permit;
             returning.missing_reports(&view, target, &agent)
         };
@@ -149,7 +152,8 @@ impl<'s> Receiver<'s> {
         )
     }
 
-    /// Hands over a message once the agent has a credit for it. `None` when the server stops.
+    /// Passes a message on once the agent has a credit for it. Returns `None` if the server is
+    /// stopping.
     async fn hand_over(&self, sequence: u64, reports: Vec<Report>) -> Option<()> {
         let credit = Arc::clone(&self.credits).acquire_owned().await.ok()?;
         let origin =

@@ -1,5 +1,5 @@
-//! Records which agents this server is connected to, once a second at most, and turns the wheel of
-//! their heartbeats.
+//! Records which agents are connected to this server, at most once a second. Also drives the timer
+//! wheel for their heartbeats.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,10 +16,10 @@ use swell_model::{
 };
 use swell_raft::Node;
 
-/// At most one command in this time.
+/// Minimum interval between two commands that record presence.
 const PRESENCE_EVERY: Duration = Duration::from_secs(1);
 
-/// Why it is not recorded which agents are connected.
+/// The reason why the presence of agents could not be recorded.
 #[derive(Debug, thiserror::Error)]
 pub enum PresenceError {
     #[error(transparent)]
@@ -51,10 +51,12 @@ pub(super) async fn record_presence(
     Ok(())
 }
 
-/// Records who connected or disconnected since it was recorded last, also by this server before it
-/// was started again. What is recorded is read from state, so that a command that seemed to fail is
-/// noticed, and what the leader took away is recorded again. Projections would not do: after a
-/// start they take a while, and until then rollouts would count on agents that may be gone.
+/// Records which agents connected or disconnected since presence was last recorded, even if that
+/// was before this server restarted.
+///
+/// The recorded presence is read from state. This detects a command that only seemed to fail, and
+/// restores presence that the leader has cleared. The projections cannot be used: they take a while
+/// to build after a start, and meanwhile rollouts would rely on agents that may be gone.
 pub(super) async fn record_changes(
     node: &Node,
     server: u64,
@@ -71,10 +73,10 @@ pub(super) async fn record_changes(
     Ok(())
 }
 
-/// Turns the sessions' wheel.
+/// Advances the sessions' timer wheel once per tick.
 pub(super) async fn turn_wheel(sessions: Arc<SessionTable>) -> Result<(), ProposeError> {
     let mut ticks = interval(TICK);
-    // Sessions must not seem silent because this process was stopped for a while.
+    // Sessions must not appear silent just because this process was suspended for a while.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

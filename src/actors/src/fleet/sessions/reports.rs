@@ -1,5 +1,6 @@
-//! Gathers what the agents of this server report into commands, bounded in count and bytes, two of
-//! them under way; says to each session what was applied.
+//! Batches the reports of this server's agents into commands, and tells each session when its
+//! reports are applied. A command is limited in count and bytes, and at most two commands are in
+//! flight.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -32,31 +33,32 @@ use swell_model::{
     wire::Refusal,
 };
 
-/// Between two commands; more reports gather meanwhile.
+/// Minimum interval between two commands. Reports accumulate in between.
 const BATCH_EVERY: Duration = Duration::from_millis(100);
 
-/// Reports in one command: applying them takes some ten milliseconds, for which an abort may have
-/// to wait.
+/// Maximum number of reports in one command. Applying them takes about ten milliseconds, during
+/// which an abort may have to wait.
 const BATCH_REPORTS_MAX: usize = 1000;
 
-/// Size of one command, roughly, in bytes.
+/// Approximate maximum size of one command, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Size of what waits on this server, roughly, in bytes; beyond it sessions read no further.
+/// Approximate maximum size of the reports that wait on this server, in bytes. Beyond it, sessions
+/// stop reading.
 pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// What one message takes at least of [`WAITING_BYTES_MAX`], in bytes.
+/// Minimum size that a message is charged against [`WAITING_BYTES_MAX`], in bytes.
 const MESSAGE_BYTES_MIN: usize = 256;
 
-/// Commands under way at once: the next one gathers reports while consensus works on the one
-/// before.
+/// Maximum number of commands in flight. The next command collects reports while the previous one
+/// goes through consensus.
 const COMMANDS_MAX: usize = 2;
 
-/// Between a command that failed and the next try.
+/// Delay before a failed command is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Tells a session what became of its message. Dropped without an answer, it ends the session: the
-/// agent repeats the message in the next.
+/// Tells a session the outcome of its message. If this is dropped without an outcome, the session
+/// ends, and the agent repeats the message in its next session.
 struct PendingAck {
     outbox: Arc<Outbox>,
     sequence: u64,
@@ -64,7 +66,8 @@ struct PendingAck {
 }
 
 impl PendingAck {
-    /// The session that is told, and of which message, once that is applied.
+    /// Marks the message as applied. Returns the outbox to notify, and the message's sequence
+    /// number.
     fn accept(mut self) -> (Arc<Outbox>, u64) {
         self.is_given = true;
         (Arc::clone(&self.outbox), self.sequence)
@@ -85,7 +88,8 @@ impl Drop for PendingAck {
     }
 }
 
-/// One message of an agent, with the credits that it took; they return when it was answered.
+/// One message from an agent, with the credits that it holds. The credits are returned when the
+/// message is answered.
 pub(super) struct Message {
     target: u32,
     origin: ReportOrigin,
@@ -94,7 +98,7 @@ pub(super) struct Message {
     _credits: [OwnedSemaphorePermit; 2],
 }
 
-/// Where sessions hand over what their agents report. Cheap to clone.
+/// The queue into which sessions put their agents' reports. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct ReportsInbox {
     messages: mpsc::Sender<Message>,
@@ -102,9 +106,10 @@ pub(super) struct ReportsInbox {
 }
 
 impl ReportsInbox {
-    /// An inbox, and what the task that empties it needs.
+    /// Returns a new inbox, and the receiving end for the task that drains it.
     pub fn new() -> (Self, Arc<Mutex<Waiting>>) {
-        // Bounded by the bytes that are taken first: a message never waits for a place.
+        // The byte limit is acquired first and is stricter, so a message never waits for the
+        // channel's capacity.
         let (messages, receiver) = mpsc::channel(WAITING_BYTES_MAX / MESSAGE_BYTES_MIN);
         (
             Self { messages, bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) },
@@ -112,13 +117,13 @@ impl ReportsInbox {
         )
     }
 
-    /// Whether so much waits that no further agent should come.
+    /// Whether the backlog is so large that new agents should be turned away.
     pub fn is_overloaded(&self) -> bool {
         self.bytes.available_permits() < WAITING_BYTES_MAX / 4
     }
 
-    /// Hands over one message, as soon as there is room for it; `credit` is the agent's own. False:
-    /// the server stops.
+    /// Queues one message as soon as there is room for it. `credit` is the agent's own credit for
+    /// the message. Returns false if the server is stopping.
     pub async fn send(
         &self,
         target: u32,
@@ -234,7 +239,8 @@ impl Reports {
         let (content, sessions) = (Arc::clone(&self.content), Arc::clone(&self.sessions));
         let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches = futures::stream::unfold(gatherer, Gatherer::next);
-        // In order: an acknowledgement says that everything before it is applied, too.
+        // Results are handled in order, because an acknowledgement implies that all earlier
+        // messages are applied too.
         let recorded = batches.map(|batch| self.record(batch)).buffered(COMMANDS_MAX);
         let mut recorded = std::pin::pin!(recorded);
         let mut applied = 0;
@@ -266,7 +272,8 @@ impl Reports {
         }
     }
 
-    /// One target's report that the rules reject must not keep others from being recorded.
+    /// Proposes each target's reports separately, so that one rejected report does not keep the
+    /// others from being recorded.
     async fn record_each(&self, mut batch: Batch) -> Vec<(u64, Vec<Answered>)> {
         let mut applied = Vec::new();
         for message in std::mem::take(&mut batch.messages) {
@@ -275,7 +282,8 @@ impl Reports {
                 Err(ProposeError::Rejected(rejection)) if !rejection.retryable() => {
                     message.answer.refuse(&rejection)
                 }
-                // Its session ends, and the next one repeats it.
+                // The message is dropped, which ends its session. The agent repeats it in the next
+                // session.
                 Err(error) => {
                     tracing::warn!(target = message.target, %error, "failed to record reports")
                 }
@@ -284,7 +292,7 @@ impl Reports {
         applied
     }
 
-    /// Returns the log index up to which it was applied.
+    /// Proposes `action`, and returns the log index at which it was applied.
     async fn propose(&self, action: FleetAction) -> Result<u64, ProposeError> {
         let proposal = Proposal::new(action, Principal::system("reports"));
         let proposed = self.proposer.propose(proposal).await;
@@ -302,18 +310,18 @@ struct Gatherer {
 }
 
 impl Gatherer {
-    /// The next batch, for a stream of them.
+    /// Returns the next batch and the gatherer itself, in the form that a stream needs.
     async fn next(mut self) -> Option<(Batch, Self)> {
         tokio::time::sleep_until(self.pause_until).await;
         self.sessions.changes_seen().await;
         let batch = self.gather().await?;
-        // A full one shows that more waits.
+        // A full batch means that more messages are waiting, so do not pause.
         let pause = if batch.is_full() { Duration::ZERO } else { BATCH_EVERY };
         self.pause_until = Instant::now() + pause;
         Some((batch, self))
     }
 
-    /// Waits for a message and takes all that are there, up to the bounds.
+    /// Waits for a message, and then takes all available messages up to the batch limits.
     async fn gather(&mut self) -> Option<Batch> {
         self.inbox.receive().await?;
         let mut batch = Batch::default();
@@ -331,11 +339,12 @@ impl Gatherer {
     }
 }
 
-/// Messages that are in no batch yet. Those of a target go together, so that a report which was
-/// outdated while it waited is never applied: the longer the queue, the less each target costs.
+/// Messages that are not in a batch yet. All messages of one target go into the same batch, so a
+/// report that was superseded while it waited is never applied. The longer the queue is, the less
+/// each target costs.
 pub(super) struct Waiting {
     arriving: mpsc::Receiver<Message>,
-    /// Targets, by their oldest message.
+    /// Targets in the order of their oldest messages.
     order: VecDeque<u32>,
     messages: HashMap<u32, Vec<Message>>,
 }
@@ -345,10 +354,12 @@ impl Waiting {
         Self { arriving, order: VecDeque::new(), messages: HashMap::new() }
     }
 
-    /// Takes in all that have arrived, and waits while there is none. `None`: the server stops.
+    /// Takes all messages that have arrived, and waits if there are none. Returns `None` if the
+    /// server is stopping.
     async fn receive(&mut self) -> Option<()> {
         if self.order.is_empty() {
-            // A wave of the whole fleet leaves megabytes behind.
+            // Free the empty collections, which keep megabytes of capacity after a wave of the
+            // whole fleet.
             (self.order, self.messages) = Default::default();
             let first = self.arriving.recv().await?;
             self.push(first);

@@ -1,6 +1,6 @@
-//! Tells sessions when every gateway obeys routes that take their reports into account. There is no
-//! queue: each session is noted once and keeps what it waits for in its outbox, so that slow
-//! gateways do not delay any session. Knows nothing of gateways but the log index that they obey.
+//! Tells sessions when every gateway has applied routes that reflect their reports. There is no
+//! queue. Each session is registered once, and its outbox keeps what it waits for, so slow gateways
+//! do not block any session.
 
 use std::{
     collections::BTreeMap,
@@ -15,20 +15,20 @@ use super::outbox::Outbox;
 /// The sessions that wait for gateways. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct AwaitedRoutes {
-    /// By the log index that they wait for; each session at most once.
+    /// The sessions by the log index that they wait for. Each session appears at most once.
     sessions: Arc<Mutex<BTreeMap<u64, Vec<Arc<Outbox>>>>>,
     applied_routes: watch::Receiver<Option<u64>>,
 }
 
 impl AwaitedRoutes {
-    /// Without a session that waits. `applied_routes` is the log index that all gateways obey;
-    /// `None`: there is none to wait for.
+    /// Creates an empty set. `applied_routes` is the log index that all gateways have applied, or
+    /// `None` if there is no gateway to wait for.
     pub fn new(applied_routes: watch::Receiver<Option<u64>>) -> Self {
         Self { sessions: Arc::default(), applied_routes }
     }
 
-    /// Tells these sessions that their messages are applied at `index`, and once gateways obey
-    /// that, which may be now, that too.
+    /// Tells these sessions that their messages are applied at `index`. They are told again once
+    /// the gateways have applied that index, which may be immediately.
     pub fn applied(&self, index: u64, messages: impl IntoIterator<Item = (Arc<Outbox>, u64)>) {
         let are_routes_applied =
             self.applied_routes.borrow().is_none_or(|applied_routes| index <= applied_routes);
@@ -39,12 +39,13 @@ impl AwaitedRoutes {
         if !waiting.is_empty() {
             self.lock().entry(index).or_default().extend(waiting);
         }
-        // Gateways may have obeyed it before it was noted.
+        // Check again, because the gateways may have applied the index before the sessions were
+        // registered.
         let applied_routes = *self.applied_routes.borrow();
         self.notify(applied_routes);
     }
 
-    /// Tells sessions as gateways obey, until the server stops.
+    /// Notifies sessions as the gateways apply routes, until the server stops.
     pub async fn run(self) -> Result<(), Infallible> {
         let mut applied_routes = self.applied_routes.clone();
         applied_routes.mark_changed();

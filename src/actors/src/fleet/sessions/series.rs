@@ -1,5 +1,4 @@
-//! The assessments of the bakes that this server watches as the leader, for charts. Knows nothing
-//! of what they mean.
+//! Keeps the judge's assessments of the bakes that this server watches as the leader, for charts.
 
 use std::{
     collections::BTreeMap,
@@ -13,11 +12,12 @@ use swell_model::{
 
 type Points = BTreeMap<(ServiceName, Option<String>), Vec<SeriesPoint>>;
 
-/// The assessments of one bake, by service and region. Readers find them until this is dropped.
+/// The assessments of one bake, by service and region. They can be read until this value is
+/// dropped.
 pub struct BakeSeries(Arc<Mutex<Points>>);
 
 impl BakeSeries {
-    /// The assessments, to add to them.
+    /// Locks the assessments, so that the caller can add to them.
     pub fn points(&self) -> MutexGuard<'_, Points> {
         lock(&self.0)
     }
@@ -28,7 +28,7 @@ impl BakeSeries {
 pub struct RunningSeries(Mutex<BTreeMap<RolloutId, Weak<Mutex<Points>>>>);
 
 impl RunningSeries {
-    /// Begins the series of the present step of `rollout`, in the place of an earlier one.
+    /// Begins the series for the current step of `rollout`, replacing any earlier series.
     pub fn begin(&self, rollout: RolloutId) -> BakeSeries {
         let (points, mut running) = (Arc::default(), lock(&self.0));
         running.retain(|_, points| points.strong_count() > 0);

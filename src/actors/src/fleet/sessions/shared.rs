@@ -1,4 +1,4 @@
-//! What all sessions of agents have at hand.
+//! The services that all agent sessions share.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use super::{
 use crate::supervision::lease::Lease;
 use swell_raft::Node;
 
-/// The server, as a session sees it.
+/// The parts of the server that a session uses.
 pub(super) struct Shared {
     pub node: Node,
     pub sessions: Arc<SessionTable>,
     pub view: Arc<FleetView>,
     pub reports: ReportsInbox,
-    /// Sessions that may be opened at once.
+    /// Limits how many sessions are being opened concurrently.
     pub opening: Semaphore,
-    /// Sessions that may read their target's reports from state at once.
+    /// Limits how many sessions read their target's reports from state concurrently.
     pub reading: Arc<Semaphore>,
     /// The id of this server.
     pub server: u64,

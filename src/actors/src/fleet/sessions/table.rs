@@ -1,5 +1,5 @@
-//! The agents' sessions of this server, in shards by target number, so that whoever looks for one
-//! does not wait for all others.
+//! The table of this server's agent sessions, and the timer wheel for their heartbeats. The table
+//! is sharded by target number to reduce lock contention.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -27,15 +27,15 @@ const SHARDS: usize = 8;
 /// How often the wheel turns by one slot.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
-/// Slots of the wheel: each session gets a heartbeat once a turn.
+/// Number of slots in the wheel. Each session gets one heartbeat per revolution.
 const SLOTS: usize = (HEARTBEAT_EVERY.0 / 1000) as usize;
 
-/// So many sessions that were opened one after the other share a slot. They lie side by side in
-/// memory, the kernel's too, and most of the time of a heartbeat goes into fetching that memory.
+/// Number of consecutively opened sessions that share a slot. Such sessions are adjacent in memory,
+/// including the kernel's memory, and fetching that memory takes most of a heartbeat's time.
 const RUN_SESSIONS: u64 = 128;
 
-/// How long reports wait for changes of the desired state to be sent. An abort must not compete
-/// with what its first targets answer.
+/// Maximum time for which reports wait until changes of the desired state are sent. Sending an
+/// abort must not compete with the reports of the first targets that receive it.
 const SEEN_WITHIN: Duration = Duration::from_secs(2);
 
 /// Ticks of silence after which a session ends.
@@ -48,7 +48,7 @@ struct Session {
     outbox: Arc<Outbox>,
 }
 
-/// An agent whose session ended lately.
+/// An agent whose session ended recently.
 struct Departed {
     agent: AgentId,
     address: IpAddr,
@@ -61,7 +61,8 @@ struct Shard {
     sessions: HashMap<u32, Session>,
     /// The targets of `sessions`.
     connected: RoaringBitmap,
-    /// Those whose reports from before the session were not applied when somebody asked last.
+    /// Targets whose pending reports from before their session were not yet applied at the last
+    /// check.
     returning: RoaringBitmap,
     departed: HashMap<u32, Departed>,
 }
@@ -69,11 +70,12 @@ struct Shard {
 /// All sessions of agents on this server.
 pub(super) struct SessionTable {
     shards: [Mutex<Shard>; SHARDS],
-    /// The same sessions by slot and number. Locked after a shard, if with one.
+    /// The same sessions by slot and session number. If a shard is locked too, lock the shard
+    /// first.
     wheel: [Mutex<BTreeMap<u64, Arc<Outbox>>>; SLOTS],
     next_number: AtomicU64,
     now: AtomicU32,
-    /// Sessions that have yet to look at a change of the desired state.
+    /// Tracks the sessions that have not yet read a change of the desired state.
     unseen: TaskTracker,
 }
 
@@ -90,13 +92,14 @@ impl SessionTable {
         self.now.load(Ordering::Relaxed)
     }
 
-    /// Where another agent is that serves the target, or did so within the grace of a lost target.
+    /// Returns the address of another agent that serves the target, or that served it within the
+    /// target's grace period.
     pub fn other_agent(&self, target: u32, agent: &AgentId) -> Option<IpAddr> {
         self.shard(target).other_agent(target, agent)
     }
 
-    /// Opens the session of an agent and returns its number; the same agent's session before it
-    /// ends. `Err`: where another agent is that serves the target.
+    /// Opens an agent's session and returns its number. Any earlier session of the same agent ends.
+    /// If another agent serves the target, the error is that agent's address.
     pub fn open(
         &self,
         target: u32,
@@ -124,7 +127,7 @@ impl SessionTable {
         Ok(number)
     }
 
-    /// Forgets a session, unless another took its place.
+    /// Removes a session, unless a newer one has replaced it.
     pub fn close(&self, target: u32, number: u64) {
         let mut shard = self.shard(target);
         if shard.sessions.get(&target).is_none_or(|session| session.number != number) {
@@ -147,8 +150,8 @@ impl SessionTable {
         }
     }
 
-    /// Tells the sessions of `targets` that their distribution plans may have changed. No report
-    /// waits for that.
+    /// Tells the sessions of `targets` that their distribution plans may have changed. Reports do
+    /// not wait for these changes.
     pub fn plan_changed(&self, targets: &RoaringBitmap) {
         targets
             .iter()
@@ -156,14 +159,14 @@ impl SessionTable {
             .for_each(|outbox| outbox.desired_changed());
     }
 
-    /// Waits until every session has looked at the changes of its desired state, but not for long.
+    /// Waits, with a short timeout, until every session has read the changes of its desired state.
     pub async fn changes_seen(&self) {
         timeout(SEEN_WITHIN, self.unseen.wait()).await.ok();
     }
 
-    /// The targets that have a session, and whose reports from before it are applied. Were they
-    /// connected earlier, a rollout whose deadline passed meanwhile would judge them by outdated
-    /// reports.
+    /// The targets that have a session, and whose pending reports from before that session are
+    /// applied. If a target counted as connected earlier, a rollout whose deadline has passed could
+    /// judge it by outdated reports.
     pub fn connected(&self) -> RoaringBitmap {
         self.shards
             .iter()
@@ -175,7 +178,7 @@ impl SessionTable {
         self.shard(target).sessions.get(&target).map(|session| Arc::clone(&session.outbox))
     }
 
-    /// Does something with every session.
+    /// Calls `each` with the outbox of every session.
     pub fn for_each(&self, mut each: impl FnMut(&Outbox)) {
         for shard in &self.shards {
             for session in lock(shard).sessions.values() {
@@ -184,8 +187,8 @@ impl SessionTable {
         }
     }
 
-    /// Turns the wheel by one slot: its sessions are due a heartbeat, and those that were silent
-    /// for too long end.
+    /// Advances the wheel by one slot. The sessions in that slot get a heartbeat, or are ended if
+    /// they have been silent for too long.
     pub fn turn(&self) {
         let now = self.now.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         for outbox in lock(&self.wheel[now as usize % SLOTS]).values() {

@@ -180,7 +180,7 @@ impl Agent {
             .unwrap();
     }
 
-    /// Waits until the session is over and nobody is left in its place.
+    /// Waits until the session has ended and no other session has replaced it.
     async fn leave(mut self) {
         self.sending.close_channel();
         timeout(WAIT_MAX, self.served).await.unwrap().unwrap();
@@ -418,7 +418,7 @@ async fn presence_follows_sessions() {
     let mut agent = server.connect(hello("a", 1));
     agent.welcome().await;
     server.recorded([0]).await;
-    // What the leader took away is recorded again.
+    // Presence that the leader has cleared is recorded again.
     let cleared = FleetAction::RecordPresence {
         server: 1,
         connected: Default::default(),
@@ -528,7 +528,8 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
         }
     };
     timeout(WAIT_MAX, until_released).await.unwrap();
-    // The release of the first is seen with the second at the earliest.
+    // The gateway's confirmation of the first report is seen with the second report at the
+    // earliest.
     assert!(last > 2, "reports were applied while the gateway held departures back");
     while routed < Some(last) {
         match agent.receive().await {
@@ -578,7 +579,7 @@ async fn agent_whose_target_is_removed_joins_anew() {
     server.apply(FleetAction::Cordon { name: info(1).name, why: "sold".into() }).await.unwrap();
     let refused = server.apply(remove()).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Rejected(Rejection::AgentConnected(_))), "{refused}");
-    // As if it had connected just now: its presence is not recorded yet.
+    // Act as if the agent had just connected, so that its presence is not recorded yet.
     while server.apply(remove()).await.is_err() {
         server
             .apply(FleetAction::RecordPresence {

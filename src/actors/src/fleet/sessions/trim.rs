@@ -1,11 +1,11 @@
-//! Keeps long output of failed instances out of the log of commands: its end stays in the report,
-//! the whole goes to the content store.
+//! Keeps the long output of failed instances out of the Raft log. The end of the output stays in
+//! the report, and the complete output goes to the content store.
 
 use swell_artifacts::store::{ContentStore, stream_of};
 use swell_model::fleet::observation::{FAILURE_OUTPUT_BYTES_MAX, Report};
 
-/// Leaves the end of a long output in `report`. Where the store fails, the rest is lost and the
-/// report goes on.
+/// Cuts a long output in `report` down to its end. If the content store fails, the rest of the
+/// output is lost, but the report is still recorded.
 pub(super) async fn trim_output(report: &mut Report, content: &dyn ContentStore) {
     let Some(failure) =
         report.failure.as_mut().filter(|failure| failure.output.len() > FAILURE_OUTPUT_BYTES_MAX)

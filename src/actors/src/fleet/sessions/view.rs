@@ -1,5 +1,5 @@
-//! What sessions read of state: projections kept up to date by one task that follows the change
-//! feed and tells the sessions whose desired state may have changed.
+//! The projections of state that sessions read. One task updates them from the change feed, and
+//! notifies the sessions whose desired state may have changed.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -74,9 +74,9 @@ impl FleetView {
         self.projections.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the projections show what was applied up to `index`.
+    /// Waits until the projections include everything up to the log index `index`.
     pub async fn shows(&self, index: u64) {
-        // The sender is ours: it cannot be gone.
+        // This cannot fail, because `self` owns the sender.
         self.applied.subscribe().wait_for(|applied| *applied >= index.max(1)).await.ok();
     }
 
@@ -95,7 +95,8 @@ impl FleetView {
                         &mut *self.projections.write().unwrap_or_else(PoisonError::into_inner),
                         built?,
                     );
-                    // Freeing the records of a large fleet takes long.
+                    // Drop the old projections on a blocking thread, because that takes long for a
+                    // large fleet.
                     tokio::task::spawn_blocking(move || drop(former));
                     sessions.for_each(|outbox| outbox.desired_changed());
                     index

@@ -1,4 +1,4 @@
-//! Whatever moment the archiver is killed at, nothing is lost and nothing is doubled.
+//! Tests that nothing is lost or duplicated, at whatever point the archiver is killed.
 
 use std::{
     collections::BTreeSet,
@@ -53,7 +53,7 @@ impl Server {
             .await
             .unwrap()
             .unwrap();
-        // What is named by nobody may be deleted at once.
+        // Unreferenced objects may be deleted immediately.
         let options = EmbeddedOptions {
             lease: Millis(0),
             tombstone: Millis(0),
@@ -120,8 +120,8 @@ impl Server {
         SegmentReader::new(Arc::clone(&self.content), Limits::of_background_work())
     }
 
-    /// Every build is in state or in the archive, once; every event is in the event log or in the
-    /// archive, once, as one chain.
+    /// Asserts that every build is in state or in the archive exactly once. Likewise every event is
+    /// in the event log or in the archive exactly once, and the events form one chain.
     async fn assert_complete(&self) {
         let view = self.node.view();
         let cluster = Cluster::load(&view).unwrap();
@@ -170,8 +170,8 @@ async fn child() {
     server.node.shutdown().await.unwrap();
 }
 
-/// Runs the archiver in a process that dies at `point`, or that ends by itself; says whether it
-/// died.
+/// Runs the archiver in a process that crashes at `point`, or else ends normally. Returns whether
+/// it crashed.
 async fn archive_in_child(dir: &Path, point: Option<&str>) -> bool {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args([
@@ -217,7 +217,8 @@ async fn archiver_killed_at_any_step_loses_and_doubles_nothing() {
         assert!(archive_in_child(dir.path(), Some(point)).await, "{point} is not passed");
         let server = Server::start(dir.path()).await;
         server.assert_complete().await;
-        // What the dead process stored and did not name goes; what is named stays.
+        // The sweep deletes what the crashed process stored but never referenced, and keeps
+        // referenced objects.
         sweep_unnamed(&server.node, &server.content, Millis(0)).await.unwrap();
         server.assert_complete().await;
         server.node.shutdown().await.unwrap();

@@ -1,5 +1,5 @@
-//! Takes the readings for the checks of a rollout's present step: the measurements of gateways, and
-//! the answers of HTTP and Prometheus gates. What they mean is for `model::rollout::checks` to say.
+//! Takes the readings for the checks of a rollout's current step: the gateways' measurements, and
+//! the results of HTTP and Prometheus gates. `model::rollout::checks` interprets them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,8 +20,8 @@ use swell_model::{
     units::Millis,
 };
 
-/// Time between two readings. Half the time between a gateway's reports, so that none waits for
-/// long.
+/// Interval between readings. It is half the interval between a gateway's reports, so that no
+/// report waits long.
 pub(super) const READ_EVERY: Duration = Duration::from_millis(500);
 
 /// The most points of a series, which is enough for a chart.
@@ -53,8 +53,8 @@ impl Checks {
         })
     }
 
-    /// Takes the readings, unless it has just done so, and returns the action that follows from
-    /// them. `now` is of a monotonic clock.
+    /// Takes the readings, unless that was just done, and returns the resulting action. `now` is
+    /// from a monotonic clock.
     pub async fn next(
         &mut self,
         context: &LeaderContext,
@@ -97,7 +97,7 @@ impl Checks {
             return Ok(None);
         };
         let traffic = context.sessions.trial_traffic(key.clone()).await;
-        // Points begin a second apart, since a bad release fails early.
+        // Points are one second apart at first, because a bad release fails early.
         let spacing_ms = (traffic.watched.0 / POINTS_MAX).max(1000);
         for TrafficEvidence { service, region, assessment, watched, .. } in
             assess(rollout, &split, &traffic)
@@ -105,7 +105,7 @@ impl Checks {
             let mut series = self.series.points();
             let points = series.entry((service, region)).or_default();
             if points.len() as u64 >= POINTS_MAX {
-                // Every other point stays.
+                // Thin the series by keeping every second point.
                 let mut places = 0..;
                 points.retain(|_| places.next().is_some_and(|place| place % 2 == 0));
             }
@@ -119,8 +119,8 @@ impl Checks {
         self.silence.reading(&context.node.view(), &split, (key, traffic), now).map(Some)
     }
 
-    /// Returns the digest of the series that led to `evidence`, and stores it in the background: a
-    /// rollback does not wait for a disk.
+    /// Returns the digest of the series that led to `evidence`. The series is stored in the
+    /// background, so that a rollback does not wait for a disk.
     fn store_series(&self, context: &LeaderContext, evidence: &TrafficEvidence) -> Option<Digest> {
         let series = self.series.points();
         let points = series.get(&(evidence.service.clone(), evidence.region.clone()))?;

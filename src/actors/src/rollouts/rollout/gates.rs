@@ -1,5 +1,5 @@
-//! Makes the requests of HTTP and Prometheus gates, each in a task of its own, so that a slow
-//! answer delays no other step of the rollout. Knows nothing of verdicts.
+//! Makes the requests of HTTP and Prometheus gates. Each gate has its own task, so that a slow
+//! response delays no other step of the rollout.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -26,13 +26,13 @@ use swell_model::{
     units::Millis,
 };
 
-/// Time between two tries of a comparison.
+/// Delay before a comparison is tried again.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
-/// Where a task puts its latest reading.
+/// The channel on which a task publishes its latest reading.
 type Latest = watch::Sender<Option<GateReading>>;
 
-/// The tasks of one step, by the places of their gates in the pipeline file.
+/// The tasks of one step, by the index of their gate in the pipeline file.
 #[derive(Default)]
 pub(super) struct GateTasks(
     BTreeMap<u8, (watch::Receiver<Option<GateReading>>, AbortOnDropHandle<()>)>,
@@ -78,8 +78,8 @@ impl GateTasks {
                     ))
                 }
                 (_, _, Some(old)) => {
-                    // With all traffic on the new release, the old one is compared as it was before
-                    // the switch.
+                    // If the new release has all traffic, compare it with the old release's values
+                    // from before the switch.
                     let is_idle =
                         rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
                     let times = comparison_times(&gate, duration);
@@ -116,8 +116,8 @@ impl GateTasks {
     }
 }
 
-/// Requests `path` from `instances` in turn. The next second's requests wait for the answers to
-/// this one's.
+/// Requests `path` from `instances` in rotation, in one round per second. A round starts only after
+/// the previous one has all its responses.
 async fn check(
     client: Arc<dyn GateClient>,
     instances: Vec<SocketAddr>,
@@ -153,8 +153,8 @@ async fn poll(
     }
 }
 
-/// Reads the series of the new and of the old release once the bake, of which `left` remains, is
-/// over.
+/// Waits for the remaining bake time `left`, and then reads the series of the new and the old
+/// release.
 async fn compare(
     client: Arc<dyn GateClient>,
     [new, old]: [(String, Vec<Millis>); 2],
@@ -170,7 +170,7 @@ async fn compare(
     }
 }
 
-/// The values of `query` at `times` before the present, without those at which it has no data.
+/// Returns the values of `query` at each offset in `times` before now, skipping those without data.
 async fn series(
     client: &dyn GateClient,
     query: &str,

@@ -1,5 +1,5 @@
-//! The socket against another implementation of WebSocket, and against frames that no such
-//! implementation sends.
+//! Tests the socket against another WebSocket implementation, and against invalid frames that no
+//! such implementation sends.
 
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncWriteExt as _, DuplexStream, duplex};
@@ -8,7 +8,7 @@ use tungstenite::{Message, protocol::Role};
 
 use super::*;
 
-/// Both ends of a connection that holds so many bytes each way.
+/// Both ends of a connection that buffers `capacity` bytes in each direction.
 async fn connected(
     capacity: usize,
 ) -> (WebSocketStream<DuplexStream>, SessionSocket<DuplexStream>) {
@@ -16,14 +16,14 @@ async fn connected(
     (WebSocketStream::from_raw_socket(client, Role::Client, None).await, SessionSocket::new(server))
 }
 
-/// A socket that has these bytes to read, and its client, which says nothing more.
+/// A socket that has received `bytes`, and its client, which sends nothing more.
 async fn having_received(bytes: &[u8]) -> (DuplexStream, SessionSocket<DuplexStream>) {
     let (mut client, server) = duplex(bytes.len());
     client.write_all(bytes).await.unwrap();
     (client, SessionSocket::new(server))
 }
 
-/// Around the lengths at which a header grows, and at which the mask repeats.
+/// Payloads with lengths around those at which the header grows or the mask repeats.
 fn payloads() -> Vec<Vec<u8>> {
     let lengths = [0, 1, 2, 3, 4, 5, 125, 126, 127, READ_BYTES, 65_535, 65_536, 7];
     lengths.map(|length| (0..length).map(|place| (place % 251) as u8).collect()).into()

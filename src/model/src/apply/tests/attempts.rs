@@ -101,7 +101,11 @@ fn push_that_is_delivered_twice_deploys_once() {
         world.ok(RolloutAction::Abort { rollout, why: Some("not now".into()) });
     };
     abort(&mut world);
-    assert_eq!(world.ok(push_to("release/7", 1)).outcome.created.len(), 1);
+    let crate::event::Subject::Build(build) = world.ok(push_to("release/7", 1)).outcome.subject
+    else {
+        unreachable!()
+    };
+    world.built(build, 1, &file);
     abort(&mut world);
     let again = world.ok(push_to("release/7", 1));
     assert_eq!((again.outcome.created, again.events), (Vec::new(), Vec::new()));

@@ -239,6 +239,7 @@ fn default_release_of_the_head_is_replaced_by_a_later_build_of_the_head() {
 fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_was_taken_back() {
     let (mut world, file) = (world(), PipelineFile::parse(FILE).unwrap());
     world.release(1, &file);
+    world.put(&Pipeline { supersede: false, ..world.get(key("shop")) });
     let taken_back = build_for(&mut world, MAIN, 2, Cause::Push);
     // The branch is reset, and its head is queued again by hand.
     build_for(&mut world, MAIN, 1, Cause::Push);
@@ -266,18 +267,4 @@ fn each_branch_at_a_commit_gets_a_build_whose_end_does_not_touch_the_other() {
     build_for(&mut world, TOPIC, 2, Cause::Push);
     let states = [of_topic, of_main].map(|build| world.get::<Build>(key(build.0)).state);
     assert_eq!(states, [BuildState::Superseded, BuildState::Queued]);
-}
-
-#[test]
-fn running_build_is_deployed_after_a_later_push_but_not_after_a_reset() {
-    for (pushed_meanwhile, is_deployed) in [(3, true), (1, false)] {
-        let (mut world, file) = World::with_fleet(2, &format!("{FILE}auto = [\"main\"]\n"));
-        world.put(&Pipeline { supersede: false, ..world.get(key("shop")) });
-        world.release(1, &file);
-        let running = world.request(2);
-        world.request(pushed_meanwhile);
-        world.built(running, 2, &file);
-        let waiting = world.rollout(world.deployment().next.unwrap()).head.release;
-        assert_eq!(waiting == name("shop@2"), is_deployed, "commit {pushed_meanwhile}");
-    }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     apply::testing::*,
-    build::{Build, BuildState, Cause},
+    build::Cause,
     command::*,
     event::{EventKind, Subject},
     fleet::observation::Progress,
@@ -12,9 +12,17 @@ use crate::{
     pipeline_file::PipelineFile,
     principal::{Principal, Role},
     release::{Release, ReleaseUse, release_key},
-    rollout::{Gate, Purpose, Verdict},
+    rollout::{Deployment, Gate, Purpose, Quarantined, RollbackReason, Verdict},
     tables::key,
 };
+
+/// A world that deploys `main` automatically. No push supersedes a queued build here, so such a
+/// build can stand in for a running one.
+fn deploying_main() -> (World, PipelineFile) {
+    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    world.put(&Pipeline { supersede: false, ..world.get(key("shop")) });
+    (world, file)
+}
 
 fn push(world: &mut World, branch: &str, number: u8) -> BuildId {
     request_for(world, branch, number, Cause::Push)
@@ -39,17 +47,15 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
         world.built(build, number, &file);
         assert_eq!(default(&world), expected, "{branch}");
     }
-    push(&mut world, "main", 3);
-    assert_eq!(default(&world), Some(3), "merged without another build");
-    push(&mut world, "main", 2);
-    assert_eq!(default(&world), Some(2), "the branch was reset");
-    let withdrawn = push(&mut world, "main", 4);
-    push(&mut world, "main", 2);
-    world.built(withdrawn, 4, &file);
-    assert_eq!(default(&world), Some(2), "its commit was taken back before it was built");
+    let merged = push(&mut world, "main", 3);
+    assert_eq!(default(&world), Some(2), "the merge is not built yet");
+    world.built(merged, 3, &file);
+    assert_eq!(default(&world), Some(4));
+    let other = push(&mut world, "feature/danger", 5);
+    world.built(other, 5, &file);
     world.retain(Retention { releases: 1, ..Retention::default() });
     assert_eq!(
-        world.get::<ReleaseUse>(key("shop").then(2_u64)).needed,
+        world.get::<ReleaseUse>(key("shop").then(4_u64)).needed,
         1,
         "newer releases do not push its artifact out"
     );
@@ -72,28 +78,34 @@ fn default_release_is_not_replaced_by_an_earlier_build_that_ends_later() {
 }
 
 #[test]
-fn queued_build_passes_to_the_branch_that_waits_for_it_when_its_own_moves_on() {
-    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
-    let merged = push(&mut world, "topic", 1);
-    assert_eq!(push(&mut world, "main", 1), merged);
-    let next = push(&mut world, "topic", 2);
-    let build: Build = world.get(key(merged.0));
-    assert_eq!((build.state, build.git_ref.as_str()), (BuildState::Queued, "refs/heads/main"));
-    world.built(merged, 1, &file);
+fn running_build_is_deployed_although_a_later_push_is_being_built() {
+    let (mut world, file) = deploying_main();
+    let running = push(&mut world, "main", 1);
+    push(&mut world, "main", 2);
+    world.built(running, 1, &file);
     assert_eq!(world.rollouts().len(), 1);
+}
 
-    skip(&mut world, "main", 2);
-    push(&mut world, "topic", 3);
-    assert_eq!(
-        world.get::<Build>(key(next.0)).state,
-        BuildState::Superseded,
-        "a branch that skipped it does not wait"
-    );
+#[test]
+fn merge_does_not_deploy_a_commit_that_was_rolled_back_from_another_branch() {
+    let (mut world, file) = deploying_main();
+    world.deployed(1, &PipelineFile::parse(FILE).unwrap());
+    let of_topic = push(&mut world, "topic", 2);
+    let bad = world.built(of_topic, 2, &file);
+    let rollout = world.start(&bad, Purpose::Deploy).unwrap();
+    let by = Principal::new(Role::Developer, "ada");
+    let (reason, at) = (RollbackReason::Requested { by, why: None }, world.now);
+    let quarantined = vec![Quarantined { release: bad, rollout, reason, at }];
+    world.put(&Deployment { quarantined, ..world.deployment() });
+    world.release(2, &file);
+    assert_eq!(world.rollouts().len(), 2, "{:#?}", world.story());
+    world.release(3, &file);
+    assert_eq!(world.rollouts().len(), 3);
 }
 
 #[test]
 fn commit_that_was_taken_back_before_its_build_ended_is_not_deployed() {
-    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    let (mut world, file) = deploying_main();
     world.release(1, &file);
     let withdrawn = push(&mut world, "main", 2);
     push(&mut world, "main", 1);
@@ -104,7 +116,7 @@ fn commit_that_was_taken_back_before_its_build_ended_is_not_deployed() {
         "{:#?}",
         world.story()
     );
-    push(&mut world, "main", 2);
+    world.release(2, &file);
     assert_eq!(world.rollouts().len(), 2, "the branch has come back to it");
 }
 
@@ -121,8 +133,8 @@ fn skip(world: &mut World, branch: &str, number: u8) {
 fn merged_commit_is_deployed_although_skipped_pushes_follow_it() {
     for does_topic_move in [false, true] {
         let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
-        let merged = push(&mut world, "topic", 1);
-        push(&mut world, "main", 1);
+        push(&mut world, "topic", 1);
+        let merged = push(&mut world, "main", 1);
         skip(&mut world, "main", 2);
         skip(&mut world, "main", 3);
         if does_topic_move {
@@ -135,7 +147,7 @@ fn merged_commit_is_deployed_although_skipped_pushes_follow_it() {
 
 #[test]
 fn commit_that_was_taken_back_is_not_deployed_although_a_skipped_push_follows() {
-    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    let (mut world, file) = deploying_main();
     world.release(1, &file);
     let withdrawn = push(&mut world, "main", 2);
     push(&mut world, "main", 1);
@@ -163,14 +175,14 @@ fn commit_is_not_deployed_for_a_branch_that_has_lost_its_pipeline_file() {
 }
 
 #[test]
-fn build_by_hand_is_deployed_for_a_branch_that_waited_for_it_through_a_skipped_push() {
-    for branch in ["main", "topic"] {
-        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
-        let by_hand = request_for(&mut world, branch, 1, Cause::Manual);
+fn build_by_hand_of_the_commit_before_a_skipped_push_is_deployed_only_for_its_own_branch() {
+    for (branch, expected) in [("main", 1), ("topic", 0)] {
+        let (mut world, file) = deploying_main();
         push(&mut world, "main", 1);
         skip(&mut world, "main", 2);
+        let by_hand = request_for(&mut world, branch, 1, Cause::Manual);
         world.built(by_hand, 1, &file);
-        assert_eq!(world.rollouts().len(), 1, "{branch}: {:#?}", world.story());
+        assert_eq!(world.rollouts().len(), expected, "{branch}: {:#?}", world.story());
     }
 }
 
@@ -196,9 +208,9 @@ fn build_of_a_deleted_branch_is_deployed_only_if_it_was_merged() {
     for is_merged in [false, true] {
         let (mut world, file) =
             World::with_fleet(1, &format!("{FILE}auto = [\"main\", \"topic\"]\n"));
-        let build = push(&mut world, "topic", 1);
+        let mut build = push(&mut world, "topic", 1);
         if is_merged {
-            push(&mut world, "main", 1);
+            build = push(&mut world, "main", 1);
         }
         let pipelines = [(name("shop"), SkipReason::RefDeleted)].into();
         world.ok(PipelineAction::SkipPush {

@@ -3,13 +3,14 @@
 
 use crate::{
     apply::context::{Context, invalid},
+    build::{Build, Cause},
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     ids::{EnvironmentName, ReleaseId, RolloutId},
     principal::Principal,
     protection::rules::check_request,
     rejection::{Rejection, RuleError},
-    release::{Artifact, Release},
+    release::{Artifact, Release, release_key},
     rollout::{
         BlockReason, Deployment, EndReason, Gate, OpenRollout, Purpose, Quarantined,
         RollbackReason, Rollout, RolloutHead, RolloutState, StartReason,
@@ -17,6 +18,7 @@ use crate::{
         apply::hold,
         apply::steps::{end, named_event, save},
         apply::traffic,
+        deployed::deployments_of,
         planning::{blocked, check_release, settings},
         running_rollback,
     },
@@ -293,7 +295,8 @@ fn create_automatic<T: Tables>(
             release: newer,
         }
         .into()),
-        None => hold::check(&deployment).map_err(RuleError::from).and_then(|()| {
+        None => check_commit(context, release).and_then(|()| {
+            hold::check(&deployment)?;
             let (release, purpose, by) = (&release.id, Purpose::Deploy, by.clone());
             create(
                 context,
@@ -341,4 +344,23 @@ fn newest_there<T: Tables>(
         }
     }
     Ok(newest.map(|newest| newest.id))
+}
+
+/// Refuses the release of a push if another release of the same commit is quarantined anywhere.
+/// Each branch gets a release of its own, so a merge would otherwise bring bad code back.
+fn check_commit<T: Tables>(context: &Context<'_, T>, release: &Release) -> Result<(), RuleError> {
+    let build: Option<Build> = context.tables.get(&key(release.build.0))?;
+    if build.is_none_or(|build| build.cause != Cause::Push) {
+        return Ok(());
+    }
+    for deployment in deployments_of(context.tables, &release.id.pipeline)? {
+        for Quarantined { release: id, rollout, .. } in deployment.quarantined {
+            let other: Option<Release> = context.tables.get(&release_key(&id))?;
+            if id != release.id && other.is_some_and(|other| other.commit == release.commit) {
+                let environment = Subject::Environment(deployment.environment);
+                return Err(Rejection::Quarantined { release: id, environment, rollout }.into());
+            }
+        }
+    }
+    Ok(())
 }

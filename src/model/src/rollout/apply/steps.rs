@@ -184,6 +184,13 @@ pub(super) fn end<T: Tables>(
         settle_left_out(context, &mut deployment, &rollout, &members)?;
         free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
+        // The failures were those of the replaced release. If this one fails too, the leader
+        // records that anew.
+        if rollout.purpose == Purpose::Rollback && deployment.failing.take().is_some() {
+            let subject = Subject::Environment(rollout.environment.clone());
+            let event = context.event(subject, EventKind::EnvironmentRequestsRecovered);
+            event.data(DataKey::Pipeline, &deployment.pipeline);
+        }
         traffic::complete(context, &mut deployment, &rollout)?;
         task::lifecycle::adopt_schedules(
             context,

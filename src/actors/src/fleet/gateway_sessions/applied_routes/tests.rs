@@ -1,4 +1,4 @@
-//! Graces, copies and moves of gateways, on one server and on several.
+//! Tests grace periods, cloned gateways, and gateways that move, with one server and with several.
 
 use super::*;
 
@@ -62,7 +62,7 @@ fn connected_gateway_that_never_confirms_counts_for_its_grace() {
     let (start, mut gateways) = (Duration::ZERO, gateways());
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     for second in 0..60 {
-        // It asks for the whole table again and again.
+        // The gateway keeps requesting the whole table.
         gateways.sent(session, at(5), start + second * SECOND);
     }
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)));
@@ -72,7 +72,8 @@ fn connected_gateway_that_never_confirms_counts_for_its_grace() {
 #[test]
 fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
     let (start, mut gateways) = (Duration::ZERO, gateways());
-    // This server was started again, and sends nothing: the table in force is the newest.
+    // This server has restarted and sends nothing, because the gateway already uses the newest
+    // table.
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     for second in 0..60 {
         gateways.advanced(session, at(5), start + second * SECOND);
@@ -100,7 +101,7 @@ fn gateway_applies_later_states_until_routes_change() {
     assert_eq!(gateways.lowest(now), Some(at(7)));
     gateways.published(at(8), true);
     gateways.published(at(9), false);
-    // It was compared before routes changed.
+    // The gateway was compared before the routes changed.
     gateways.confirmed(session, at(7));
     assert_eq!(gateways.lowest(now), Some(at(7)));
     gateways.sent(session, at(7), now);
@@ -210,8 +211,8 @@ fn lost_gateways_are_bounded() {
     assert_eq!(gateways.lost.len(), 0);
 }
 
-/// The server with the session of a registered gateway that obeys index 5, that session, and a
-/// server that mirrors it as server 1.
+/// Returns a server with the session of a registered gateway that has applied index 5, that
+/// session's number, and a second server that mirrors the first as server 1.
 fn two_servers(now: Duration) -> (AppliedRoutes, u64, AppliedRoutes) {
     let (id, mut first, mut second) = (GatewayId("edge".into()), gateways(), gateways());
     let session = first.connect(&id, "edge", Some(at(5)));

@@ -1,5 +1,5 @@
-//! The memory of a server: what a session takes, and what agents and gateways that were taken over
-//! can fill.
+//! Tests a server's memory use: the size of a session, and how much a compromised agent or gateway
+//! can make it store.
 
 use super::*;
 use crate::fleet::{session_bounds::REPORTED_PIPELINES_MAX, sessions::outbox::Outbox};

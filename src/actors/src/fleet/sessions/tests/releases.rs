@@ -1,4 +1,5 @@
-//! What agents are sent, and what counts of their reports, while rollouts assign them releases.
+//! Tests what agents are sent, and which of their reports count, while rollouts assign releases to
+//! them.
 
 use super::*;
 use swell_model::{
@@ -177,7 +178,7 @@ async fn agent_that_reconnects_is_not_sent_what_it_follows_with_the_next_change(
     let mut agent = server.connect(hello_again(&desired));
     agent.welcome().await;
     agent.last = Some(desired);
-    // The server has looked at what it follows once it answers this.
+    // Once the server acknowledges this report, it has checked the agent's desired state.
     agent.report(2, Progress::Healthy).await;
     assert_eq!(agent.receive().await, Some(ServerToAgent::Acknowledged { sequence: 2 }));
     assert_eq!(agent.receive().await, Some(ServerToAgent::Routed { sequence: 2 }));
