@@ -122,7 +122,8 @@ impl ClusterClock {
         });
     }
 
-    /// Whether the wall clock has been ahead by the same amount for [`CLOCK_CONFIRM_AFTER`].
+    /// Whether the leader's wall clock has been ahead of the cluster's time by the same amount for
+    /// [`CLOCK_CONFIRM_AFTER`].
     pub fn is_steadily_ahead(&self) -> bool {
         self.disagreement.is_some_and(|known| {
             self.last.elapsed.0.saturating_sub(known.since.0) >= CLOCK_CONFIRM_AFTER.0

@@ -200,8 +200,9 @@ struct Inner {
 }
 
 impl Attempts {
-    /// Opens the attempts in `options.data_dir`. Nothing is started or stopped. A running phase
-    /// continues until [`Attempts::run`] or [`Attempts::discard`] is called for its attempt.
+    /// Opens the build attempts that an earlier runner left in `options.data_dir`, without starting
+    /// or stopping anything. A phase that is still running stays unwatched until [`Attempts::run`]
+    /// takes it over or [`Attempts::discard`] ends it.
     ///
     /// # Errors
     /// When builds cannot be isolated and that is not allowed, or when the directory cannot be

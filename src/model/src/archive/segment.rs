@@ -1,6 +1,7 @@
-//! The archive segments that are listed in state. Each entry takes a few hundred bytes, and there
-//! are a few dozen per kind. Older segments are listed by index segments instead, so that state
-//! does not grow with the cluster's age.
+//! The directory of the archive, which stores old events and records in files called segments. The
+//! replicated state lists only the newest few dozen segments of each kind of record, in a few
+//! hundred bytes each. Older segments are listed in index segments, which are files too, so that
+//! state does not grow with the cluster's age.
 
 use std::fmt;
 

@@ -14,7 +14,7 @@ use crate::{
     },
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy},
-    protection::rules::{policy_block, time_for},
+    protection::rules::{freeze, policy_block, time_for},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{

@@ -62,7 +62,8 @@ impl RolloutCounts {
         }
     }
 
-    /// The counts once the sets of some chunks have changed from `before` to `after`.
+    /// Updates the counts of targets after a part of the rollout's target sets has changed from
+    /// `before` to `after`.
     pub(super) fn updated(self, before: &TargetSets, after: &TargetSets) -> Self {
         let (before, after) = (Self::of(before), Self::of(after));
         let count = |of: fn(&Self) -> u64| of(&self).saturating_sub(of(&before)) + of(&after);
@@ -242,8 +243,8 @@ impl Record for RolloutPlan {
     }
 }
 
-/// One chunk of each of several sets, such as the waves. Each entry pairs the index of a set with
-/// its members in the chunk.
+/// The part of several sets of targets, such as the waves, that falls into one chunk (a range of
+/// target indexes). Each entry pairs the number of a set with its targets in that range.
 pub type PlacedChunks = Vec<(u32, TargetChunk)>;
 
 /// The plan's waves and zones for one chunk of targets. Written when the rollout begins.

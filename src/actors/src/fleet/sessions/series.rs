@@ -23,7 +23,7 @@ impl BakeSeries {
     }
 }
 
-/// The series of all running bakes.
+/// For each rollout that is baking, the time series of its requests' errors and latency.
 #[derive(Default)]
 pub struct RunningSeries(Mutex<BTreeMap<RolloutId, Weak<Mutex<Points>>>>);
 
