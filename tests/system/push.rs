@@ -183,6 +183,7 @@ fn fast_forward_and_reset_are_deployed_and_the_reset_reuses_its_artifact() {
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     assert_eq!(rollout["release"], build["release"]);
 
+    dev.ok(&["repo", "unprotect", "hello", "main"]);
     push(&parent, "main");
     let reset = dev.ended_build(&dev.newest_build("hello", 3));
     assert_eq!((&reset["unchanged_since"], &reset["artifact"]), (&first["id"], &first["artifact"]));
