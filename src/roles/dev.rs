@@ -291,8 +291,12 @@ fn welcome(options: &Options, servers: usize, tokens: &Path, dashboard: &str) {
     };
     let token = tokens.join(Role::Admin.name());
     println!(
-        "Groundswell is running: {servers}, a gateway, and {} targets in two zones.",
-        options.agents
+        "Groundswell is running: {servers}, a gateway, and {}.",
+        match options.agents {
+            0 => "no targets".to_owned(),
+            1 => "1 target".to_owned(),
+            count => format!("{count} targets in two zones"),
+        }
     );
     println!();
     println!("  export SWELL_ADDR=http://{}", options.listen);

@@ -122,6 +122,11 @@ pub fn summary(event: &Event) -> String {
         EventKind::InstanceFailed => format!("{pipeline} failed on {name}"),
         EventKind::InstanceRestarted => format!("{pipeline} was started again on {name}"),
         EventKind::InstanceRecovered => format!("{pipeline} recovered on {name}"),
+        EventKind::ServerJoined => {
+            format!("Server {} joined as {}", data(DataKey::Server), data(DataKey::Holder))
+        }
+        EventKind::ServerPromoted => format!("Server {} became a voter", data(DataKey::Server)),
+        EventKind::ServerRemoved => format!("Server {} was removed", data(DataKey::Server)),
         EventKind::TokenCreated => format!("A token was created for {}", data(DataKey::Holder)),
         EventKind::TokenRevoked => format!("A token of {} was revoked", data(DataKey::Holder)),
         EventKind::TokenLinkUsed => format!("{} signed in with a link", data(DataKey::Holder)),

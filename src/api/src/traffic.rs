@@ -192,9 +192,10 @@ pub struct RecentTrafficView {
 }
 
 impl RecentTrafficView {
-    /// The recent traffic of `deployment`. Returns `None` if it had no requests.
+    /// The recent traffic of the releases that `deployment` serves now. `None` if they had none.
     pub fn of(deployment: &Deployment, recent: &RecentTotals) -> Option<Self> {
-        let Figures { requests, errors, p99_us, .. } = recent.of(deployment).figures();
+        let Figures { requests, errors, p99_us, .. } =
+            recent.of_serving_releases(deployment).figures();
         (requests > 0).then(|| Self { requests, errors, p99_ms: p99_us.map(millis) })
     }
 }

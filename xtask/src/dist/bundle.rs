@@ -13,7 +13,8 @@ use super::{Contents, licenses, sbom};
 use crate::steps;
 
 /// The files and directories of the checkout that are shipped.
-const SHIPPED: [&str; 6] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "docs", "examples"];
+const SHIPPED: [&str; 7] =
+    ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "LICENSE", "config", "docs", "examples"];
 
 /// A bundle that was written.
 pub struct Bundle {

@@ -12,8 +12,9 @@ use super::bundle::{Bundle, loads_libseccomp, sign};
 use crate::steps;
 
 const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
-const DOCUMENTS: [&str; 7] = [
+const DOCUMENTS: [&str; 8] = [
     "README.md",
+    "CONTRIBUTING.md",
     super::licenses::FILE,
     "CHANGELOG.md",
     "sbom.cdx.json",
