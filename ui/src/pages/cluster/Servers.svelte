@@ -85,7 +85,9 @@
           <td class="nowrap">
             {server.content ? `${bytes(server.content.free_bytes)} free` : "–"}
             {#if server.content && server.content.level !== "normal"}<Status state={server.content.level} form="pill" />{/if}
-            {#if server.content?.missing_replicas}<p class="muted small">{plural(server.content.missing_replicas, "missing replica")}</p>{/if}
+            {#if server.content?.missing_replicas}<p class="muted small">
+                {plural(server.content.missing_replicas, "missing replica")}
+              </p>{/if}
           </td>
           <td class="muted nowrap">{server.api_address}</td>
           <td class="muted nowrap">{server.version}</td>
