@@ -176,7 +176,7 @@ async fn archive_in_child(dir: &Path, point: Option<&str>) -> bool {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args([
         "--exact",
-        "archiver::tests::child",
+        "housekeeping::archiver::tests::child",
         "--ignored",
         "--nocapture",
         "--test-threads=1",
