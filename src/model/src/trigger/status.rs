@@ -129,8 +129,10 @@ pub(crate) fn queue<T: Tables>(
         return Ok(());
     }
     // A forge has one status for each commit. Once the default branch has a build of the commit,
-    // the builds of other refs must not overwrite its status.
-    if let Some(pipeline) = tables.get::<Pipeline>(&key(build.pipeline.as_str()))?
+    // pushes to other refs must not overwrite its status. A build that a person requests may, so
+    // that building a commit again clears its failure.
+    if build.cause == Cause::Push
+        && let Some(pipeline) = tables.get::<Pipeline>(&key(build.pipeline.as_str()))?
         && let Some(default) =
             default_ref(tables, &pipeline)?.filter(|default| *default != build.git_ref)
         && tables

@@ -279,7 +279,7 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
 }
 
 #[test]
-fn other_branch_does_not_overwrite_the_status_of_a_commit_of_the_default_branch() {
+fn status_of_a_commit_of_the_default_branch_yields_to_a_manual_build_but_not_to_a_push() {
     let mut world = world();
     let (pipeline, default_ref) = (name("shop"), Some("refs/heads/main".to_owned()));
     world.ok(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None });
@@ -289,6 +289,17 @@ fn other_branch_does_not_overwrite_the_status_of_a_commit_of_the_default_branch(
     *git_ref = "refs/heads/topic".into();
     world.ok(of_topic);
     assert_eq!(all::<PendingStatus>(&world)[0].build, of_main);
+
+    // This is the request of `swell build --commit SHA --again`, which names no ref.
+    world.ok(BuildAction::Request {
+        pipeline: name("shop"),
+        commit: commit(1),
+        git_ref: "HEAD".into(),
+        cause: Cause::Manual,
+        again: true,
+        resources: Default::default(),
+    });
+    assert_eq!(all::<PendingStatus>(&world)[0].git_ref, "HEAD");
 }
 
 #[test]
