@@ -185,7 +185,7 @@ pub(super) fn end<T: Tables>(
         free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
         // The failures were those of the replaced release. If this one fails too, the leader
-        // records that anew.
+        // records that again.
         if rollout.purpose == Purpose::Rollback && deployment.failing.take().is_some() {
             let subject = Subject::Environment(rollout.environment.clone());
             let event = context.event(subject, EventKind::EnvironmentRequestsRecovered);
