@@ -21,6 +21,7 @@
 //!   afterward
 //! - `archive`: records that move out of state some time after they end
 //! - `backup`: the content that a backup holds, and the record of backups
+//! - `upgrade`: the conversion of the state of version 0.1.0
 //! - `scrub`: masking secrets in output
 //! - `notification`: the events that people are alerted to
 //! - `cluster`, `clock`, `actor_failure`: records of the cluster as a whole
@@ -72,6 +73,7 @@ pub mod task;
 pub mod token;
 pub mod trigger;
 pub mod units;
+pub mod upgrade;
 pub mod wire;
 
 #[cfg(test)]

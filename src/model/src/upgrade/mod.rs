@@ -1,0 +1,29 @@
+//! Converts the state of version 0.1.0, once, before any current rule reads it. This module does
+//! not know when the conversion runs, or where the state came from.
+//!
+//! Each step is a file of this directory with a function `convert`, and one line in [`convert`].
+//! - A step is pure and deterministic. It appends no event, and takes the time from the record of
+//!   the cluster.
+//! - A step sees the writes of the steps before it. All steps are one transaction, so none has to
+//!   be repeatable.
+//! - A step accepts every state that 0.1.0 could reach, with open rollouts and unfinished cleanups.
+//! - A step that needs a record's former shape or key declares a private
+//!   [`Record`](crate::tables::Record) for the same table. Writing the current type drops the
+//!   former fields, so the step must come before all other steps that write this table.
+
+use crate::tables::{Tables, TablesError};
+
+/// One step of the conversion.
+type Step<T> = fn(&mut T) -> Result<(), TablesError>;
+
+/// Converts the state of version 0.1.0 to the current format.
+///
+/// # Errors
+/// When state cannot be read or written. The caller must then discard all writes.
+pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
+    let steps: &[Step<T>] = &[
+        // In the order in which they run.
+    ];
+
+    steps.iter().try_for_each(|step| step(tables))
+}
