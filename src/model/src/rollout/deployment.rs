@@ -109,6 +109,12 @@ impl Deployment {
         self.history.iter().find(is_good).map(|past| &past.release)
     }
 
+    /// Whether the targets may know better than the state what should run, as after a restore.
+    /// Nothing changes a detached deployment by itself.
+    pub fn is_detached(&self) -> bool {
+        false
+    }
+
     /// Whether `release` is the stable release, or the history shows that it once was.
     pub fn has_run(&self, release: &ReleaseId) -> bool {
         self.stable.as_ref() == Some(release)
