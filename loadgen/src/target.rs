@@ -24,7 +24,7 @@ use swell_model::{
             TargetFailure,
         },
     },
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
+    ids::{DeploymentId, EnvironmentName, PortName, ReleaseId, ServiceName, TargetName},
     rollout::assignment::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
     wire::{AgentHello, AgentId, PROTOCOL_VERSION},
 };
@@ -66,19 +66,19 @@ pub struct SimulatedTarget {
     seed: u64,
     following: StateVersion,
     desired_hash: Option<Digest>,
-    assigned_by: BTreeMap<PipelineName, AssignedBy>,
-    pipelines: BTreeMap<PipelineName, Pipeline>,
-    /// The pipelines with starting or draining instances. This list keeps the cost of a frame
-    /// independent of the number of other pipelines.
-    changing: Vec<PipelineName>,
-    outbox: Vec<PipelineName>,
+    assigned_by: BTreeMap<DeploymentId, AssignedBy>,
+    deployments: BTreeMap<DeploymentId, Deployment>,
+    /// The deployments with starting or draining instances. This list keeps the cost of a frame
+    /// independent of the number of other deployments.
+    changing: Vec<DeploymentId>,
+    outbox: Vec<DeploymentId>,
     unacknowledged: VecDeque<Message>,
     last_sequence: u64,
     notices: Vec<Notice>,
 }
 
 #[derive(Debug, Default)]
-struct Pipeline {
+struct Deployment {
     wanted: Option<ReleaseId>,
     current: Option<Running>,
     starting: Option<Starting>,
@@ -122,7 +122,7 @@ impl SimulatedTarget {
             following: StateVersion::default(),
             desired_hash: None,
             assigned_by: BTreeMap::new(),
-            pipelines: BTreeMap::new(),
+            deployments: BTreeMap::new(),
             changing: Vec::new(),
             outbox: Vec::new(),
             unacknowledged: VecDeque::new(),
@@ -138,7 +138,7 @@ impl SimulatedTarget {
 
     /// The first message of a session.
     pub fn hello(&self) -> AgentHello {
-        let reports = self.pipelines.values().filter_map(|pipeline| pipeline.latest.as_ref());
+        let reports = self.deployments.values().filter_map(|deployment| deployment.latest.as_ref());
         let reports_hash =
             ReportsHash(reports.map(|report| hash_of(report).0).fold(0, u128::wrapping_add));
         AgentHello {
@@ -155,19 +155,19 @@ impl SimulatedTarget {
     }
 
     /// Handles the start of a session, and returns the unacknowledged messages to resend, in order.
-    /// Unless `reports_known` is set, the latest reports of all other pipelines are queued too.
+    /// Unless `reports_known` is set, the latest reports of all other deployments are queued too.
     pub fn welcomed(&mut self, reports_known: bool) -> Vec<Message> {
         if !reports_known {
-            let is_on_its_way = |name: &PipelineName| {
+            let is_on_its_way = |name: &DeploymentId| {
                 self.unacknowledged
                     .iter()
                     .flat_map(|message| &message.reports)
-                    .any(|r| r.pipeline == *name)
+                    .any(|r| r.deployment_id() == *name)
             };
             let said = self
-                .pipelines
+                .deployments
                 .iter()
-                .filter(|(_, pipeline)| pipeline.latest.is_some())
+                .filter(|(_, deployment)| deployment.latest.is_some())
                 .map(|(name, _)| name);
             let missing: Vec<_> = said
                 .filter(|name| !is_on_its_way(name) && !self.outbox.contains(name))
@@ -183,7 +183,7 @@ impl SimulatedTarget {
         self.follow_part(desired, &BTreeSet::new(), desired.hash(), now);
     }
 
-    /// Like `follow`, for a change to the previous desired state. Unchanged pipelines just keep
+    /// Like `follow`, for a change to the previous desired state. Unchanged deployments just keep
     /// running, so the previous state need not be stored.
     pub fn follow_change(
         &mut self,
@@ -196,7 +196,7 @@ impl SimulatedTarget {
     fn follow_part(
         &mut self,
         desired: &DesiredTarget,
-        unchanged: &BTreeSet<PipelineName>,
+        unchanged: &BTreeSet<DeploymentId>,
         hash: Digest,
         now: u64,
     ) {
@@ -206,39 +206,43 @@ impl SimulatedTarget {
         self.following = desired.state_version;
         self.desired_hash = Some(hash);
         self.assigned_by = desired.assigned_by.clone();
-        let is_gone = |name: &&PipelineName| {
+        let is_gone = |name: &&DeploymentId| {
             !desired.deployments.contains_key(*name) && !unchanged.contains(*name)
         };
-        let gone: Vec<_> = self.pipelines.keys().filter(is_gone).cloned().collect();
+        let gone: Vec<_> = self.deployments.keys().filter(is_gone).cloned().collect();
         for name in gone {
-            if self.pipelines.get(&name).is_some_and(|pipeline| pipeline.wanted.is_some()) {
-                self.notices.push(Notice::Removed(name.clone()));
-                self.pipelines.insert(name.clone(), Pipeline::default());
+            if self.deployments.get(&name).is_some_and(|deployment| deployment.wanted.is_some()) {
+                self.notices.push(Notice::Removed(name.pipeline.clone()));
+                self.deployments.insert(name.clone(), Deployment::default());
                 self.report(&name);
             }
         }
         for (name, release) in &desired.deployments {
-            let pipeline = self.pipelines.entry(name.clone()).or_default();
-            if pipeline.wanted.as_ref() != Some(&release.release) {
+            let deployment = self.deployments.entry(name.clone()).or_default();
+            if deployment.wanted.as_ref() != Some(&release.release) {
                 self.notices.push(Notice::Assigned(release.release.clone()));
-                pipeline.want(release, self.seed, now);
+                deployment.want(release, self.seed, now);
                 self.settled(name);
+            } else {
+                deployment.scale(release);
+                self.report(name);
             }
         }
         for name in desired.assigned_by.keys() {
-            self.pipelines.entry(name.clone()).or_default();
+            self.deployments.entry(name.clone()).or_default();
             self.report(name);
         }
     }
 
     /// Lets time pass until `now`: instances become healthy, fail, or end.
     pub fn advance(&mut self, now: u64) {
-        let is_due = |name: &&PipelineName| self.pipelines[*name].due().is_some_and(|at| at <= now);
+        let is_due =
+            |name: &&DeploymentId| self.deployments[*name].due().is_some_and(|at| at <= now);
         let due: Vec<_> = self.changing.iter().filter(is_due).cloned().collect();
         for name in due {
             let next = self.last_sequence + 1;
-            if let Some(pipeline) = self.pipelines.get_mut(&name) {
-                pipeline.advance(now, next);
+            if let Some(deployment) = self.deployments.get_mut(&name) {
+                deployment.advance(now, next);
             }
             self.settled(&name);
         }
@@ -246,7 +250,7 @@ impl SimulatedTarget {
 
     /// When [`SimulatedTarget::advance`] has something to do next.
     pub fn due(&self) -> Option<u64> {
-        self.changing.iter().filter_map(|name| self.pipelines[name].due()).min()
+        self.changing.iter().filter_map(|name| self.deployments[name].due()).min()
     }
 
     /// The next message to send, if something is to be reported. It is kept until it is
@@ -257,7 +261,7 @@ impl SimulatedTarget {
         }
         let names = mem::take(&mut self.outbox);
         let reports =
-            names.iter().filter_map(|name| self.pipelines.get(name)?.latest.clone()).collect();
+            names.iter().filter_map(|name| self.deployments.get(name)?.latest.clone()).collect();
         self.last_sequence += 1;
         let message = Message { sequence: self.last_sequence, reports };
         self.unacknowledged.push_back(message.clone());
@@ -273,8 +277,8 @@ impl SimulatedTarget {
     /// Instances that those reports showed as draining may now stop.
     pub fn routed(&mut self, sequence: u64) {
         for name in self.changing.clone() {
-            let Some(pipeline) = self.pipelines.get_mut(&name) else { continue };
-            if pipeline.draining.take_if(|draining| draining.sequence <= sequence).is_some() {
+            let Some(deployment) = self.deployments.get_mut(&name) else { continue };
+            if deployment.draining.take_if(|draining| draining.sequence <= sequence).is_some() {
                 self.report(&name);
             }
         }
@@ -285,13 +289,13 @@ impl SimulatedTarget {
         mem::take(&mut self.notices)
     }
 
-    fn settled(&mut self, name: &PipelineName) {
-        let Some(pipeline) = self.pipelines.get(name) else { return };
+    fn settled(&mut self, name: &DeploymentId) {
+        let Some(deployment) = self.deployments.get(name) else { return };
         let before =
-            pipeline.latest.as_ref().map(|report| (report.release.clone(), report.progress));
-        let progress = pipeline.progress();
-        if before != Some((pipeline.wanted.clone(), progress))
-            && let Some(release) = pipeline.wanted.clone()
+            deployment.latest.as_ref().map(|report| (report.release.clone(), report.progress));
+        let progress = deployment.progress();
+        if before != Some((deployment.wanted.clone(), progress))
+            && let Some(release) = deployment.wanted.clone()
         {
             match progress {
                 Progress::Healthy => self.notices.push(Notice::Healthy(release)),
@@ -302,34 +306,34 @@ impl SimulatedTarget {
         self.report(name);
     }
 
-    /// Notes that the pipeline's report is to be sent, if it changed.
-    fn report(&mut self, name: &PipelineName) {
-        let Some(pipeline) = self.pipelines.get_mut(name) else { return };
-        match (self.changing.binary_search(name), pipeline.due()) {
+    /// Notes that the deployment's report is to be sent, if it changed.
+    fn report(&mut self, name: &DeploymentId) {
+        let Some(deployment) = self.deployments.get_mut(name) else { return };
+        match (self.changing.binary_search(name), deployment.due()) {
             (Err(place), Some(_)) => self.changing.insert(place, name.clone()),
             (Ok(place), None) => drop(self.changing.remove(place)),
             _ => {}
         }
         let report =
             Report { assigned_by: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
-        if pipeline.latest.as_ref() == Some(&report) {
+        if deployment.latest.as_ref() == Some(&report) {
             return;
         }
-        pipeline.latest = Some(report);
+        deployment.latest = Some(report);
         if !self.outbox.contains(name) {
             self.outbox.push(name.clone());
         }
     }
 }
 
-impl Pipeline {
+impl Deployment {
     fn want(&mut self, release: &DesiredRelease, seed: u64, now: u64) {
         self.wanted = Some(release.release.clone());
         self.failed = false;
         self.starting = None;
         // Rolling back to a release that is still running only switches traffic.
         if self.current.as_ref().is_some_and(|current| current.release == release.release) {
-            return;
+            return self.scale(release);
         }
         if let Some(draining) =
             self.draining.take_if(|draining| draining.instances.release == release.release)
@@ -345,6 +349,16 @@ impl Pipeline {
             && is_chosen(seed, &release.release, behavior.fail_percent + behavior.stall_percent);
         let until = (!stalls).then(|| now.saturating_add(behavior.start_ms));
         self.starting = Some(Starting { instances: Running::new(release), until, fails });
+    }
+
+    /// Follows a change of services or counts within the release, which takes no time.
+    fn scale(&mut self, release: &DesiredRelease) {
+        let starting = self.starting.as_mut().map(|starting| &mut starting.instances);
+        for running in self.current.iter_mut().chain(starting) {
+            if running.release == release.release {
+                *running = Running::new(release);
+            }
+        }
     }
 
     fn due(&self) -> Option<u64> {
@@ -381,7 +395,7 @@ impl Pipeline {
         }
     }
 
-    fn report(&self, name: &PipelineName) -> Report {
+    fn report(&self, name: &DeploymentId) -> Report {
         let mut instances = Vec::new();
         let groups = [
             (self.current.as_ref(), InstanceState::Serving),
@@ -397,10 +411,12 @@ impl Pipeline {
                 ports: ports.clone(),
                 state,
                 restarts: 0,
+                has_data: false,
             }));
         }
         Report {
-            pipeline: name.clone(),
+            pipeline: name.pipeline.clone(),
+            environment: name.environment.clone(),
             release: self.wanted.clone(),
             assigned_by: None,
             progress: self.progress(),
@@ -413,14 +429,16 @@ impl Pipeline {
 
 impl Running {
     fn new(release: &DesiredRelease) -> Self {
-        // Always takes the first port of a pair. The choice does not matter, since nothing listens
-        // there.
-        let first =
-            |(port, numbers): (&PortName, &Vec<u16>)| Some((port.clone(), *numbers.first()?));
-        let services = release.services.iter();
-        let ports = services
-            .map(|(name, service)| (name.clone(), service.ports.iter().filter_map(first).collect()))
-            .collect();
+        // Nothing listens on these ports. They only have to differ between a service's instances.
+        let mut ports = Vec::new();
+        for (name, service) in &release.services {
+            for place in 0..service.count as u16 {
+                let own = |(port, numbers): (&PortName, &Vec<u16>)| {
+                    Some((port.clone(), numbers.first()?.wrapping_add(place)))
+                };
+                ports.push((name.clone(), service.ports.iter().filter_map(own).collect()));
+            }
+        }
         Self { release: release.release.clone(), environment: release.environment.clone(), ports }
     }
 }
@@ -477,18 +495,18 @@ fn mix(seed: u64, release: &ReleaseId) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The hash of one report. It is cached for each pipeline, so that simulating thousands of machines
+/// The hash of one report. It is cached for each deployment, so that simulating thousands of machines
 /// takes no processor time from the server.
 fn hash_of(report: &Report) -> ReportsHash {
     thread_local! {
-        static LAST: RefCell<BTreeMap<PipelineName, (Report, ReportsHash)>> = RefCell::default();
+        static LAST: RefCell<BTreeMap<DeploymentId, (Report, ReportsHash)>> = RefCell::default();
     }
-    LAST.with_borrow_mut(|last| match last.get(&report.pipeline) {
+    LAST.with_borrow_mut(|last| match last.get(&report.deployment_id()) {
         Some((known, hash)) if known == report => *hash,
         _ => {
             let mut hash = ReportsHash::default();
             hash.add(report);
-            last.insert(report.pipeline.clone(), (report.clone(), hash));
+            last.insert(report.deployment_id(), (report.clone(), hash));
             hash
         }
     })

@@ -94,11 +94,8 @@ impl FakeServer {
             artifact_size: ByteSize(1),
             unpacked_size: ByteSize(1),
             manifest: Digest::of(b"m"),
-            services: [(
-                "web".parse().unwrap(),
-                DesiredService { settings, ports: Default::default() },
-            )]
-            .into(),
+            services: [("web".parse().unwrap(), DesiredService::new(settings, Default::default()))]
+                .into(),
             beside: None,
             chosen: Vec::new(),
             is_healing: false,
@@ -150,7 +147,7 @@ async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditi
 
 fn desired(target: &TargetName, (index, release): (u64, DesiredRelease)) -> DesiredTarget {
     let state_version = StateVersion { cluster: 1, index };
-    let deployments = [(release.release.pipeline.clone(), release)].into();
+    let deployments = [(release.deployment_id(), release)].into();
     DesiredTarget {
         state_version,
         target: target.clone(),

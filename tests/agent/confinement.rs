@@ -53,10 +53,8 @@ fn shell(
         "env": { "PORT": "${port.http}", "DATA": "${data}" },
     });
     settings.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    let api = DesiredService {
-        settings: service(settings),
-        ports: [("http".parse().unwrap(), ports.to_vec())].into(),
-    };
+    let api =
+        DesiredService::new(service(settings), [("http".parse().unwrap(), ports.to_vec())].into());
     release(pipeline, number, &pack, &[("api", api)])
 }
 

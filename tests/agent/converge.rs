@@ -154,8 +154,7 @@ async fn much_output_of_a_failure_is_kept_beside() {
     let script = "#!/bin/sh\ni=0; while [ $i -lt 3000 ]; do echo line $i of a long story; i=$((i+1)); done; echo $$; exit 7\n";
     let pack = packed(&[("bin/talk", script)]);
     server.keep(&pack);
-    let talk =
-        DesiredService { settings: service(json!({ "command": ["bin/talk"] })), ports: [].into() };
+    let talk = DesiredService::new(service(json!({ "command": ["bin/talk"] })), [].into());
     server.want(&target.name, &[release("shop", 1, &pack, &[("talk", talk)])]);
     target.start();
     let report = server
@@ -323,7 +322,7 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
         "command": ["bin/work"], "health": { "command": ["bin/alive"] }, "env": { "KEPT": kept }, "data": [kept],
         "limits": { "memory": "256MiB", "cpu": 1.0, "pids": 50, "nofile": 512 },
     }));
-    let worker = DesiredService { settings: worker, ports: [].into() };
+    let worker = DesiredService::new(worker, [].into());
     let shop = |number| {
         release("shop", number, &pack, &[("api", tcp.clone()), ("worker", worker.clone())])
     };

@@ -181,7 +181,7 @@ async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
     server.keep(&pack);
     let settings = service(json!({ "command": ["bin/work"], "health": { "start_timeout": "3s" } }));
-    let worker = DesiredService { settings, ports: Default::default() };
+    let worker = DesiredService::new(settings, Default::default());
     server.want(&target.name, &[release("shop", 1, &pack, &[("worker", worker)])]);
     target.start_with(&[("SWELL_CRASH_AT", "agent::started")]);
     target.wait();
@@ -209,12 +209,8 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     let settings = service(json!({
         "command": ["bin/work"], "health": { "command": ["bin/probe"], "start_timeout": "10m" }, "env": { "KEPT": kept }, "data": [kept],
     }));
-    let shop = release(
-        "shop",
-        1,
-        &pack,
-        &[("worker", DesiredService { settings, ports: Default::default() })],
-    );
+    let shop =
+        release("shop", 1, &pack, &[("worker", DesiredService::new(settings, Default::default()))]);
     let [first, second] = [1, 2].map(|number| AssignedBy::Change(RolloutId(number)));
     server.assign_by(&target.name, &shop, first);
     target.start_with(&[("SWELL_CRASH_DIR", armed.path().to_str().unwrap())]);

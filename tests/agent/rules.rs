@@ -275,7 +275,7 @@ async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
         serde_json::json!({ "command": ["bin/eat"], "limits": { "memory": "32MiB" }, "health": { "min_healthy": "30s" } }),
     );
     let pipeline = format!("own{}", std::process::id());
-    let eat = DesiredService { settings: eat, ports: [].into() };
+    let eat = DesiredService::new(eat, [].into());
     server.want(&target.name, &[release(&pipeline, 1, &pack, &[("eat", eat)])]);
     target.start();
     let failure = server.until_progress(&pipeline, Progress::Failed).await.failure.unwrap();

@@ -557,7 +557,7 @@ pub fn web(version: u64, mode: &str, ports: &[u16]) -> DesiredService {
         "env": { "PORT": "${port.http}", "VERSION": version.to_string(), "MODE": mode },
         "health": { "port": "http", "http": "/healthz" },
     }));
-    DesiredService { settings, ports: [("http".parse().unwrap(), ports.to_vec())].into() }
+    DesiredService::new(settings, [("http".parse().unwrap(), ports.to_vec())].into())
 }
 
 pub fn release(

@@ -222,8 +222,7 @@ async fn worker_without_ports_leaves_once_its_departure_is_acknowledged() {
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
     server.keep(&pack);
-    let work =
-        DesiredService { settings: service(json!({ "command": ["bin/work"] })), ports: [].into() };
+    let work = DesiredService::new(service(json!({ "command": ["bin/work"] })), [].into());
     let worker = |number| release("shop", number, &pack, &[("worker", work.clone())]);
     server.route(false);
     server.want(&target.name, &[worker(1)]);

@@ -220,6 +220,7 @@ pub fn healthy(
 ) -> FleetAction {
     let report = Report {
         pipeline: head.pipeline,
+        environment: ENVIRONMENT.parse()?,
         release: if matches!(step, AssignedBy::Revert(_)) {
             head.stable
         } else {

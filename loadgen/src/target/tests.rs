@@ -43,7 +43,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         artifact_size: ByteSize(1),
         unpacked_size: ByteSize(1),
         manifest: Digest::of(b"m"),
-        services: [("web".parse().unwrap(), DesiredService { settings, ports })].into(),
+        services: [("web".parse().unwrap(), DesiredService::new(settings, ports))].into(),
         beside: None,
         chosen: Vec::new(),
         is_healing: false,
@@ -51,7 +51,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
     DesiredTarget {
         state_version: StateVersion { cluster: 1, index },
         target: "t1".parse().unwrap(),
-        deployments: [(release.release.pipeline.clone(), release)].into(),
+        deployments: [(release.deployment_id(), release)].into(),
         assigned_by: Default::default(),
     }
 }

@@ -525,6 +525,7 @@ impl Pipeline {
                 ports: instance.ports.clone(),
                 state: decide::instance_state(&view, instance)?,
                 restarts: instance.restarts,
+                has_data: false,
             })
         });
         let desired = self.desired.release();

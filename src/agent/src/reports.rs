@@ -270,6 +270,7 @@ mod tests {
         let pipeline = pipeline.parse().unwrap();
         Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release: None,
             assigned_by: None,
             progress,

@@ -294,10 +294,8 @@ mod tests {
 
     fn desired() -> DesiredRelease {
         let secrets_used = [("DB".to_owned(), SecretUse::Value("db".to_owned()))].into();
-        let service = DesiredService {
-            settings: Service { secrets: secrets_used, ..Service::default() },
-            ports: [].into(),
-        };
+        let service =
+            DesiredService::new(Service { secrets: secrets_used, ..Service::default() }, [].into());
         DesiredRelease {
             release: name("shop@1"),
             environment: name("live"),

@@ -250,11 +250,13 @@ pub struct TargetView {
     pub revision: u64,
 }
 
-/// A target's last report about a pipeline.
+/// A target's last report about a pipeline in an environment.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ObservationView {
     /// Name of the pipeline.
     pub pipeline: String,
+    /// Name of the environment.
+    pub environment: String,
     /// Release that the target should run.
     pub release: Option<String>,
     /// Progress toward the release.
@@ -346,6 +348,7 @@ impl From<Observation> for ObservationView {
         });
         Self {
             pipeline: report.pipeline.to_string(),
+            environment: report.environment.to_string(),
             release: report.release.map(|release| release.to_string()),
             progress: report.progress,
             serving: report.serving,

@@ -15,7 +15,7 @@ use swell_model::{
         observation::{Observation, observation_key},
     },
     health::{DeploymentHealth, FailingRequests, HealthState, TargetHealth},
-    ids::PipelineName,
+    ids::DeploymentId,
     rollout::{
         Deployment, Restart, RestartState, RolloutHead, RolloutState, SAMPLE_NAMES_MAX,
         TargetSample, deployment_key,
@@ -124,7 +124,7 @@ impl HealthView {
             versions: versions.collect(),
             failure: first_failure(
                 tables,
-                &deployment.pipeline,
+                &deployment.id(),
                 &health.targets(TargetHealth::Unhealthy),
             )?,
         })
@@ -150,11 +150,11 @@ impl HealthView {
 
 fn first_failure<T: ReadTables>(
     tables: &T,
-    pipeline: &PipelineName,
+    deployment: &DeploymentId,
     targets: &RoaringBitmap,
 ) -> Result<Option<FailedTargetView>, TablesError> {
     let Some(target) = targets.min() else { return Ok(None) };
-    let Some(Observation { report, at, .. }) = tables.get(&observation_key(pipeline, target))?
+    let Some(Observation { report, at, .. }) = tables.get(&observation_key(deployment, target))?
     else {
         return Ok(None);
     };
@@ -170,6 +170,8 @@ fn first_failure<T: ReadTables>(
 /// A release on a target.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RunningView {
+    /// Name of the environment that the target runs the release for.
+    pub environment: String,
     /// Id of the release that the target runs or tries to.
     pub release: String,
     /// Health of the release on this target.
@@ -182,6 +184,7 @@ impl RunningView {
     /// The release that `target` reported last, if any.
     pub fn of(observed: &ObservedTargets, target: u32, is_connected: bool) -> Option<Self> {
         Some(Self {
+            environment: observed.environment.to_string(),
             release: observed.releases.get(target)?.as_ref()?.to_string(),
             health: TargetHealth::of(observed, target, is_connected),
             restarts: observed.restarts.get(&target).copied().unwrap_or(0),

@@ -67,11 +67,11 @@ impl From<&Consequence> for ConsequenceView {
                 Some(pipeline),
                 format!("{pipeline} starts on {} of {environment}", count(*targets, "new target")),
             ),
-            Consequence::Abandoned(pipeline) => {
+            Consequence::Abandoned(deployment) => {
                 let detail = format!(
-                    "{pipeline} leaves the routes but keeps running there, unless `swell agent --drain` stops it"
+                    "{deployment} leaves the routes but keeps running there, unless `swell agent --drain` stops it"
                 );
-                ("abandoned", Some(pipeline), detail)
+                ("abandoned", Some(&deployment.pipeline), detail)
             }
             Consequence::HistoryDeleted(pipeline) => {
                 let detail = format!(

@@ -506,7 +506,8 @@ fn slowest<T: ReadTables>(
     let sets = &rollout.sets;
     let mut changing = Vec::new();
     for target in (&sets.changed - &sets.healthy - &sets.failed).iter().take(CHANGING_READ_MAX) {
-        let last: Option<Observation> = tables.get(&observation_key(&rollout.pipeline, target))?;
+        let last: Option<Observation> =
+            tables.get(&observation_key(&rollout.deployment_id(), target))?;
         let last = last.filter(|last| last.report.release.as_ref() == Some(&rollout.release));
         changing.push((target, last.map(|last| (last.at.0, last.report.progress)).unzip()));
     }

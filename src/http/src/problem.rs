@@ -173,7 +173,6 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         Rejection::Invalid { .. }
         | Rejection::NoFreePorts { .. }
         | Rejection::FixedPortInRange { .. }
-        | Rejection::SharedTarget { .. }
         | Rejection::AlreadyDeployed { .. }
         | Rejection::NeverRan { .. }
         | Rejection::NeedsBuild(_)

@@ -45,8 +45,6 @@ pub(crate) enum Check {
     ConnectedIsNotLost,
     /// A report that is not newer than the recorded one changes nothing.
     ReportOrder,
-    /// A target runs each pipeline for only one environment.
-    SharedTarget,
     /// A jump of the wall clock is not adopted as the cluster's time.
     Clock,
     /// A wall clock that jumped is confirmed only after it was steady for long enough.

@@ -169,7 +169,7 @@ impl DeploymentHealth {
         let (mut health, away) =
             (Self { failing: deployment.failing, ..Self::default() }, &expected - connected);
         for (chunk, targets) in chunks_of(&expected) {
-            let observed = ObservedTargets::load(tables, chunk, &deployment.pipeline)?;
+            let observed = ObservedTargets::load(tables, chunk, &deployment.id())?;
             health.add(&observed, targets, targets - TargetChunk::of(&away, chunk));
         }
         Ok(health)

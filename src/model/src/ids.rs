@@ -220,6 +220,64 @@ impl fmt::Display for TokenId {
 
 serde_as_text_or_parts!(TokenId, u64, |id: &TokenId| id.0, TokenId);
 
+impl EnvironmentName {
+    /// Stands in for the environment that records and commands of version 0.1.0 do not name. No
+    /// text parses to this value.
+    pub(crate) fn unnamed() -> Self {
+        Self(SmolStr::default())
+    }
+
+    pub(crate) fn is_unnamed(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Id of a deployment: a pipeline in an environment. Written `shop/production`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DeploymentId {
+    pub pipeline: PipelineName,
+    pub environment: EnvironmentName,
+}
+
+impl DeploymentId {
+    /// The deployment of `pipeline` in `environment`.
+    pub fn new(pipeline: &PipelineName, environment: &EnvironmentName) -> Self {
+        Self { pipeline: pipeline.clone(), environment: environment.clone() }
+    }
+}
+
+impl FromStr for DeploymentId {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let expected = "a deployment, such as `shop/production`";
+        let error = || IdError { text: text.to_owned(), expected };
+        let (pipeline, environment) = text.split_once('/').ok_or_else(error)?;
+        Ok(Self {
+            pipeline: pipeline.parse().map_err(|_| error())?,
+            environment: environment.parse().map_err(|_| error())?,
+        })
+    }
+}
+
+impl fmt::Display for DeploymentId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.pipeline, self.environment)
+    }
+}
+
+impl Serialize for DeploymentId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for DeploymentId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        SmolStr::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    }
+}
+
 /// Id of a release: its pipeline and its number, from 1. Written `shop@12`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReleaseId {

@@ -283,15 +283,6 @@ pub enum Rejection {
         first: u16,
         last: u16,
     },
-    /// A target would belong to two environments that run the same pipeline. Only one of them can
-    /// assign it a release.
-    #[error("target {target} would belong to {one} and {other}, which both run {pipeline}")]
-    SharedTarget {
-        target: TargetName,
-        one: EnvironmentName,
-        other: EnvironmentName,
-        pipeline: PipelineName,
-    },
     /// The environment already runs the release to which it should roll back.
     #[error("{environment} runs {release} already")]
     AlreadyDeployed { environment: Subject, release: ReleaseId },
@@ -353,7 +344,6 @@ impl Rejection {
             Rejection::AddressInUse { .. } => "address_in_use",
             Rejection::NoFreePorts { .. } => "no_free_ports",
             Rejection::FixedPortInRange { .. } => "fixed_port_in_range",
-            Rejection::SharedTarget { .. } => "shared_target",
             Rejection::AlreadyDeployed { .. } => "already_deployed",
             Rejection::NeverRan { .. } => "never_ran",
             Rejection::Archive(_) => "invalid",
@@ -440,9 +430,6 @@ Rejection::Held { holder: Subject::Task(id), .. } => format!("wait for its end; 
             ),
             Rejection::NoFreePorts { .. } => "give its agent a wider range with --ports; a rollout can also go without it once it is cordoned".into(),
             Rejection::FixedPortInRange { .. } => "choose a port outside the range, or `auto`".into(),
-            Rejection::SharedTarget { .. } => {
-                "change the labels of the target or the selector of an environment, so that it belongs to one of them".into()
-            }
             Rejection::AlreadyDeployed { .. } => "nothing, or name another release with --to: `swell history` lists them".into(),
             Rejection::NeverRan { release, .. } => {
                 format!("deploy it: `swell deploy {} --release {release}`", release.pipeline)

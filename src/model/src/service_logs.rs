@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{PipelineName, ServiceName},
+    ids::{DeploymentId, ServiceName},
     task::messages::{OutputPart, TaskExchange},
     units::{Millis, Timestamp},
 };
@@ -22,7 +22,7 @@ pub const LOG_PAGE_BYTES: usize = 32 << 10;
 /// Maximum number of past lines that can be requested from one target.
 pub const LOG_TAIL_MAX: u32 = 10_000;
 
-/// Maximum number of a pipeline's processes on a target whose output is read. The newest processes
+/// Maximum number of a deployment's processes on a target whose output is read. The newest processes
 /// are chosen.
 pub const LOG_RUNS_MAX: usize = 256;
 
@@ -56,8 +56,8 @@ pub struct LogRequest {
     /// A random number that only this agent learns. It authorizes the upload of one page to
     /// `/v1/agents/logs/{ticket}`.
     pub ticket: u128,
-    pub pipeline: PipelineName,
-    /// The service to read, or `None` for all services of the pipeline.
+    pub deployment: DeploymentId,
+    /// The service to read, or `None` for all services of the deployment.
     pub service: Option<ServiceName>,
     pub start: LogStart,
 }
@@ -68,7 +68,7 @@ pub struct ServiceLine {
     /// Time of its first byte, by the target's clock.
     pub at: Timestamp,
     pub service: ServiceName,
-    /// Number of the process among the pipeline's processes on the target. Each start gets a higher
+    /// Number of the process among the deployment's processes on the target. Each start gets a higher
     /// number.
     pub run: u64,
     pub stderr: bool,

@@ -108,13 +108,13 @@ pub enum Table {
     RolloutEvidence,
     /// Rollouts that have not ended, by pipeline.
     OpenRollouts,
-    /// Last report of each target on each pipeline.
+    /// Last report of each target on each deployment.
     Observations,
     /// Ports that are leased to services, by chunk of targets.
     PortLeases,
     /// Attributes of targets that rollouts depend on, by chunk of targets.
     TargetAttributes,
-    /// Targets grouped by their last report on a pipeline, by chunk of targets.
+    /// Targets grouped by their last report on a deployment, by chunk of targets.
     ObservedTargets,
     Runners,
     Gateways,
@@ -357,7 +357,7 @@ impl From<&str> for KeyPart {
     }
 }
 
-/// The key of a record: one to four parts. A shorter key is the prefix of a range.
+/// The key of a record: one to five parts. A shorter key is the prefix of a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Key(pub Vec<KeyPart>);
 
@@ -371,6 +371,17 @@ impl Key {
     pub fn then(mut self, part: impl Into<KeyPart>) -> Self {
         self.0.push(part.into());
         self
+    }
+
+    /// Returns this key with the pipeline and the environment appended. A record of version 0.1.0
+    /// has no environment in its key until it is converted.
+    pub fn then_deployment(self, deployment: &DeploymentId) -> Self {
+        let key = self.then(deployment.pipeline.as_str());
+        if deployment.environment.is_unnamed() {
+            key
+        } else {
+            key.then(deployment.environment.as_str())
+        }
     }
 }
 
@@ -523,7 +534,10 @@ pub trait Tables: ReadTables {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::{build::OpenBuild, ids::BuildId};
+    use crate::{
+        build::OpenBuild,
+        ids::{BuildId, DeploymentId},
+    };
 
     #[test]
     fn scan_of_more_records_than_it_returns_fails_and_for_each_reads_them_all() {

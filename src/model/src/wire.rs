@@ -14,7 +14,7 @@ use crate::{
         TargetInfo,
         observation::{AssignedBy, Report, ReportsHash},
     },
-    ids::{PipelineName, TargetName},
+    ids::{DeploymentId, TargetName},
     rollout::assignment::{DesiredChange, DesiredTarget, StateVersion},
     service_logs::LogRequest,
     task::messages::AssignedTask,
@@ -52,13 +52,13 @@ pub const fn is_accepted(machine: u16, server: u16) -> bool {
 pub enum AgentToServer {
     /// The first frame of a session.
     Hello(AgentHello),
-    /// Reports on the pipelines that changed. Sequence numbers grow by one within an incarnation,
+    /// Reports on the deployments that changed. Sequence numbers grow by one within an incarnation,
     /// across sessions. A report that was not acknowledged is sent again in the next session, with
     /// the same number.
     Report {
         /// Position of this message in its incarnation, from 1.
         sequence: u64,
-        /// The newest report on each pipeline that changed.
+        /// The newest report on each deployment that changed.
         reports: Vec<Report>,
     },
     /// Progress of the artifacts that the agent fetches. This message is not acknowledged, and is
@@ -91,9 +91,10 @@ pub struct AgentHello {
     pub desired_hash: Option<Digest>,
     /// [`DesiredTarget::assigned_by`] of the desired state that the agent follows. If a rollout has
     /// assigned the same releases again, the server resends the state, so that the agent's reports
-    /// answer the new step.
-    pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
-    /// [`ReportsHash`] of the newest report on every pipeline. If the server has recorded reports
+    /// answer the new step. Version 11 sent `assigned_by` by pipeline, which is ignored.
+    #[serde(default, rename = "steps")]
+    pub assigned_by: BTreeMap<DeploymentId, AssignedBy>,
+    /// [`ReportsHash`] of the newest report on every deployment. If the server has recorded reports
     /// with the same hash, the agent need not send them again.
     pub reports_hash: ReportsHash,
     /// Sequence number of the message that completes the agent's reports, for a server whose
@@ -110,7 +111,7 @@ pub enum ServerToAgent {
     /// The first frame: the session is open.
     Welcome {
         /// Whether the reports in state match the agent's `reports_hash`. If not, the agent reports
-        /// on every pipeline again.
+        /// on every deployment again.
         reports_known: bool,
     },
     /// The desired state of the target. Sent when it differs from the one that the agent follows.

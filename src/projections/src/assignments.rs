@@ -19,7 +19,10 @@ use swell_model::{
         chunk::{TargetChunk, chunk_of},
         observation::AssignedBy,
     },
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
+    ids::{
+        DeploymentId, EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName,
+        TargetName,
+    },
     release::{Artifact, Release, release_key},
     rollout::{
         ChunkSets, Deployment, OpenRollout, Rollout, RolloutHead,
@@ -44,7 +47,7 @@ struct AssignedRelease {
 pub struct DesiredIdentity {
     /// [`DesiredTarget::hash`] of the state, which agents send too.
     pub hash: Digest,
-    /// A hash of each release with its ports, in the order of pipelines. The hashes are only
+    /// A hash of each release with its ports, in the order of deployments. The hashes are only
     /// meaningful within this process. [`DesiredChange::complete`] detects a collision.
     pub releases: Vec<u64>,
 }
@@ -55,23 +58,23 @@ pub struct Assigned<'a> {
     state_version: StateVersion,
     target: u32,
     name: &'a TargetName,
-    /// In the order of pipelines.
-    releases: Vec<(&'a PipelineName, &'a AssignedRelease)>,
+    /// In the order of deployments.
+    releases: Vec<(&'a DeploymentId, &'a AssignedRelease)>,
     /// The port leases of the target's chunk.
     leases: &'a [Arc<PortLeases>],
     /// [`DesiredTarget::assigned_by`] of its desired state.
-    pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
+    pub assigned_by: BTreeMap<DeploymentId, AssignedBy>,
 }
 
 impl Assigned<'_> {
     /// Identifies the desired state without building it.
     pub fn identity(&self) -> DesiredIdentity {
-        let mut hasher = DesiredHasher::for_pipelines(self.releases.len());
-        let hash = |&(pipeline, assigned): &(&PipelineName, &AssignedRelease)| {
+        let mut hasher = DesiredHasher::for_deployments(self.releases.len());
+        let hash = |&(deployment, assigned): &(&DeploymentId, &AssignedRelease)| {
             let ports =
-                assigned.release.ports_with(|service, port| self.pair(pipeline, service, port));
+                assigned.release.ports_with(|service, port| self.pair(deployment, service, port));
             let mut release = DefaultHasher::new();
-            release.write(hasher.add(pipeline, &assigned.hash, ports));
+            release.write(hasher.add(deployment, &assigned.hash, ports));
             release.finish()
         };
         let releases = self.releases.iter().map(hash).collect();
@@ -82,13 +85,14 @@ impl Assigned<'_> {
     /// `known`. `identity` must be the result of [`Assigned::identity`].
     pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> DesiredChange {
         let (mut deployments, mut unchanged) = (BTreeMap::new(), Vec::with_capacity(known.len()));
-        for (&(pipeline, assigned), release) in self.releases.iter().zip(&identity.releases) {
+        for (&(deployment, assigned), release) in self.releases.iter().zip(&identity.releases) {
             if known.contains(release) {
-                unchanged.push(pipeline.clone());
+                unchanged.push(deployment.clone());
             } else {
-                let release =
-                    assigned.release.with_ports(|service, port| self.pair(pipeline, service, port));
-                deployments.insert(pipeline.clone(), release);
+                let release = assigned
+                    .release
+                    .with_ports(|service, port| self.pair(deployment, service, port));
+                deployments.insert(deployment.clone(), release);
             }
         }
         let (target, assigned_by) = (self.name.clone(), self.assigned_by.clone());
@@ -100,12 +104,13 @@ impl Assigned<'_> {
     /// The pair of ports that the target leases for an `auto` port.
     fn pair(
         &self,
-        pipeline: &PipelineName,
+        deployment: &DeploymentId,
         service: &ServiceName,
         port: &PortName,
     ) -> Option<[u16; 2]> {
-        let place =
-            find_leases(self.leases, (pipeline.as_str(), service.as_str(), port.as_str())).ok()?;
+        let DeploymentId { pipeline, environment } = deployment;
+        let wanted = [pipeline.as_str(), environment.as_str(), service.as_str(), port.as_str()];
+        let place = find_leases(self.leases, wanted).ok()?;
         self.leases[place].pair(self.target)
     }
 }
@@ -113,6 +118,7 @@ impl Assigned<'_> {
 /// The assignments of one pipeline in one environment.
 #[derive(Debug, Clone, PartialEq)]
 struct AssignedDeployment {
+    id: DeploymentId,
     record: Arc<Deployment>,
     /// The environment's members, by the release that they should run. A member that should run
     /// nothing is in no set.
@@ -236,9 +242,7 @@ impl Assignments {
         self.state_version.index = index;
     }
 
-    /// Returns a target's assignments, or `None` if there is no such target. The model does not
-    /// allow a target to get the same pipeline from two environments. If it happens anyway, the
-    /// first environment by name wins.
+    /// Returns a target's assignments, or `None` if there is no such target.
     pub fn of(&self, target: u32) -> Option<Assigned<'_>> {
         let name = self.targets.get(target as usize)?.as_ref()?;
         let (mut releases, mut assigned_by) = (Vec::new(), BTreeMap::new());
@@ -247,16 +251,16 @@ impl Assignments {
         {
             let is_first = releases.is_empty();
             releases.reserve(environment.deployments.len());
-            for (pipeline, deployment) in &environment.deployments {
-                releases.extend(deployment.release_of(target).map(|release| (pipeline, release)));
+            for deployment in environment.deployments.values() {
+                releases
+                    .extend(deployment.release_of(target).map(|release| (&deployment.id, release)));
                 let rollout = deployment.record.rollout.and_then(|id| self.rollouts.get(&id));
                 if let Some(step) = assignment::assigned_by(&deployment.record, rollout, target) {
-                    assigned_by.entry(pipeline.clone()).or_insert(step);
+                    assigned_by.insert(deployment.id.clone(), step);
                 }
             }
             if !is_first {
-                releases.sort_by_key(|(pipeline, _)| *pipeline);
-                releases.dedup_by_key(|(pipeline, _)| *pipeline);
+                releases.sort_by_key(|(id, _)| *id);
             }
         }
         let leases = self.leases.get(&chunk_of(target)).map_or(&[][..], Vec::as_slice);
@@ -270,17 +274,13 @@ impl Assignments {
         })
     }
 
-    /// The pipelines on which the agent of `target` reports: those that it should run, and those
+    /// The deployments on which the agent of `target` reports: those that it should run, and those
     /// whose rollouts wait for its answer.
-    pub fn pipelines(&self, target: u32) -> BTreeSet<PipelineName> {
+    pub fn deployments(&self, target: u32) -> BTreeSet<DeploymentId> {
         let Some(Assigned { releases, assigned_by, .. }) = self.of(target) else {
             return BTreeSet::new();
         };
-        releases
-            .into_iter()
-            .map(|(pipeline, _)| pipeline.clone())
-            .chain(assigned_by.into_keys())
-            .collect()
+        releases.into_iter().map(|(id, _)| id.clone()).chain(assigned_by.into_keys()).collect()
     }
 
     /// Whether there is, or ever was, a rollout with this id.
@@ -389,12 +389,14 @@ impl Assignments {
                 [
                     KeyPart::Number(chunk),
                     KeyPart::Text(pipeline),
+                    KeyPart::Text(environment),
                     KeyPart::Text(service),
                     KeyPart::Text(port),
                 ],
             ) => {
                 let Entry::Occupied(mut kept) = self.leases.entry(*chunk as u32) else { return };
-                if let Ok(place) = find_leases(kept.get(), (pipeline, service, port)) {
+                let wanted = [pipeline, environment, service, port].map(String::as_str);
+                if let Ok(place) = find_leases(kept.get(), wanted) {
                     *changed |=
                         kept.get_mut().remove(place).first_ports.targets().bitmap(*chunk as u32);
                 }
@@ -550,6 +552,7 @@ impl Assignments {
             Entry::Occupied(mut kept) => kept.get_mut().record = record,
             Entry::Vacant(new) => {
                 new.insert(AssignedDeployment {
+                    id: record.id(),
                     record,
                     sets: BTreeMap::new(),
                     releases: BTreeMap::new(),
@@ -630,12 +633,17 @@ impl Assignments {
 }
 
 /// The sort key of the leases in one chunk, which matches the order of their keys in state.
-fn lease_order(leases: &PortLeases) -> (&str, &str, &str) {
-    (leases.pipeline.as_str(), leases.service.as_str(), leases.port.as_str())
+fn lease_order(leases: &PortLeases) -> [&str; 4] {
+    [
+        leases.pipeline.as_str(),
+        leases.environment.as_str(),
+        leases.service.as_str(),
+        leases.port.as_str(),
+    ]
 }
 
 /// Binary search for a record. Returns its index, or as the error the index at which to insert it.
-fn find_leases(kept: &[Arc<PortLeases>], wanted: (&str, &str, &str)) -> Result<usize, usize> {
+fn find_leases(kept: &[Arc<PortLeases>], wanted: [&str; 4]) -> Result<usize, usize> {
     kept.binary_search_by(|leases| lease_order(leases).cmp(&wanted))
 }
 

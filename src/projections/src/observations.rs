@@ -9,16 +9,16 @@ use std::{
 use swell_model::{
     change::{AppliedBatch, Change},
     fleet::observation::{Progress, ReadReports, Report, ReportsHash},
-    ids::PipelineName,
-    tables::{KeyPart, Table, TablesError},
+    ids::DeploymentId,
+    tables::{Key, KeyPart, Table, TablesError},
 };
 
 /// One report's contribution to the [`ReportsHash`] of its target. A fleet has one for each target
-/// and pipeline, so this must be small.
+/// and deployment, so this must be small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Part {
-    /// Hash of the pipeline's name. A collision on one target only makes its agent repeat a report.
-    pipeline: NameHash,
+    /// Hash of the deployment's name. A collision on one target only makes its agent repeat a report.
+    deployment: NameHash,
     is_stopped: bool,
     hash: [u8; 16],
 }
@@ -29,7 +29,7 @@ impl Part {
         hash.add(report);
         let is_stopped = report.progress == Progress::Stopped;
         Self {
-            pipeline: name_hash(report.pipeline.as_str()),
+            deployment: name_hash(&report.deployment_id()),
             is_stopped,
             hash: hash.0.to_le_bytes(),
         }
@@ -39,15 +39,15 @@ impl Part {
 /// The length is chosen so that a [`Part`] takes 24 bytes.
 type NameHash = [u8; 7];
 
-fn name_hash(pipeline: &str) -> NameHash {
+fn name_hash(deployment: &DeploymentId) -> NameHash {
     let mut hasher = DefaultHasher::new();
-    pipeline.hash(&mut hasher);
+    deployment.hash(&mut hasher);
     let [_, hash @ ..] = hasher.finish().to_le_bytes();
     hash
 }
 
 /// The parts of each target's recorded reports, indexed by target number. A target's parts are
-/// sorted by the hashes of their pipelines.
+/// sorted by the hashes of their deployments.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Observations(Vec<Vec<Part>>);
 
@@ -58,13 +58,13 @@ impl Observations {
     /// When state cannot be read.
     pub fn from_tables<T: ReadReports>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
-        // Most targets have the same report on a pipeline as the previous target, and comparing is
+        // Most targets have the same report on a deployment as the previous target, and comparing is
         // cheaper than hashing.
         let mut last: Option<(Report, Part)> = None;
         tables.for_each_report(|target, report| {
             last.take_if(|(last, _)| last != report);
             let (_, part) = last.get_or_insert_with(|| (report.clone(), Part::of(report)));
-            all.replace(target, part.pipeline, Some(*part));
+            all.replace(target, part.deployment, Some(*part));
         })?;
         Ok(all)
     }
@@ -75,11 +75,11 @@ impl Observations {
             match change {
                 Change::Observation(observation) => {
                     let part = Part::of(&observation.report);
-                    self.replace(observation.target, part.pipeline, Some(part));
+                    self.replace(observation.target, part.deployment, Some(part));
                 }
                 Change::Removed(Table::Observations, key) => {
-                    if let [KeyPart::Text(pipeline), KeyPart::Number(target)] = key.0.as_slice() {
-                        self.replace(*target as u32, name_hash(pipeline), None);
+                    if let Some((deployment, target)) = parse_key(key) {
+                        self.replace(target, name_hash(&deployment), None);
                     }
                 }
                 _ => {}
@@ -93,34 +93,33 @@ impl Observations {
         ReportsHash(parts.fold(0, |sum, part| sum.wrapping_add(u128::from_le_bytes(part.hash))))
     }
 
-    /// The number of pipelines on which state holds a report of `target`.
+    /// The number of deployments on which state holds a report of `target`.
     pub fn count(&self, target: u32) -> usize {
         self.0.get(target as usize).map_or(0, Vec::len)
     }
 
-    /// Whether state holds a report of `target` on `pipeline`.
-    pub fn has(&self, target: u32, pipeline: &str) -> bool {
+    /// Whether state holds a report of `target` on `deployment`.
+    pub fn has(&self, target: u32, deployment: &DeploymentId) -> bool {
         let parts = self.0.get(target as usize);
         parts.is_some_and(|parts| {
-            parts.binary_search_by_key(&name_hash(pipeline), |part| part.pipeline).is_ok()
+            parts.binary_search_by_key(&name_hash(deployment), |part| part.deployment).is_ok()
         })
     }
 
-    /// Whether `target` runs a pipeline other than `pipelines`, by the reports that state holds.
-    pub fn runs_others(&self, target: u32, pipelines: &BTreeSet<PipelineName>) -> bool {
-        let named: BTreeSet<NameHash> =
-            pipelines.iter().map(|pipeline| name_hash(pipeline.as_str())).collect();
+    /// Whether `target` runs a deployment other than `deployments`, by the reports that state holds.
+    pub fn runs_others(&self, target: u32, deployments: &BTreeSet<DeploymentId>) -> bool {
+        let named: BTreeSet<NameHash> = deployments.iter().map(name_hash).collect();
         let mut parts = self.0.get(target as usize).into_iter().flatten();
-        parts.any(|part| !part.is_stopped && !named.contains(&part.pipeline))
+        parts.any(|part| !part.is_stopped && !named.contains(&part.deployment))
     }
 
-    fn replace(&mut self, target: u32, pipeline: NameHash, part: Option<Part>) {
+    fn replace(&mut self, target: u32, deployment: NameHash, part: Option<Part>) {
         let index = target as usize;
         if self.0.len() <= index {
             self.0.resize_with(index + 1, Vec::new);
         }
         let parts = &mut self.0[index];
-        match (parts.binary_search_by_key(&pipeline, |known| known.pipeline), part) {
+        match (parts.binary_search_by_key(&deployment, |known| known.deployment), part) {
             (Ok(place), Some(part)) => parts[place] = part,
             (Ok(place), None) => drop(parts.remove(place)),
             (Err(place), Some(part)) => {
@@ -133,4 +132,16 @@ impl Observations {
             self.0.pop();
         }
     }
+}
+
+/// The deployment and the target in the key of an observation.
+pub(crate) fn parse_key(key: &Key) -> Option<(DeploymentId, u32)> {
+    let [KeyPart::Text(pipeline), KeyPart::Text(environment), KeyPart::Number(target)] =
+        key.0.as_slice()
+    else {
+        return None;
+    };
+    let deployment =
+        DeploymentId { pipeline: pipeline.parse().ok()?, environment: environment.parse().ok()? };
+    Some((deployment, *target as u32))
 }

@@ -309,6 +309,7 @@ impl History {
         let (pipeline, assigned_by) = (name("shop"), self.world.assigned_by(target));
         let report = Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release,
             assigned_by,
             progress,
@@ -616,6 +617,7 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
     let target = wave.min().unwrap();
     let report = Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: Some(release),
         assigned_by: world.assigned_by(target),
         progress: Progress::Healthy,
@@ -706,7 +708,10 @@ fn target_runs_no_pipeline_that_it_has_stopped() {
     let runs_others = |pipeline| {
         [0, 1, 2].map(|target| observations.runs_others(target, &[name(pipeline)].into()))
     };
-    assert_eq!((runs_others("blog"), runs_others("shop")), ([true, false, false], [false; 3]));
+    assert_eq!(
+        (runs_others("blog/production"), runs_others("shop/production")),
+        ([true, false, false], [false; 3])
+    );
 }
 
 #[test]

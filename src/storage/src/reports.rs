@@ -78,6 +78,7 @@ mod tests {
         };
         let report = Report {
             pipeline: if has(0) { "shop" } else { "shop-2" }.parse().unwrap(),
+            environment: "production".parse().unwrap(),
             release: None,
             assigned_by: has(1).then_some(AssignedBy::Restart(1)),
             progress: Progress::Healthy,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use swell_model::{
     fleet::observation::Report,
-    ids::PipelineName,
+    ids::DeploymentId,
     wire::{self, PROTOCOL_VERSION, Refusal},
 };
 use swell_projections::observations::Observations;
@@ -15,9 +15,9 @@ use swell_system::crash;
 /// is copied into each of its reports.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// Once a target has reports on this many pipelines, new reports are accepted only for pipelines
+/// Once a target has reports on this many deployments, new reports are accepted only for deployments
 /// that it should run.
-pub(crate) const REPORTED_PIPELINES_MAX: usize = 256;
+pub(crate) const REPORTED_DEPLOYMENTS_MAX: usize = 256;
 
 /// The most ports of an instance: twice what a pipeline file allows.
 const PORTS_MAX: usize = 64;
@@ -45,21 +45,22 @@ pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
 }
 
 /// Drops the reports with which `target` could grow state without limit. `assigned` returns the
-/// pipelines that the target should run.
+/// deployments that the target should run.
 pub(crate) fn bound_reports(
     reports: &mut Vec<Report>,
     target: u32,
     known: &Observations,
-    assigned: impl FnOnce() -> BTreeSet<PipelineName>,
+    assigned: impl FnOnce() -> BTreeSet<DeploymentId>,
 ) {
     reports
         .retain(|report| report.instances.iter().all(|instance| instance.ports.len() <= PORTS_MAX));
-    let mut capacity = 0..REPORTED_PIPELINES_MAX.saturating_sub(known.count(target));
+    let mut capacity = 0..REPORTED_DEPLOYMENTS_MAX.saturating_sub(known.count(target));
     if reports.len() > capacity.len() {
         let assigned = assigned();
-        reports.retain(|Report { pipeline, .. }| {
-            assigned.contains(pipeline)
-                || known.has(target, pipeline.as_str())
+        reports.retain(|report| {
+            let deployment = &report.deployment_id();
+            assigned.contains(deployment)
+                || known.has(target, deployment)
                 || capacity.next().is_some()
         });
     }

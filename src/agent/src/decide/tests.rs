@@ -47,7 +47,7 @@ fn service(start: Start, ports: &[u16]) -> DesiredService {
         stop: Stop::default(),
         ..Service::default()
     };
-    DesiredService { settings, ports: [("http".parse().unwrap(), ports.to_vec())].into() }
+    DesiredService::new(settings, [("http".parse().unwrap(), ports.to_vec())].into())
 }
 
 /// Release `number`, with an `api` that starts beside and optionally a `worker` that starts in

@@ -197,8 +197,9 @@ fn text(context: &Context, target: &TargetView) -> String {
         let release = or_dash(seen.release.clone());
         let serving = if seen.serving { "serving" } else { "not serving" };
         out += &format!(
-            "\n{} {release}: {}, {serving}, reported {}\n",
+            "\n{} {release} in {}: {}, {serving}, reported {}\n",
             seen.pipeline,
+            seen.environment,
             context.output.state(seen.progress.name()),
             human::ago(seen.at, now)
         );

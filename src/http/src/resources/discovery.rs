@@ -189,9 +189,11 @@ mod tests {
             ports: ports.iter().map(|(port, number)| (name(port), *number)).collect(),
             state,
             restarts: 0,
+            has_data: false,
         };
         let report = Report {
             pipeline: name("shop"),
+            environment: "production".parse().unwrap(),
             release: Some(new.clone()),
             assigned_by: None,
             progress: Progress::Healthy,

@@ -90,8 +90,9 @@ pub async fn read(
     });
     let (start, follow) =
         (LogStart::Tail { lines, age_max: query.since_ms.map(Millis) }, query.follow);
-    let reader =
-        app.log_relay.reader(caller.0.to_string(), pipeline.clone(), query.service.clone());
+    let environment = query.environment.clone();
+    let deployment = app.read(move |view| chosen_deployment(view, &pipeline, environment)).await?;
+    let reader = app.log_relay.reader(caller.0.to_string(), deployment.id(), query.service.clone());
     let reader = reader.ok_or_else(|| {
         let detail = "too many logs of services are being read, with this token or on this server";
         Problem::new(
@@ -102,7 +103,7 @@ pub async fn read(
         )
         .retryable()
     })?;
-    let (targets, total) = app.read(move |view| targets(view, &pipeline, query)).await?;
+    let (targets, total) = app.read(move |view| targets(view, &deployment, query)).await?;
     let notice = (total > TARGETS_MAX as u64).then(|| {
         let text = format!("showing {TARGETS_MAX} of {total} targets, the unhealthy ones first; name another with --target");
         vec![ServiceLogEntry::Notice { text }]
@@ -123,12 +124,12 @@ fn lines_of(entries: &[ServiceLogEntry]) -> io::Result<Bytes> {
 /// Returns the number and name of each target to read, and the total number of targets.
 fn targets(
     view: &View,
-    pipeline: &PipelineName,
+    deployment: &Deployment,
     query: ServiceLogQuery,
 ) -> Result<(Vec<(u32, String)>, u64), Problem> {
-    let deployment = chosen_deployment(view, pipeline, query.environment)?;
+    let pipeline = &deployment.pipeline;
     let (health, environment) =
-        (DeploymentHealth::of(view, &deployment, &connected(view)?)?, &deployment.environment);
+        (DeploymentHealth::of(view, deployment, &connected(view)?)?, &deployment.environment);
     if health.total() == 0 {
         return Err(no_log(
             format!("no target of {environment} runs {pipeline}"),
@@ -136,7 +137,7 @@ fn targets(
         ));
     }
     if let Some(service) = &query.service {
-        check_service(view, &deployment, &health, service)?;
+        check_service(view, deployment, &health, service)?;
     }
     if let Some(name) = query.target {
         let target: TargetByName =

@@ -24,7 +24,7 @@ use swell_model::{
         connected, connected_of,
         observation::{Observation, observation_key},
     },
-    ids::{EnvironmentName, TargetName},
+    ids::{DeploymentId, EnvironmentName, TargetName},
     pipeline::Pipeline,
     tables::{Key, ReadTables, key},
 };
@@ -137,7 +137,7 @@ fn members(
     Ok(Some(fleet::members(view, &environment.name)?))
 }
 
-/// Shows a target with its last report about each pipeline.
+/// Shows a target with its last report about each deployment.
 #[utoipa::path(
     get, path = "/v1/targets/{name}", operation_id = "getTarget", tag = "fleet",
     params(("name" = String, Path)),
@@ -158,12 +158,14 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
         let (revision, index) = (target.revision, target.index);
         let chunk = ChunkRecords::of(view, index)?;
         let mut shown = TargetView::brief(target, &connected_of(view, &[index].into())?, &chunk);
-        for ObservedTargets { pipeline, .. } in
+        for ObservedTargets { pipeline, environment, .. } in
             chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
         {
             // An agent may report on a pipeline that this cluster never had.
             if view.get::<Pipeline>(&key(pipeline.as_str()))?.is_some() {
-                let observed: Option<Observation> = view.get(&observation_key(&pipeline, index))?;
+                let deployment = DeploymentId { pipeline, environment };
+                let observed: Option<Observation> =
+                    view.get(&observation_key(&deployment, index))?;
                 shown.observations.extend(observed.map(ObservationView::from));
             }
         }

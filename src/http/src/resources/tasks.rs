@@ -18,7 +18,7 @@ use swell_api::task::{ScheduleView, TaskOutputView, TaskView, TasksView};
 use swell_artifacts::store::read_small;
 use swell_model::{
     event::Subject,
-    ids::{EnvironmentName, PipelineName, ServiceName, TargetName, TaskId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TargetName, TaskId},
     pipeline::Pipeline,
     principal::Role,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
@@ -356,5 +356,6 @@ fn not_own(run: &TaskRun, what: &str) -> Problem {
 /// running, or the agent does not respond.
 async fn exchange(app: &App, run: &TaskRun, exchange: TaskExchange) -> Option<OutputPart> {
     let (target, _) = AssignedTask::of(run).filter(|_| run.state != TaskState::Queued)?;
-    app.log_relay.task(target, run.release.pipeline.clone(), exchange).await
+    let deployment = DeploymentId::new(&run.release.pipeline, &run.environment);
+    app.log_relay.task(target, deployment, exchange).await
 }

@@ -16,7 +16,7 @@ use tokio::{
 
 use swell_model::{
     fleet::servers_of,
-    ids::{PipelineName, ServiceName},
+    ids::{DeploymentId, ServiceName},
     interfaces::SessionSink,
     service_logs::{LogPage, LogRequest, LogStart},
     task::messages::{OutputPart, TaskExchange},
@@ -43,7 +43,7 @@ const REMOTE_PAGES_MAX: usize = 128;
 #[derive(Clone, Serialize, Deserialize)]
 struct PageQuery {
     target: u32,
-    pipeline: PipelineName,
+    deployment: DeploymentId,
     service: Option<ServiceName>,
     start: LogStart,
 }
@@ -66,11 +66,11 @@ pub enum NoPage {
     NoAnswer,
 }
 
-/// One reader of a pipeline's logs. Dropping it frees its slot.
+/// One reader of a deployment's logs. Dropping it frees its slot.
 pub struct LogReader {
     relay: Arc<LogRelay>,
     name: String,
-    pipeline: PipelineName,
+    deployment: DeploymentId,
     service: Option<ServiceName>,
 }
 
@@ -102,7 +102,7 @@ impl LogRelay {
     pub fn reader(
         self: &Arc<Self>,
         name: String,
-        pipeline: PipelineName,
+        deployment: DeploymentId,
         service: Option<ServiceName>,
     ) -> Option<LogReader> {
         let mut readers = lock(&self.readers);
@@ -112,7 +112,7 @@ impl LogRelay {
             return None;
         }
         readers.push(name.clone());
-        Some(LogReader { relay: Arc::clone(self), name, pipeline, service })
+        Some(LogReader { relay: Arc::clone(self), name, deployment, service })
     }
 
     /// Consumes a ticket, and returns the channel for its page. `None` if nobody waits for that
@@ -126,10 +126,10 @@ impl LogRelay {
     pub async fn task(
         &self,
         target: u32,
-        pipeline: PipelineName,
+        deployment: DeploymentId,
         exchange: TaskExchange,
     ) -> Option<OutputPart> {
-        self.page(PageQuery { target, pipeline, service: None, start: LogStart::Task(exchange) })
+        self.page(PageQuery { target, deployment, service: None, start: LogStart::Task(exchange) })
             .await
             .ok()?
             .task
@@ -144,7 +144,7 @@ impl LogRelay {
 
     async fn page_here(
         &self,
-        PageQuery { target, pipeline, service, start }: PageQuery,
+        PageQuery { target, deployment, service, start }: PageQuery,
     ) -> Result<LogPage, NoPage> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| {
@@ -154,7 +154,7 @@ impl LogRelay {
         let (ticket, (sender, page)) = (u128::from_le_bytes(random), oneshot::channel());
         lock(&self.tickets).insert(ticket, sender);
         let _issued = Issued(self, ticket);
-        let request = LogRequest { ticket, pipeline, service: service.clone(), start };
+        let request = LogRequest { ticket, deployment, service: service.clone(), start };
         if !self.sessions.request_logs(target, request) {
             return Err(NoPage::NotConnected);
         }
@@ -200,7 +200,7 @@ impl LogReader {
         self.relay
             .page(PageQuery {
                 target,
-                pipeline: self.pipeline.clone(),
+                deployment: self.deployment.clone(),
                 service: self.service.clone(),
                 start,
             })

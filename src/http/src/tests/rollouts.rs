@@ -131,6 +131,7 @@ pub fn next_origin(target: u32) -> ReportOrigin {
 pub fn healthy(rollout: RolloutId, release: &ReleaseId) -> Report {
     Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: Some(release.clone()),
         assigned_by: Some(AssignedBy::Change(rollout)),
         progress: Progress::Healthy,

@@ -21,6 +21,7 @@ use crate::{
         members,
         observation::{AssignedBy, Progress, ReadReports, Report, ReportOrigin, TargetReports},
     },
+    ids::DeploymentId,
     ids::*,
     lifecycle::Cleanup,
     pipeline::{Pipeline, Retention, Source},
@@ -263,6 +264,7 @@ impl World {
         let assigned_by = self.assigned_by(target).filter(|_| self.assigned(target) == release);
         let report = Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release,
             assigned_by,
             progress,
@@ -429,7 +431,7 @@ impl World {
         let desired = desired(&self.tables, &self.get(key(target)), self.index).unwrap();
         desired
             .deployments
-            .get(&name::<PipelineName>("shop"))
+            .get(&name::<DeploymentId>("shop/production"))
             .map(|desired| desired.release.clone())
     }
 
@@ -439,7 +441,7 @@ impl World {
         desired(&self.tables, &target, self.index)
             .unwrap()
             .assigned_by
-            .get(&name::<PipelineName>("shop"))
+            .get(&name::<DeploymentId>("shop/production"))
             .copied()
     }
 

@@ -23,6 +23,7 @@ use crate::{
         lost_of,
         observation::{Observation, TargetReports, observation_key},
         observed::ObservedBatch,
+        pipeline_reports::by_deployment,
         port_leases, target_state,
         target_steps::{
             by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch,
@@ -309,9 +310,12 @@ fn report<T: Tables>(
     for TargetReports { target, origin, reports } in
         targets.iter().filter(|target| known.contains(target.target))
     {
-        for report in reports.iter().filter(|report| !removed.contains(&report.pipeline)) {
+        for report in by_deployment(context.tables, *target, reports)? {
+            if removed.contains(&report.pipeline) {
+                continue;
+            }
             let known: Option<Observation> =
-                context.tables.get(&observation_key(&report.pipeline, *target))?;
+                context.tables.get(&observation_key(&report.deployment_id(), *target))?;
             if known.as_ref().is_some_and(|known| !origin.is_newer_than(&known.origin))
                 && is_enforced(Check::ReportOrder)
             {
@@ -319,7 +323,7 @@ fn report<T: Tables>(
             }
             let observation = Observation {
                 target: *target,
-                report: report.clone().bounded(),
+                report: report.bounded(),
                 origin: origin.clone(),
                 at: context.at,
             };

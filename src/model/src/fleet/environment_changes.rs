@@ -7,14 +7,10 @@ use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
     fleet::{Environment, EnvironmentMembers, chunk::change_set, members, port_leases},
-    ids::{EnvironmentName, PipelineName},
+    ids::{DeploymentId, EnvironmentName, PipelineName},
     protection::rules::{check_operator, freeze},
     rejection::{Rejection, RuleError},
-    rollout::{
-        Deployment,
-        deployed::{deployed_targets, deployments_in},
-        planning::check_not_shared,
-    },
+    rollout::{Deployment, deployed::deployments_in},
     secret::lifecycle::rename_environment,
     tables::{Record, Tables, key},
     task,
@@ -36,8 +32,7 @@ pub(super) fn set_members<T: Tables>(
     for mut deployment in deployments_in(context.tables, &environment.name)? {
         if let Some(stable) = deployment.stable.as_ref().filter(|_| before != *after) {
             check_not_frozen(environment, context.at)?;
-            check_not_shared(context.tables, environment, &coming, &deployment.pipeline)?;
-            releases.push(context.release(stable)?);
+            releases.push((environment.name.clone(), context.release(stable)?));
         }
         let retained: RoaringBitmap =
             deployment.retained.iter().flat_map(|(_, targets)| targets & &leaving).collect();
@@ -45,11 +40,7 @@ pub(super) fn set_members<T: Tables>(
             retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
             context.put_deployment(&mut deployment)?;
         }
-        // If the deployment is not in use, the leaving targets may hold the pipeline's ports for
-        // another environment.
-        if deployment.is_in_use() {
-            port_leases::free_all(context.tables, &leaving, &deployment.pipeline)?;
-        }
+        port_leases::free_all(context.tables, &leaving, &deployment.id())?;
     }
     port_leases::lease_all(context.tables, &coming, &releases)
 }
@@ -91,8 +82,8 @@ pub(super) fn undeploy<T: Tables>(
     task::lifecycle::forget(context, pipeline, name)?;
     context.delete_deployment(&deployment)?;
     context.keep_quarantined(name, pipeline, deployment.quarantined)?;
-    let unused = context.all_targets() - deployed_targets(context.tables, pipeline)?;
-    port_leases::free_all(context.tables, &unused, pipeline)?;
+    let targets = context.all_targets();
+    port_leases::free_all(context.tables, &targets, &DeploymentId::new(pipeline, name))?;
     Ok(subject)
 }
 
@@ -148,6 +139,10 @@ fn take<T: Tables>(
         .iter()
         .try_for_each(|deployment| task::lifecycle::forget(context, &deployment.pipeline, name))?;
     deployments.iter().try_for_each(|deployment| context.delete_deployment(deployment))?;
+    let targets = context.all_targets();
+    for deployment in &deployments {
+        port_leases::free_all(context.tables, &targets, &deployment.id())?;
+    }
     context.tables.delete::<Environment>(&environment.key())?;
     Ok((environment, members, deployments))
 }

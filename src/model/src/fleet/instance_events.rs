@@ -39,16 +39,18 @@ impl InstanceEvents {
         if report.progress.is_failing() && !was_failing {
             self.append(context, EventKind::InstanceFailed, observation, None)?;
         }
-        for instance in report.staying().filter(|instance| instance.restarts > 0) {
-            let is_same = |known: &&InstanceObserved| {
-                (&known.service, &known.release) == (&instance.service, &instance.release)
+        for (place, instance) in report.staying().enumerate().filter(|(_, one)| one.restarts > 0) {
+            // Several instances of a service may have no port that tells them apart, so they are
+            // compared in their order.
+            let is_alike = |other: &&InstanceObserved| {
+                other.service == instance.service
+                    && other.release == instance.release
+                    && other.ports == instance.ports
             };
-            if before
-                .iter()
-                .flat_map(|before| &before.instances)
-                .filter(is_same)
-                .all(|known| known.restarts < instance.restarts)
-            {
+            let place = report.staying().take(place).filter(is_alike).count();
+            let known =
+                before.and_then(|before| before.instances.iter().filter(is_alike).nth(place));
+            if known.is_none_or(|known| known.restarts < instance.restarts) {
                 self.append(context, EventKind::InstanceRestarted, observation, Some(instance))?;
             }
         }
@@ -85,9 +87,7 @@ impl InstanceEvents {
         {
             event.data(DataKey::Release, release);
         }
-        if let Some(instance) = restarted.or(report.instances.last()) {
-            event.data(DataKey::Environment, &instance.environment);
-        }
+        event.data(DataKey::Environment, &report.environment);
         if let Some(instance) = restarted {
             let exit = failure
                 .filter(|_| failed_service == service)

@@ -1,13 +1,12 @@
 //! Applies the join of a target. The target gets a number, an address, port leases, and membership
 //! in the environments that select it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 
 use crate::{
     apply::context::{Context, invalid},
-    check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
     fleet::{
         Environment, LostTargets, Target, TargetByAddress, TargetByName, TargetInfo,
@@ -19,9 +18,9 @@ use crate::{
             by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch,
         },
     },
-    ids::{EnvironmentName, PipelineName, TargetName},
+    ids::{DeploymentId, EnvironmentName},
     rejection::{Rejection, RuleError},
-    rollout::Deployment,
+    rollout::{Deployment, deployed::deployments_in},
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 
@@ -84,11 +83,12 @@ pub(super) fn enter_environments<T: Tables>(
         (&before.region, &before.zone) != (&target.info.region, &target.info.zone)
     });
     let environments = join_environments(context, target, is_moved)?;
-    let pipelines = pipelines_of(context, &target.info.name, &environments)?;
+
     // A drained target keeps its leases, so that each service returns on its former ports. A
     // gateway that cannot reach a server still routes to those ports.
     if before.is_some() && !target.is_drained {
-        port_leases::free_except(context.tables, target.index, &pipelines)?;
+        let kept = deployments_in_use(context, &environments)?;
+        port_leases::free_except(context.tables, target.index, &kept)?;
     }
     lease_ports(context, &environments, target)
 }
@@ -208,32 +208,15 @@ fn join_environments<T: Tables>(
     Ok(environments)
 }
 
-/// The pipelines that the `environments` of a target run. Rejects two environments that run the
-/// same pipeline, because only one of them can assign the target a release.
-fn pipelines_of<T: Tables>(
+/// The deployments that assign releases in `environments`.
+fn deployments_in_use<T: Tables>(
     context: &Context<'_, T>,
-    target: &TargetName,
     environments: &[EnvironmentName],
-) -> Result<BTreeSet<PipelineName>, RuleError> {
-    let mut seen: BTreeMap<PipelineName, &EnvironmentName> = BTreeMap::new();
+) -> Result<BTreeSet<DeploymentId>, RuleError> {
+    let mut in_use = BTreeSet::new();
     for environment in environments {
-        let in_environment = Scan::prefix(key(environment.as_str()));
-        for deployment in context.tables.scan::<Deployment>(&in_environment, SCAN_RECORDS_MAX)? {
-            if !deployment.is_in_use() {
-                continue;
-            }
-            let other = seen.insert(deployment.pipeline.clone(), environment);
-            if let Some(other) = other.filter(|_| is_enforced(Check::SharedTarget)) {
-                let (target, one, other) = (target.clone(), environment.clone(), other.clone());
-                return Err(Rejection::SharedTarget {
-                    target,
-                    one,
-                    other,
-                    pipeline: deployment.pipeline,
-                }
-                .into());
-            }
-        }
+        let deployments = deployments_in(context.tables, environment)?;
+        in_use.extend(deployments.iter().filter(|one| one.is_in_use()).map(Deployment::id));
     }
-    Ok(seen.into_keys().collect())
+    Ok(in_use)
 }

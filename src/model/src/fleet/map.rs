@@ -76,7 +76,7 @@ impl FleetMap {
             }
             let connected = TargetChunk::of(&connected, chunk);
             let mut by_health: BTreeMap<TargetHealth, TargetChunk> = BTreeMap::new();
-            let mut add = |observed: ObservedTargets| {
+            let add = |observed: ObservedTargets| {
                 let running = (observed.releases.targets() - observed.releases.with(&None)) & all;
                 for (health, targets) in TargetHealth::split(&observed, running, connected) {
                     *by_health.entry(health).or_default() |= targets;
@@ -87,7 +87,9 @@ impl FleetMap {
                 }));
             };
             match pipeline {
-                Some(pipeline) => add(ObservedTargets::load(tables, chunk, pipeline)?),
+                Some(pipeline) => {
+                    tables.for_each(Scan::prefix(key(chunk).then(pipeline.as_str())), add)?
+                }
                 None => {
                     tables.for_each(Scan::prefix(key(chunk)), add)?;
                     by_health.insert(TargetHealth::Unreachable, all - connected);
@@ -117,10 +119,14 @@ impl FleetMap {
                     as u8
                     + 1;
             let Some(cells) = self.chunks.get_mut(chunk) else { continue };
-            targets
-                .bitmap(0)
-                .iter()
-                .for_each(|place| cells[place as usize] |= number << STATE_BITS);
+            for place in targets.bitmap(0) {
+                // A target in several environments shows its newest release.
+                let cell = &mut cells[place as usize];
+                let shown = *cell >> STATE_BITS;
+                if shown == 0 || number < shown {
+                    *cell = (*cell % (1 << STATE_BITS)) | (number << STATE_BITS);
+                }
+            }
         }
     }
 }

@@ -11,8 +11,11 @@ use crate::change::Change;
 use crate::{
     digest::Digest,
     event::cut,
-    ids::{AgentId, EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName},
-    tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
+    ids::{
+        AgentId, DeploymentId, EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId,
+        ServiceName,
+    },
+    tables::{Key, ReadTables, Record, Scan, Table, TablesError},
     units::Timestamp,
 };
 
@@ -93,13 +96,15 @@ impl InstanceState {
 pub struct InstanceObserved {
     pub service: ServiceName,
     pub release: ReleaseId,
-    /// The environment whose settings the instance was started with. Gateways route to the instance
-    /// only in this environment.
+    /// The environment of its report. In reports of version 0.1.0, only instances name one.
     pub environment: EnvironmentName,
     pub ports: BTreeMap<PortName, u16>,
     pub state: InstanceState,
     /// Number of restarts after a failure.
     pub restarts: u32,
+    /// Whether the instance's service has `data`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_data: bool,
 }
 
 /// The details of a failure on a target, for `swell why`.
@@ -146,10 +151,13 @@ impl AssignedBy {
     }
 }
 
-/// Report of an agent on one pipeline.
+/// Report of an agent on one deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub pipeline: PipelineName,
+    #[serde(default = "EnvironmentName::unnamed")]
+    #[serde(skip_serializing_if = "EnvironmentName::is_unnamed")]
+    pub environment: EnvironmentName,
     /// The release that the target should run, as the agent knows it. None where nothing should
     /// run.
     pub release: Option<ReleaseId>,
@@ -172,8 +180,8 @@ const FAILURE_TEXT_BYTES_MAX: usize = 1 << 10;
 /// The longest output of a failure that state keeps, in bytes.
 pub const FAILURE_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
-/// The maximum number of instances of one pipeline on a target.
-const INSTANCES_MAX: usize = 256;
+/// The maximum number of instances of one deployment on a target.
+const INSTANCES_MAX: usize = 4096;
 
 impl TargetFailure {
     fn bounded(self) -> Self {
@@ -190,6 +198,11 @@ impl TargetFailure {
 }
 
 impl Report {
+    /// The deployment that the report is about.
+    pub fn deployment_id(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
     /// Truncates the report to the size limits of state. Our own agents always stay below these
     /// limits.
     pub(crate) fn bounded(mut self) -> Self {
@@ -262,7 +275,7 @@ impl ReportOrigin {
     }
 }
 
-/// Reports of one target in a batch: the newest one on each pipeline that changed.
+/// Reports of one target in a batch: the newest one on each deployment that changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetReports {
     /// Number of the target.
@@ -272,7 +285,7 @@ pub struct TargetReports {
     pub reports: Vec<Report>,
 }
 
-/// The last report of a target on a pipeline, as state keeps it.
+/// The last report of a target on a deployment, as state keeps it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
     pub target: u32,
@@ -288,7 +301,7 @@ impl Record for Observation {
     const IS_FOLLOWED: bool = true;
 
     fn key(&self) -> Key {
-        observation_key(&self.report.pipeline, self.target)
+        observation_key(&self.report.deployment_id(), self.target)
     }
 
     fn change(record: Arc<Self>) -> Option<Change> {
@@ -310,8 +323,8 @@ pub trait ReadReports: ReadTables {
 impl ReadReports for crate::tables::MemoryTables {}
 
 /// The key of an observation.
-pub fn observation_key(pipeline: &PipelineName, target: u32) -> Key {
-    key(pipeline.as_str()).then(target)
+pub fn observation_key(deployment: &DeploymentId, target: u32) -> Key {
+    Key::all().then_deployment(deployment).then(target)
 }
 
 #[cfg(test)]
@@ -324,6 +337,7 @@ mod tests {
         let (pipeline, progress) = ("shop".parse().unwrap(), Progress::Healthy);
         Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release: None,
             assigned_by: None,
             progress,

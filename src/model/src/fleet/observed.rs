@@ -1,4 +1,4 @@
-//! Groups targets by their last reports on a pipeline, in chunks. A step of a rollout then reads
+//! Groups targets by their last reports on a deployment, in chunks. A step of a rollout then reads
 //! one record for each 1,024 targets, instead of every target's observation.
 
 use std::collections::{BTreeMap, btree_map::Entry};
@@ -12,15 +12,18 @@ use crate::{
         chunk_values::ChunkValues,
         observation::{AssignedBy, InstanceState, Observation, Progress, Report},
     },
-    ids::{PipelineName, ReleaseId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId},
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
 };
 
-/// Last reports of the targets of one chunk on one pipeline. Derived from their [`Observation`]s.
+/// Last reports of the targets of one chunk on one deployment. Derived from their [`Observation`]s.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ObservedTargets {
     pub chunk: u32,
     pub pipeline: PipelineName,
+    #[serde(default = "EnvironmentName::unnamed")]
+    #[serde(skip_serializing_if = "EnvironmentName::is_unnamed")]
+    pub environment: EnvironmentName,
     /// [`Report::release`] of each target. Targets that never reported have no value.
     pub releases: ChunkValues<Option<ReleaseId>>,
     /// Targets that are healthy on their reported release, or stopped if they report none.
@@ -40,15 +43,21 @@ pub struct ObservedTargets {
 }
 
 impl ObservedTargets {
+    /// The deployment that the reports are about.
+    pub fn deployment_id(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
     /// Reads the record of a chunk. Returns an empty record if no target of the chunk has reported.
     pub(crate) fn load<T: ReadTables>(
         tables: &T,
         chunk: u32,
-        pipeline: &PipelineName,
+        deployment: &DeploymentId,
     ) -> Result<Self, TablesError> {
-        Ok(tables.get(&observed_key(chunk, pipeline))?.unwrap_or_else(|| Self {
+        Ok(tables.get(&observed_key(chunk, deployment))?.unwrap_or_else(|| Self {
             chunk,
-            pipeline: pipeline.clone(),
+            pipeline: deployment.pipeline.clone(),
+            environment: deployment.environment.clone(),
             releases: ChunkValues::default(),
             settled: TargetChunk::default(),
             serving: TargetChunk::default(),
@@ -107,17 +116,17 @@ impl Record for ObservedTargets {
     const TABLE: Table = Table::ObservedTargets;
 
     fn key(&self) -> Key {
-        observed_key(self.chunk, &self.pipeline)
+        observed_key(self.chunk, &self.deployment_id())
     }
 }
 
-fn observed_key(chunk: u32, pipeline: &PipelineName) -> Key {
-    key(chunk).then(pipeline.as_str())
+fn observed_key(chunk: u32, deployment: &DeploymentId) -> Key {
+    key(chunk).then_deployment(deployment)
 }
 
 /// The records that a batch of reports changes, each read and written once.
 #[derive(Default)]
-pub(crate) struct ObservedBatch(BTreeMap<(PipelineName, u32), (ObservedTargets, bool)>);
+pub(crate) struct ObservedBatch(BTreeMap<(DeploymentId, u32), (ObservedTargets, bool)>);
 
 impl ObservedBatch {
     /// Replaces the last report of a target.
@@ -128,10 +137,10 @@ impl ObservedBatch {
     ) -> Result<(), TablesError> {
         let Observation { target, report, .. } = observation;
         let chunk = chunk_of(*target);
-        let (observed, is_changed) = match self.0.entry((report.pipeline.clone(), chunk)) {
+        let (observed, is_changed) = match self.0.entry((report.deployment_id(), chunk)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
-                new.insert((ObservedTargets::load(tables, chunk, &report.pipeline)?, false))
+                new.insert((ObservedTargets::load(tables, chunk, &report.deployment_id())?, false))
             }
         };
         *is_changed |= observed.set(*target, Some(report));
@@ -155,21 +164,37 @@ pub(crate) fn forget<T: Tables>(
     observed.store(tables)
 }
 
+/// The records of `pipeline` in all environments, in the chunks that cover `targets`.
+pub(crate) fn of_pipeline<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+    pipeline: &PipelineName,
+) -> Result<Vec<ObservedTargets>, TablesError> {
+    let mut all = Vec::new();
+    for chunk in chunk_numbers(targets) {
+        let scan = Scan::prefix(key(chunk).then(pipeline.as_str()));
+        all.extend(tables.scan::<ObservedTargets>(&scan, SCAN_RECORDS_MAX)?);
+    }
+    Ok(all)
+}
+
 /// Deletes the sets of `pipeline` in the chunks that cover `targets`.
 pub(crate) fn forget_pipeline<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
     pipeline: &PipelineName,
 ) -> Result<(), TablesError> {
-    chunk_numbers(targets)
-        .try_for_each(|chunk| tables.delete::<ObservedTargets>(&observed_key(chunk, pipeline)))
+    for observed in of_pipeline(tables, targets, pipeline)? {
+        tables.delete::<ObservedTargets>(&observed.key())?;
+    }
+    Ok(())
 }
 
-/// The pipelines that `target` has not stopped, by its last reports.
+/// The deployments that `target` has not stopped, by its last reports.
 pub(crate) fn running_on<T: ReadTables>(
     tables: &T,
     target: u32,
-) -> Result<Vec<PipelineName>, TablesError> {
+) -> Result<Vec<DeploymentId>, TablesError> {
     let in_chunk: Vec<ObservedTargets> =
         tables.scan(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
     let runs = |observed: &ObservedTargets| {
@@ -178,10 +203,10 @@ pub(crate) fn running_on<T: ReadTables>(
             .get(target)
             .is_some_and(|release| release.is_some() || !observed.settled.contains(target))
     };
-    Ok(in_chunk.into_iter().filter(runs).map(|observed| observed.pipeline).collect())
+    Ok(in_chunk.into_iter().filter(runs).map(|observed| observed.deployment_id()).collect())
 }
 
-/// Sets of targets by their last reports on one pipeline. Targets that never reported count as
+/// Sets of targets by their last reports on one deployment. Targets that never reported count as
 /// stopped.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ObservedSets {
@@ -202,12 +227,12 @@ impl ObservedSets {
     /// When state cannot be read.
     pub fn of<T: ReadTables>(
         tables: &T,
-        pipeline: &PipelineName,
+        deployment: &DeploymentId,
         targets: &RoaringBitmap,
     ) -> Result<Self, TablesError> {
         let (mut all, mut silent) = (Self::default(), targets.clone());
         for chunk in chunk_numbers(targets) {
-            let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, pipeline))?
+            let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, deployment))?
             else {
                 continue;
             };

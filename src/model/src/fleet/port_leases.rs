@@ -12,7 +12,7 @@ use crate::{
         chunk_values::ChunkValues,
         lease_key,
     },
-    ids::{PipelineName, PortName, ServiceName},
+    ids::{DeploymentId, EnvironmentName, PortName, ServiceName},
     pipeline_file::Port,
     rejection::{Rejection, RuleError},
     release::Release,
@@ -25,10 +25,11 @@ use crate::{
 pub(crate) fn lease<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
+    environment: &EnvironmentName,
     release: &Release,
 ) -> Result<(), TablesError> {
     for (chunk, wanted) in chunks_of(targets) {
-        Places::new(chunk, wanted).lease(tables, release)?;
+        Places::new(chunk, wanted).lease(tables, environment, release)?;
     }
     Ok(())
 }
@@ -45,6 +46,7 @@ pub(crate) struct Unleased {
 pub(crate) fn lease_uncordoned<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
+    environment: &EnvironmentName,
     release: &Release,
 ) -> Result<Unleased, TablesError> {
     let mut unleased = Unleased::default();
@@ -55,7 +57,7 @@ pub(crate) fn lease_uncordoned<T: Tables>(
             .unwrap_or_default();
         unleased.cordoned |= (wanted & cordoned).bitmap(chunk);
         let mut places = Places { ranges: Some(ranges), ..Places::new(chunk, wanted - cordoned) };
-        unleased.without_ports |= places.lease(tables, release)?;
+        unleased.without_ports |= places.lease(tables, environment, release)?;
     }
     Ok(unleased)
 }
@@ -65,12 +67,12 @@ pub(crate) fn lease_uncordoned<T: Tables>(
 pub(crate) fn lease_all<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
-    releases: &[Release],
+    releases: &[(EnvironmentName, Release)],
 ) -> Result<(), RuleError> {
     for (chunk, wanted) in chunks_of(targets) {
         let mut places = Places::new(chunk, wanted);
-        for release in releases {
-            let without = places.lease(tables, release)?;
+        for (environment, release) in releases {
+            let without = places.lease(tables, environment, release)?;
             refuse(tables, &without, release)?;
         }
     }
@@ -85,11 +87,12 @@ pub(crate) fn lease_all<T: Tables>(
 pub fn without_ports<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,
+    environment: &EnvironmentName,
     release: &Release,
 ) -> Result<RoaringBitmap, TablesError> {
     let mut without = RoaringBitmap::new();
     for (chunk, wanted) in chunks_of(targets) {
-        without |= ChunkLeases::of(tables, &mut Places::new(chunk, wanted), release)?
+        without |= ChunkLeases::of(tables, &mut Places::new(chunk, wanted), environment, release)?
             .without
             .bitmap(chunk);
     }
@@ -155,12 +158,12 @@ pub(crate) fn follow_range<T: Tables>(
 pub(crate) fn free<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
-    pipeline: &PipelineName,
+    deployment: &DeploymentId,
     (service, port): &(ServiceName, PortName),
 ) -> Result<(), TablesError> {
     for (chunk, targets) in chunks_of(targets) {
         if let Some(leases) =
-            tables.get::<PortLeases>(&lease_key(chunk, pipeline, service, port))?
+            tables.get::<PortLeases>(&lease_key(chunk, deployment, service, port))?
         {
             take_from(tables, leases, targets)?;
         }
@@ -168,15 +171,15 @@ pub(crate) fn free<T: Tables>(
     Ok(())
 }
 
-/// Frees all pairs that `targets` lease for `pipeline`.
+/// Frees all pairs that `targets` lease for `deployment`.
 pub(crate) fn free_all<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
-    pipeline: &PipelineName,
+    deployment: &DeploymentId,
 ) -> Result<(), TablesError> {
     for (chunk, targets) in chunks_of(targets) {
         for leases in tables.scan::<PortLeases>(
-            &Scan::prefix(key(chunk).then(pipeline.as_str())),
+            &Scan::prefix(key(chunk).then_deployment(deployment)),
             SCAN_RECORDS_MAX,
         )? {
             take_from(tables, leases, targets)?;
@@ -185,16 +188,16 @@ pub(crate) fn free_all<T: Tables>(
     Ok(())
 }
 
-/// Frees all pairs that `target` leases for pipelines that are not in `kept`.
+/// Frees all pairs that `target` leases for deployments that are not in `kept`.
 pub(crate) fn free_except<T: Tables>(
     tables: &mut T,
     target: u32,
-    kept: &BTreeSet<PipelineName>,
+    kept: &BTreeSet<DeploymentId>,
 ) -> Result<(), TablesError> {
     let chunk = chunk_of(target);
     let only = TargetChunk::of(&[target].into(), chunk);
     for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
-        if !kept.contains(&leases.pipeline) {
+        if !kept.contains(&leases.deployment_id()) {
             take_from(tables, leases, only)?;
         }
     }
@@ -288,9 +291,10 @@ impl Places {
     fn lease<T: Tables>(
         &mut self,
         tables: &mut T,
+        environment: &EnvironmentName,
         release: &Release,
     ) -> Result<RoaringBitmap, TablesError> {
-        let leased = ChunkLeases::of(tables, self, release)?;
+        let leased = ChunkLeases::of(tables, self, environment, release)?;
         leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
         Ok(leased.without.bitmap(self.chunk))
     }
@@ -338,10 +342,11 @@ impl ChunkLeases {
     fn of<T: ReadTables>(
         tables: &T,
         places: &mut Places,
+        environment: &EnvironmentName,
         release: &Release,
     ) -> Result<Self, TablesError> {
         let (chunk, wanted) = (places.chunk, places.wanted);
-        let own = own_leases(tables, chunk, release)?;
+        let own = own_leases(tables, chunk, environment, release)?;
         let has_all = own.iter().all(|leases| (wanted - leases.first_ports.targets()).is_empty());
         let fixed = |range: &PortRange| {
             ports(release).any(|(_, _, kind)| matches!(kind, Port::Fixed(port) if (range.first..=range.last).contains(port)))
@@ -364,15 +369,18 @@ impl ChunkLeases {
 fn own_leases<T: ReadTables>(
     tables: &T,
     chunk: u32,
+    environment: &EnvironmentName,
     release: &Release,
 ) -> Result<Vec<PortLeases>, TablesError> {
-    let pipeline = &release.id.pipeline;
+    let deployment = &DeploymentId::new(&release.id.pipeline, environment);
     let mut own = Vec::new();
     for (service, port) in auto_ports(release) {
-        let kept: Option<PortLeases> = tables.get(&lease_key(chunk, pipeline, &service, &port))?;
+        let kept: Option<PortLeases> =
+            tables.get(&lease_key(chunk, deployment, &service, &port))?;
         let none = || PortLeases {
             chunk,
-            pipeline: pipeline.clone(),
+            pipeline: deployment.pipeline.clone(),
+            environment: environment.clone(),
             service,
             port,
             first_ports: ChunkValues::default(),

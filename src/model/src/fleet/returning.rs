@@ -7,7 +7,7 @@ use crate::{
         observation::{Observation, Progress, Report, observation_key},
         observed::running_on,
     },
-    ids::{AgentId, PipelineName},
+    ids::{AgentId, DeploymentId, EnvironmentName},
     tables::{ReadTables, TablesError},
 };
 
@@ -21,8 +21,8 @@ pub struct ReturningAgent {
     awaited: u64,
     /// The sequence number of the agent's last message since it reconnected.
     last: u64,
-    /// The pipelines that the agent has reported on since it reconnected.
-    reported: BTreeSet<PipelineName>,
+    /// The deployments that the agent has reported on since it reconnected.
+    reported: BTreeSet<DeploymentId>,
 }
 
 impl ReturningAgent {
@@ -35,29 +35,36 @@ impl ReturningAgent {
     /// Records the next message of the agent's session.
     pub fn report(&mut self, sequence: u64, reports: &[Report]) {
         self.last = self.last.max(sequence);
-        self.reported.extend(reports.iter().map(|report| report.pipeline.clone()));
+        self.reported.extend(reports.iter().map(Report::deployment_id));
     }
 
     /// The sequence number of the message that must be applied before the agent's reports count.
     /// None until the agent has sent that message.
     ///
-    /// `pipelines` holds the pipelines that the target should run, and those whose rollouts wait
+    /// `deployments` holds the deployments that the target should run, and those whose rollouts wait
     /// for its answer. An agent reports on each of them, but may not know about any others.
-    pub fn sufficient(&self, pipelines: &BTreeSet<PipelineName>) -> Option<u64> {
-        (self.last >= self.awaited && pipelines.is_subset(&self.reported)).then_some(self.last)
+    pub fn sufficient(&self, deployments: &BTreeSet<DeploymentId>) -> Option<u64> {
+        let is_complete = deployments.iter().all(|deployment| self.has_reported(deployment));
+        (self.last >= self.awaited && is_complete).then_some(self.last)
     }
 
-    /// The pipelines that the agent has reported on since it reconnected.
-    pub fn reported(&self) -> &BTreeSet<PipelineName> {
+    /// An agent of version 0.1.0 reports on a pipeline without naming an environment.
+    fn has_reported(&self, deployment: &DeploymentId) -> bool {
+        let unnamed = DeploymentId::new(&deployment.pipeline, &EnvironmentName::unnamed());
+        self.reported.contains(deployment) || self.reported.contains(&unnamed)
+    }
+
+    /// The deployments that the agent has reported on since it reconnected.
+    pub fn reported(&self) -> &BTreeSet<DeploymentId> {
         &self.reported
     }
 
-    /// Builds "stopped" reports for the pipelines that only an earlier agent of `target` has
+    /// Builds "stopped" reports for the deployments that only an earlier agent of `target` has
     /// reported on. A server records them once [`Self::sufficient`] returns a value.
     ///
-    /// A machine that replaces another never hears of the pipelines that it should not run. Without
-    /// these reports, gateways would keep routing to the ports of those pipelines, which other
-    /// services may get. Reads one record for each pipeline in the target's chunk.
+    /// A machine that replaces another never hears of the deployments that it should not run. Without
+    /// these reports, gateways would keep routing to the ports of those deployments, which other
+    /// services may get. Reads one record for each deployment in the target's chunk.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -68,15 +75,16 @@ impl ReturningAgent {
         agent: &AgentId,
     ) -> Result<Vec<Report>, TablesError> {
         let mut reports = Vec::new();
-        for pipeline in running_on(tables, target)?
+        for deployment in running_on(tables, target)?
             .into_iter()
-            .filter(|pipeline| !self.reported.contains(pipeline))
+            .filter(|deployment| !self.has_reported(deployment))
         {
-            let known: Option<Observation> = tables.get(&observation_key(&pipeline, target))?;
+            let known: Option<Observation> = tables.get(&observation_key(&deployment, target))?;
             if known.is_some_and(|known| known.origin.agent != *agent) {
                 let (progress, instances) = (Progress::Stopped, Vec::new());
                 reports.push(Report {
-                    pipeline,
+                    pipeline: deployment.pipeline,
+                    environment: deployment.environment,
                     release: None,
                     assigned_by: None,
                     progress,
@@ -100,6 +108,7 @@ mod tests {
         let (pipeline, progress) = (pipeline.parse().unwrap(), Progress::Starting);
         Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release: None,
             assigned_by: None,
             progress,
@@ -111,15 +120,17 @@ mod tests {
 
     #[test]
     fn restarted_agent_counts_once_it_has_reported_on_all_that_its_target_should_run() {
-        let (mut agent, both) =
-            (ReturningAgent::new(0), ["blog", "shop"].map(|name| name.parse().unwrap()).into());
+        let (mut agent, both) = (
+            ReturningAgent::new(0),
+            ["blog/production", "shop/production"].map(|name| name.parse().unwrap()).into(),
+        );
         assert_eq!(agent.sufficient(&BTreeSet::new()), Some(0), "there is nothing to report");
         agent.report(1, &[report("shop")]);
         assert_eq!(agent.sufficient(&both), None);
         agent.report(2, &[report("blog"), report("cron")]);
         assert_eq!(agent.sufficient(&both), Some(2));
         assert_eq!(
-            Vec::from_iter(agent.reported().iter().map(PipelineName::as_str)),
+            Vec::from_iter(agent.reported().iter().map(|id| id.pipeline.as_str())),
             ["blog", "cron", "shop"]
         );
     }
@@ -147,7 +158,8 @@ mod tests {
 
     #[test]
     fn agent_that_lost_its_connection_counts_once_it_has_sent_what_waited() {
-        let (mut agent, shop) = (ReturningAgent::new(8), ["shop".parse().unwrap()].into());
+        let (mut agent, shop) =
+            (ReturningAgent::new(8), ["shop/production".parse().unwrap()].into());
         agent.report(7, &[report("shop")]);
         assert_eq!(agent.sufficient(&shop), None, "it was under way before, and may be outdated");
         agent.report(8, &[report("shop")]);

@@ -12,7 +12,9 @@ use crate::{
         chunk::{ChunkRecord, TargetChunk},
         chunk_values::ChunkValues,
     },
-    ids::{EnvironmentName, GatewayId, PipelineName, PortName, ServiceName, TargetName},
+    ids::{
+        DeploymentId, EnvironmentName, GatewayId, PipelineName, PortName, ServiceName, TargetName,
+    },
     principal::Principal,
     protection::{FreezeWindow, Protection},
     routing::service::ServedServices,
@@ -373,6 +375,9 @@ impl Record for Environment {
 pub struct PortLeases {
     pub chunk: u32,
     pub pipeline: PipelineName,
+    #[serde(default = "EnvironmentName::unnamed")]
+    #[serde(skip_serializing_if = "EnvironmentName::is_unnamed")]
+    pub environment: EnvironmentName,
     pub service: ServiceName,
     pub port: PortName,
     /// The first port of each target's pair. The second is the next number.
@@ -380,6 +385,11 @@ pub struct PortLeases {
 }
 
 impl PortLeases {
+    /// The deployment of the service.
+    pub fn deployment_id(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
     /// The pair of `target`, which the chunk covers.
     pub fn pair(&self, target: u32) -> Option<[u16; 2]> {
         self.first_ports.get(target).map(|first| [*first, first + 1])
@@ -391,7 +401,7 @@ impl Record for PortLeases {
     const IS_FOLLOWED: bool = true;
 
     fn key(&self) -> Key {
-        lease_key(self.chunk, &self.pipeline, &self.service, &self.port)
+        lease_key(self.chunk, &self.deployment_id(), &self.service, &self.port)
     }
 
     fn change(record: Arc<Self>) -> Option<Change> {
@@ -402,9 +412,9 @@ impl Record for PortLeases {
 /// The key of the leases of a chunk for a port of a service.
 pub fn lease_key(
     chunk: u32,
-    pipeline: &PipelineName,
+    deployment: &DeploymentId,
     service: &ServiceName,
     port: &PortName,
 ) -> Key {
-    key(chunk).then(pipeline.as_str()).then(service.as_str()).then(port.as_str())
+    key(chunk).then_deployment(deployment).then(service.as_str()).then(port.as_str())
 }

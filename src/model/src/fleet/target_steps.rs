@@ -74,7 +74,9 @@ pub(super) fn forget_reports<T: Tables>(
         .scan::<ObservedTargets>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?
     {
         if observed.releases.get(target).is_some() {
-            context.tables.delete::<Observation>(&observation_key(&observed.pipeline, target))?;
+            context
+                .tables
+                .delete::<Observation>(&observation_key(&observed.deployment_id(), target))?;
             observed::forget(context.tables, observed, target)?;
         }
     }
@@ -145,7 +147,7 @@ pub(super) fn lease_ports<T: Tables>(
             let rollout =
                 head.map(|head| Rollout::with_chunks(context.tables, head, &chunks)).transpose()?;
             for release in possible_releases(&deployment, rollout.as_ref(), target) {
-                releases.push(context.release(&release)?);
+                releases.push((environment.clone(), context.release(&release)?));
             }
         }
     }

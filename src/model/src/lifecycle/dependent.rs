@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{EnvironmentName, PipelineName, RolloutId};
+use crate::ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId};
 
 /// A dependent that blocks a change for as long as it exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ pub enum Consequence {
     /// Targets start the stable release, all at once.
     Starts { environment: EnvironmentName, pipeline: PipelineName, targets: u64 },
     /// Instances on a removed target are taken out of the routes, but nothing stops them.
-    Abandoned(PipelineName),
+    Abandoned(DeploymentId),
     /// The pipeline's builds, rollouts, releases and artifacts are deleted.
     HistoryDeleted(PipelineName),
     /// This many refs of the repository are deleted, together with their commits.

@@ -12,7 +12,7 @@ use crate::{
     fleet::{
         Environment, ObservedSets, TargetByName, is_member, members, observed::running_on, selected,
     },
-    ids::{EnvironmentName, PipelineName, TargetName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, TargetName},
     lifecycle::{Blocker, Consequence},
     pipeline::{Pipeline, PipelineEdit, Source},
     pipeline_file::PipelineFile,
@@ -239,8 +239,13 @@ impl<T: ReadTables> Found<'_, T> {
             deployments.into_iter().filter(Deployment::is_in_use)
         {
             if leaving > 0 {
-                let serving_after =
-                    ObservedSets::of(self.tables, &pipeline, &staying)?.serving.len();
+                let serving_after = ObservedSets::of(
+                    self.tables,
+                    &DeploymentId::new(&pipeline, &environment),
+                    &staying,
+                )?
+                .serving
+                .len();
                 let (environment, pipeline) = (environment.clone(), pipeline.clone());
                 self.all.push(Consequence::Stops {
                     environment,

@@ -1,15 +1,20 @@
 //! Reads the progress of an undeploy, a drain, a rename or a removal, for clients that wait for it
 //! to finish.
 
+use std::collections::BTreeSet;
+
 use roaring::RoaringBitmap;
 
 use crate::{
     cluster::Cluster,
     event::Subject,
-    fleet::{ObservedSets, TargetByName, connected_of, observed::running_on},
-    ids::PipelineName,
+    fleet::{
+        ObservedSets, ObservedTargets, TargetByName, connected_of, members,
+        observed::{of_pipeline, running_on},
+    },
+    ids::DeploymentId,
     lifecycle::Cleanup,
-    rollout::deployed::deployed_targets,
+    rollout::{Deployment, deployment_key},
     tables::{ReadTables, TablesError, key},
 };
 
@@ -33,12 +38,17 @@ impl Leftovers {
     pub fn of<T: ReadTables>(tables: &T, subject: &Subject) -> Result<Self, TablesError> {
         let mut left = RoaringBitmap::new();
         if let Subject::Pipeline(pipeline) = subject {
-            left = undesired(tables, pipeline, (0..Cluster::load(tables)?.next_target).collect())?;
+            let all: RoaringBitmap = (0..Cluster::load(tables)?.next_target).collect();
+            let observed = of_pipeline(tables, &all, pipeline)?;
+            let reported = BTreeSet::from_iter(observed.iter().map(ObservedTargets::deployment_id));
+            for deployment in reported {
+                left |= undesired(tables, &deployment, all.clone())?;
+            }
         } else if let Subject::Target(name) = subject
             && let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))?
         {
-            for pipeline in running_on(tables, index)? {
-                left |= undesired(tables, &pipeline, [index].into())?;
+            for deployment in running_on(tables, index)? {
+                left |= undesired(tables, &deployment, [index].into())?;
             }
         }
         let stopping = connected_of(tables, &left)?;
@@ -50,13 +60,16 @@ impl Leftovers {
     }
 }
 
-/// The members of `targets` that have not stopped `pipeline`, although none of their environments
-/// runs it.
+/// The `targets` that have not stopped the deployment, although they should not run it.
 fn undesired<T: ReadTables>(
     tables: &T,
-    pipeline: &PipelineName,
-    targets: RoaringBitmap,
+    id: &DeploymentId,
+    mut targets: RoaringBitmap,
 ) -> Result<RoaringBitmap, TablesError> {
-    let outside = targets - deployed_targets(tables, pipeline)?;
-    Ok(&outside - ObservedSets::of(tables, pipeline, &outside)?.settled_on(None))
+    let deployment: Option<Deployment> =
+        tables.get(&deployment_key(&id.environment, &id.pipeline))?;
+    if deployment.is_some_and(|deployment| deployment.is_in_use()) {
+        targets -= members(tables, &id.environment)?;
+    }
+    Ok(&targets - ObservedSets::of(tables, id, &targets)?.settled_on(None))
 }

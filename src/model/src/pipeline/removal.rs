@@ -113,6 +113,7 @@ fn give_up<T: Tables>(
     take_considered(context.tables, name)?;
     for deployment in deployments_of(context.tables, name)? {
         task::lifecycle::forget(context, name, &deployment.environment)?;
+        port_leases::free_all(context.tables, &targets, &deployment.id())?;
         context.delete_deployment(&deployment)?;
     }
     context.tables.delete::<Pipeline>(&pipeline.key())?;
@@ -123,7 +124,6 @@ fn give_up<T: Tables>(
     })?;
     let has_releases = pipeline.next_release > 1;
     if has_releases {
-        port_leases::free_all(context.tables, &targets, name)?;
         observed::forget_pipeline(context.tables, &targets, name)?;
         context
             .tables

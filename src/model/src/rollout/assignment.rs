@@ -17,7 +17,7 @@ use crate::{
         Environment, PortLeases, Target, TargetInfo, chunk::chunk_of, members,
         observation::AssignedBy,
     },
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
+    ids::{DeploymentId, EnvironmentName, PortName, ReleaseId, ServiceName, TargetName},
     image::Image,
     pipeline_file::{Port, Service},
     release::{Artifact, Release, release_key},
@@ -49,21 +49,21 @@ impl fmt::Display for StateVersion {
 pub struct DesiredTarget {
     pub state_version: StateVersion,
     pub target: TargetName,
-    /// The release of each pipeline. Pipelines that are not listed should not run.
-    pub deployments: BTreeMap<PipelineName, DesiredRelease>,
-    /// For each pipeline, the step of an open rollout or restart that made the assignment, even if
+    /// The release of each deployment. Deployments that are not listed should not run.
+    pub deployments: BTreeMap<DeploymentId, DesiredRelease>,
+    /// For each deployment, the step of an open rollout or restart that made the assignment, even if
     /// nothing should run. The agent repeats the step in its reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
+    pub assigned_by: BTreeMap<DeploymentId, AssignedBy>,
 }
 
 impl DesiredTarget {
     /// Hash of the desired state without its state version and the steps that assigned it. Computed
     /// from the releases' hashes, so that a server hashes a release once for all of its targets.
     pub fn hash(&self) -> Digest {
-        let mut hasher = DesiredHasher::for_pipelines(self.deployments.len());
-        for (pipeline, release) in &self.deployments {
-            hasher.add(pipeline, &release.shared_hash(), release.ports());
+        let mut hasher = DesiredHasher::for_deployments(self.deployments.len());
+        for (deployment, release) in &self.deployments {
+            hasher.add(deployment, &release.shared_hash(), release.ports());
         }
         hasher.finish()
     }
@@ -72,11 +72,11 @@ impl DesiredTarget {
 /// An update of the desired state that omits the releases that the agent already has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredChange {
-    /// The desired state without the releases of the `unchanged` pipelines.
+    /// The desired state without the releases of the `unchanged` deployments.
     pub desired: DesiredTarget,
-    /// Pipelines whose release is the same as in the session's previous message, or in the desired
+    /// Deployments whose release is the same as in the session's previous message, or in the desired
     /// state that the agent had when the session began.
-    pub unchanged: BTreeSet<PipelineName>,
+    pub unchanged: BTreeSet<DeploymentId>,
     /// The [`DesiredTarget::hash`] of the complete desired state.
     pub hash: Digest,
 }
@@ -86,9 +86,9 @@ impl DesiredChange {
     /// on `before`.
     pub fn complete(self, before: &DesiredTarget) -> Option<DesiredTarget> {
         let Self { mut desired, unchanged, hash } = self;
-        for pipeline in unchanged {
-            let release = before.deployments.get(&pipeline)?.clone();
-            desired.deployments.insert(pipeline, release);
+        for deployment in unchanged {
+            let release = before.deployments.get(&deployment)?.clone();
+            desired.deployments.insert(deployment, release);
         }
         (desired.hash() == hash).then_some(desired)
     }
@@ -99,24 +99,25 @@ impl DesiredChange {
 pub struct DesiredHasher(Vec<u8>);
 
 impl DesiredHasher {
-    /// A hasher with capacity for `count` pipelines of typical size.
-    pub fn for_pipelines(count: usize) -> Self {
+    /// A hasher with capacity for `count` deployments of typical size.
+    pub fn for_deployments(count: usize) -> Self {
         Self(Vec::with_capacity(count.saturating_mul(96)))
     }
 
-    /// Adds the next pipeline, given its release's [`DesiredRelease::shared_hash`] and its ports on
-    /// the target. Pipelines must be added in sorted order. Returns the bytes that encode this
-    /// pipeline.
+    /// Adds the next deployment, given its release's [`DesiredRelease::shared_hash`] and its ports on
+    /// the target. Deployments must be added in sorted order. Returns the bytes that encode this
+    /// deployment.
     pub fn add<'p>(
         &mut self,
-        pipeline: &PipelineName,
+        deployment: &DeploymentId,
         release: &Digest,
         ports: impl IntoIterator<
             Item = (&'p ServiceName, &'p PortName, impl ExactSizeIterator<Item = u16>),
         >,
     ) -> &[u8] {
         let start = self.0.len();
-        self.text(pipeline.as_str());
+        self.text(deployment.pipeline.as_str());
+        self.text(deployment.environment.as_str());
         self.0.extend(release.0);
         for (service, port, numbers) in ports {
             self.text(service.as_str());
@@ -124,12 +125,12 @@ impl DesiredHasher {
             self.0.push(numbers.len() as u8);
             self.0.extend(numbers.flat_map(u16::to_be_bytes));
         }
-        // A zero length marks the end of the pipeline, because no name is empty.
+        // A zero length marks the end of the deployment, because no name is empty.
         self.0.push(0);
         &self.0[start..]
     }
 
-    /// Returns the hash of the pipelines that were added.
+    /// Returns the hash of the deployments that were added.
     pub fn finish(self) -> Digest {
         Digest::of(&self.0)
     }
@@ -168,13 +169,18 @@ pub struct DesiredRelease {
 }
 
 impl DesiredRelease {
+    /// The deployment that runs the release.
+    pub fn deployment_id(&self) -> DeploymentId {
+        DeploymentId::new(&self.release.pipeline, &self.environment)
+    }
+
     /// `release` as it runs in `environment`, without the ports of any target.
     pub fn new(environment: &EnvironmentName, release: &Release, artifact: &Artifact) -> Self {
         let mut services = BTreeMap::new();
         for (name, settings) in &release.file.service {
             let settings =
                 Service { env: release.file.env_of(name, environment), ..settings.clone() };
-            services.insert(name.clone(), DesiredService { settings, ports: BTreeMap::new() });
+            services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));
         }
         Self {
             release: release.id.clone(),
@@ -284,6 +290,38 @@ pub struct DesiredService {
     /// The numbers of each port. A fixed port has one number. An `auto` port has two, and a new
     /// instance takes the one that is free.
     pub ports: BTreeMap<PortName, Vec<u16>>,
+    /// The number of its instances on this target, at most [`INSTANCES_PER_TARGET_MAX`].
+    #[serde(default = "one")]
+    pub count: u32,
+    /// The binding of its data to this target. None for a service without `data`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<DesiredData>,
+}
+
+impl DesiredService {
+    /// One instance, without a binding of data.
+    pub fn new(settings: Service, ports: BTreeMap<PortName, Vec<u16>>) -> Self {
+        Self { settings, ports, count: one(), data: None }
+    }
+}
+
+const fn one() -> u32 {
+    1
+}
+
+/// The maximum number of instances of one service on one target.
+pub const INSTANCES_PER_TARGET_MAX: u32 = 32;
+
+/// What the cluster knows about a service's data on a target.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DesiredData {
+    /// Number of the binding. The agent never creates a directory twice under one number. Data that
+    /// version 0.1.0 left has the number 0.
+    pub binding: u64,
+    /// The entries of the service's `data`, as written, whose directories must already exist.
+    pub existing: BTreeSet<String>,
+    /// Whether the first use under this binding refuses a directory that is not empty.
+    pub starts_empty: bool,
 }
 
 /// The release of `deployment` that `target` should run, given the deployment's running rollout.
@@ -443,7 +481,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
             };
             for (deployment, rollout) in there {
                 if let Some(step) = assigned_by(deployment, rollout.as_ref(), target.index) {
-                    steps.entry(deployment.pipeline.clone()).or_insert(step);
+                    steps.insert(deployment.id(), step);
                 }
                 let Some(id) = assigned_release(deployment, rollout.as_ref(), target.index) else {
                     continue;
@@ -456,16 +494,16 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                     }
                 };
                 if let Some(release) = release {
-                    let pipeline = &deployment.pipeline;
+                    let id = deployment.id();
                     let leased = |service: &ServiceName, port: &PortName| {
                         let is_this = |kept: &&PortLeases| {
-                            (&kept.pipeline, &kept.service, &kept.port) == (pipeline, service, port)
+                            kept.deployment_id() == id
+                                && kept.service == *service
+                                && kept.port == *port
                         };
                         leases.iter().find(is_this)?.pair(target.index)
                     };
-                    deployments
-                        .entry(pipeline.clone())
-                        .or_insert_with(|| release.with_ports(leased));
+                    deployments.insert(deployment.id(), release.with_ports(leased));
                 }
             }
         }

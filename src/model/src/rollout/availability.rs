@@ -71,7 +71,7 @@ pub fn returned<T: ReadTables>(
     returned -= lost_of(tables, &returned)?;
     returned -= cordoned_of(tables, &returned)?;
     if let Some(release) = tables.get::<Release>(&release_key(&rollout.release))? {
-        returned -= without_ports(tables, &returned, &release)?;
+        returned -= without_ports(tables, &returned, &rollout.environment, &release)?;
     }
     Ok(returned)
 }

@@ -1,9 +1,6 @@
 //! Reads the deployments of a pipeline or an environment.
 
-use roaring::RoaringBitmap;
-
 use crate::{
-    fleet::members,
     ids::{EnvironmentName, PipelineName},
     rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -30,16 +27,4 @@ pub fn deployments_of<T: ReadTables>(
         .iter()
         .filter_map(|place| tables.get(&deployment_key(&place.environment, pipeline)).transpose())
         .collect()
-}
-
-/// The members of all environments that run `pipeline`.
-pub(crate) fn deployed_targets<T: ReadTables>(
-    tables: &T,
-    pipeline: &PipelineName,
-) -> Result<RoaringBitmap, TablesError> {
-    let mut targets = RoaringBitmap::new();
-    for deployment in deployments_of(tables, pipeline)?.into_iter().filter(Deployment::is_in_use) {
-        targets |= members(tables, &deployment.environment)?;
-    }
-    Ok(targets)
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::SplitPhase;
 use crate::{
     change::Change,
-    ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
     protection::Statement,
     release::Uses,
     rollout::{
@@ -98,6 +98,11 @@ pub struct Deployment {
 }
 
 impl Deployment {
+    /// The pipeline and the environment.
+    pub fn id(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
     /// The release to roll back to from `from`: the most recently deployed release that is neither
     /// `from` nor quarantined.
     pub fn former(&self, from: Option<&ReleaseId>) -> Option<&ReleaseId> {

@@ -80,14 +80,14 @@ impl UnhealthySince {
         else {
             return Ok(overdue);
         };
-        let unsettled = members - ObservedSets::of(tables, &deployment.pipeline, members)?.settled;
+        let unsettled = members - ObservedSets::of(tables, &deployment.id(), members)?.settled;
         let suspects = connected_of(tables, &unsettled)? - cordoned_of(tables, &unsettled)?;
         let release: Option<Release> =
             if suspects.is_empty() { None } else { tables.get(&release_key(stable))? };
         let Some(release) = release else { return Ok(overdue) };
         for target in suspects.iter().take(READ_MAX) {
             let Some(Observation { report, .. }) =
-                tables.get(&observation_key(&deployment.pipeline, target))?
+                tables.get(&observation_key(&deployment.id(), target))?
             else {
                 continue;
             };

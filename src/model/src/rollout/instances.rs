@@ -8,7 +8,7 @@ use crate::{
         Target,
         observation::{InstanceObserved, InstanceState, Observation, observation_key},
     },
-    ids::{EnvironmentName, PipelineName, ServiceName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName},
     release::Release,
     rollout::{Rollout, deployment_key, selection},
     tables::{ReadTables, TablesError, key},
@@ -27,14 +27,13 @@ pub fn answering_on<T: ReadTables>(
     (pipeline, environment): (&PipelineName, &EnvironmentName),
     index: u32,
 ) -> Result<Option<(Target, Vec<InstanceObserved>)>, TablesError> {
-    let Some(Observation { mut report, .. }) = tables.get(&observation_key(pipeline, index))?
+    let deployment = DeploymentId::new(pipeline, environment);
+    let Some(Observation { mut report, .. }) = tables.get(&observation_key(&deployment, index))?
     else {
         return Ok(None);
     };
     let answers = |state| matches!(state, InstanceState::Serving | InstanceState::Warm);
-    report
-        .instances
-        .retain(|instance| instance.environment == *environment && answers(instance.state));
+    report.instances.retain(|instance| answers(instance.state));
     Ok(tables.get::<Target>(&key(index))?.map(|target| (target, report.instances)))
 }
 

@@ -9,17 +9,16 @@ use crate::{
     digest::Digest,
     event::Subject,
     fleet::{
-        Environment, ObservedSets, Target, TargetAttributes, by_zone, chunk::chunk_numbers,
-        connected, cordoned_of, members, port_leases,
+        Environment, ObservedSets, TargetAttributes, by_zone, chunk::chunk_numbers, connected,
+        cordoned_of, members, port_leases,
     },
-    ids::{EnvironmentName, PipelineName, ReleaseId},
+    ids::{DeploymentId, EnvironmentName, ReleaseId},
     pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy},
     protection::rules::{freeze, policy_block, time_for},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
-        BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, Settings, Unsplit,
-        deployment_key,
+        BlockReason, Deployment, Purpose, RolloutHead, Settings, Unsplit, deployment_key,
         plan::{
             Plan, PlanBasis, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time,
             plan,
@@ -28,7 +27,7 @@ use crate::{
         split::splittable,
     },
     secret::versions,
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    tables::{ReadTables, TablesError, key},
     token::grant::joined_labels,
     units::{Amount, BasisPoints, Millis, Timestamp},
 };
@@ -56,8 +55,7 @@ impl PlanBasis {
         }
     }
 
-    /// Whether `plan`, which was made from this basis, may still be started. The plan is also out
-    /// of date if another environment now runs the pipeline on one of the `members`.
+    /// Whether `plan`, which was made from this basis, may still be started.
     pub(crate) fn is_current<T: ReadTables>(
         &self,
         tables: &T,
@@ -69,13 +67,7 @@ impl PlanBasis {
         if self.deployment != deployment.revision {
             return Ok(false);
         }
-        match check_not_shared(tables, environment, members, &deployment.pipeline) {
-            Ok(()) => {
-                Ok(self.environment == environment.revision || still_holds(tables, plan, members)?)
-            }
-            Err(RuleError::Rejected(_)) => Ok(false),
-            Err(RuleError::Tables(error)) => Err(error),
-        }
+        Ok(self.environment == environment.revision || still_holds(tables, plan, members)?)
     }
 }
 
@@ -143,7 +135,6 @@ impl Plannable {
             tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
         check_release(tables, &environment, &release, deployment.as_ref(), purpose)?;
         let members = members(tables, &environment.name)?;
-        check_not_shared(tables, &environment, &members, &release.id.pipeline)?;
         let targets = &members - cordoned_of(tables, &members)?;
         let place = Deployment::new(environment.name.clone(), release.id.pipeline.clone());
         // Rollbacks skip this check, because a rollback with a missing service is better than no
@@ -166,7 +157,7 @@ impl Plannable {
         }
         port_leases::refuse(
             tables,
-            &port_leases::without_ports(tables, &targets, &release)?,
+            &port_leases::without_ports(tables, &targets, &environment.name, &release)?,
             &release,
         )?;
         if targets.is_empty() {
@@ -201,7 +192,7 @@ pub fn planned<T: ReadTables>(
         .unwrap_or_else(|| Deployment::new(environment.name.clone(), release.id.pipeline.clone()));
     let targets = plan_targets(
         tables,
-        &release.id.pipeline,
+        &place.id(),
         &targets,
         &connected,
         &telling(tables, &place, &release, &targets)?,
@@ -282,38 +273,6 @@ fn check_goes_back(
     Err(Rejection::NeverRan { environment, release: id })
 }
 
-/// Rejects an environment if one of its targets `own` also belongs to another environment that runs
-/// the pipeline. Only one environment can assign a release of the pipeline to a target.
-pub(crate) fn check_not_shared<T: ReadTables>(
-    tables: &T,
-    environment: &Environment,
-    own: &RoaringBitmap,
-    pipeline: &PipelineName,
-) -> Result<(), RuleError> {
-    if !is_enforced(Check::SharedTarget) {
-        return Ok(());
-    }
-    let deployed = tables
-        .scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
-    for other in deployed
-        .into_iter()
-        .map(|there| there.environment)
-        .filter(|other| *other != environment.name)
-    {
-        let Some(index) = (own & &members(tables, &other)?).min() else { continue };
-        let deployment: Option<Deployment> = tables.get(&deployment_key(&other, pipeline))?;
-        if !deployment.is_some_and(|deployment| deployment.is_in_use()) {
-            continue;
-        }
-        let Some(target) = tables.get::<Target>(&key(index))? else { continue };
-        let (one, pipeline) = (environment.name.clone(), pipeline.clone());
-        return Err(
-            Rejection::SharedTarget { target: target.info.name, one, other, pipeline }.into()
-        );
-    }
-    Ok(())
-}
-
 /// The `targets` on which a canary of `release` is informative: those that run an HTTP service, or
 /// those that run any service if the release has no HTTP service.
 fn telling<T: ReadTables>(
@@ -338,12 +297,12 @@ fn telling<T: ReadTables>(
 /// The state of `targets` that a plan depends on.
 fn plan_targets<T: ReadTables>(
     tables: &T,
-    pipeline: &PipelineName,
+    deployment: &DeploymentId,
     targets: &RoaringBitmap,
     connected: &RoaringBitmap,
     telling: &RoaringBitmap,
 ) -> Result<Vec<PlanTarget>, TablesError> {
-    let observed = ObservedSets::of(tables, pipeline, targets)?;
+    let observed = ObservedSets::of(tables, deployment, targets)?;
     let mut planned = Vec::with_capacity(targets.len() as usize);
     for chunk in chunk_numbers(targets) {
         let Some(attributes) = tables.get::<TargetAttributes>(&key(chunk))? else { continue };

@@ -12,7 +12,7 @@ use crate::{
     change::Change,
     digest::Digest,
     fleet::chunk::{TargetChunk, chunk_numbers},
-    ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId, TaskId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TaskId},
     principal::Principal,
     protection::Clearance,
     release::Uses,
@@ -150,6 +150,11 @@ pub struct RolloutHead {
 }
 
 impl RolloutHead {
+    /// The deployment that the rollout changes.
+    pub fn deployment_id(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
     /// Number of assignments that the rollout has made, including reverts. Grows with every batch.
     pub fn targets_assigned(&self) -> u64 {
         self.counts.changed + self.counts.reverted

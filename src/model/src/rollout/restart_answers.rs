@@ -4,7 +4,7 @@ use roaring::RoaringBitmap;
 
 use crate::{
     fleet::{ObservedTargets, chunk::chunks_of},
-    ids::PipelineName,
+    ids::DeploymentId,
     rollout::Restart,
     tables::{ReadTables, TablesError},
 };
@@ -22,11 +22,11 @@ impl Restart {
     pub(crate) fn answers<T: ReadTables>(
         &self,
         tables: &T,
-        pipeline: &PipelineName,
+        deployment: &DeploymentId,
     ) -> Result<BatchAnswers, TablesError> {
         let mut answers = BatchAnswers::default();
         for (chunk, targets) in chunks_of(&self.batch) {
-            let observed = ObservedTargets::load(tables, chunk, pipeline)?;
+            let observed = ObservedTargets::load(tables, chunk, deployment)?;
             let answered = targets & observed.answered_restarts.with(&self.number);
             answers.healthy |= (answered & observed.settled).bitmap(chunk);
             answers.failing |= (answered & observed.failing).bitmap(chunk);

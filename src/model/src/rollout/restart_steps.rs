@@ -54,7 +54,7 @@ pub(crate) fn due_step<T: ReadTables>(
     let Some(restart) = deployment.open_restart() else { return Ok(None) };
     let Some(pace) = Pace::of(tables, deployment)? else { return end(RestartState::Superseded) };
     let members = members(tables, &deployment.environment)?;
-    let answers = restart.answers(tables, &deployment.pipeline)?;
+    let answers = restart.answers(tables, &deployment.id())?;
     let pending = (&restart.batch & &members) - &answers.healthy;
     if !pending.is_empty() {
         return if pending.is_disjoint(&(answers.failing | overdue)) {
@@ -81,7 +81,7 @@ pub(crate) fn due_step<T: ReadTables>(
         return end(RestartState::Superseded);
     }
     let connected = connected_of(tables, &waiting)?;
-    let observed = ObservedSets::of(tables, &deployment.pipeline, &connected)?;
+    let observed = ObservedSets::of(tables, &deployment.id(), &connected)?;
     let broken = &connected - &observed.settled;
     let left = if broken.is_empty() { connected } else { broken };
     let batch = next_batch(&BatchInput {

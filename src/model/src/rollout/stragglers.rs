@@ -72,11 +72,10 @@ impl Pace {
         };
         let members = members(tables, &environment.name)?;
         let mut at_risk = &deployment.catching_up & &members;
-        at_risk -=
-            ObservedSets::of(tables, &deployment.pipeline, &at_risk)?.settled_on(Some(stable));
+        at_risk -= ObservedSets::of(tables, &deployment.id(), &at_risk)?.settled_on(Some(stable));
         if let Some(restart) = deployment.open_restart() {
-            at_risk |= (&restart.batch & &members)
-                - restart.answers(tables, &deployment.pipeline)?.healthy;
+            at_risk |=
+                (&restart.batch & &members) - restart.answers(tables, &deployment.id())?.healthy;
         }
         let lost = lost_of(tables, &at_risk)?;
         at_risk -= &lost;
@@ -166,7 +165,7 @@ pub fn next<T: ReadTables>(
             given_up,
         }));
     }
-    let down = &left - ObservedSets::of(tables, &deployment.pipeline, &left)?.serving;
+    let down = &left - ObservedSets::of(tables, &deployment.id(), &left)?.serving;
     let given_up = if waited > pace.deadline { pace.at_risk.clone() } else { RoaringBitmap::new() };
     let at_risk = &pace.at_risk - &given_up;
     let targets = next_batch(&BatchInput {

@@ -27,7 +27,7 @@ use crate::{
         Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute,
         Standing,
     },
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
 /// The route table as of the log index `applied`.
@@ -78,15 +78,15 @@ fn routes_of<T: ReadTables>(
 
     let mut instances: BTreeMap<ServiceName, ByRelease> = BTreeMap::new();
     let members = members(tables, &deployment.environment)?;
-    for observation in tables
-        .scan::<Observation>(&Scan::prefix(key(deployment.pipeline.as_str())), SCAN_RECORDS_MAX)?
-    {
+    for observation in tables.scan::<Observation>(
+        &Scan::prefix(Key::all().then_deployment(&deployment.id())),
+        SCAN_RECORDS_MAX,
+    )? {
         if !members.contains(observation.target) {
             continue;
         }
         let Some(target) = tables.get::<Target>(&key(observation.target))? else { continue };
-        let own = |instance: &&InstanceObserved| instance.environment == deployment.environment;
-        for instance in observation.report.instances.iter().filter(own) {
+        for instance in &observation.report.instances {
             let release = releases.of(tables, &instance.release)?;
             let is_kept = deployment
                 .split

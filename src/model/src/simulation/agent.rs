@@ -15,7 +15,7 @@ use crate::{
         ReturningAgent,
         observation::{AssignedBy, Progress, Report, ReportOrigin},
     },
-    ids::{AgentId, EnvironmentName, PipelineName, ReleaseId, TargetName},
+    ids::{AgentId, DeploymentId, ReleaseId, TargetName},
 };
 
 /// The way in which the instances of a release behave.
@@ -48,7 +48,7 @@ struct Luck {
     recovers: bool,
     in_place: bool,
     faults: bool,
-    /// Ports of other pipelines' instances.
+    /// Ports of other deployments' instances.
     taken: BTreeSet<u16>,
 }
 
@@ -63,7 +63,6 @@ enum Role {
 #[derive(Debug, Clone)]
 struct Instance {
     release: ReleaseId,
-    environment: EnvironmentName,
     port: u16,
     role: Role,
     is_up: bool,
@@ -74,12 +73,10 @@ struct Instance {
     is_confirmed: bool,
 }
 
-/// The release and the instances of one pipeline on a target.
+/// The release and the instances of one deployment on a target.
 #[derive(Debug, Clone)]
 pub struct Workload {
     pub assigned: Option<ReleaseId>,
-    /// The environment that assigned the release.
-    environment: EnvironmentName,
     /// The rollout step that assigned the release.
     assigned_by: Option<AssignedBy>,
     /// The release that keeps running beside the assigned one.
@@ -95,13 +92,10 @@ pub struct Workload {
     is_routed: bool,
 }
 
-/// Assignment of a pipeline, as a server sends it to a target.
+/// Assignment of a deployment, as a server sends it to a target.
 #[derive(Debug, Clone, Default)]
 pub struct Desired {
     pub release: Option<ReleaseId>,
-    /// The environment that assigned the release. `None` if no environment both contains the target
-    /// and runs the pipeline.
-    pub environment: Option<EnvironmentName>,
     /// The rollout step that assigned the release.
     pub by: Option<AssignedBy>,
     pub ports: Option<[u16; 2]>,
@@ -131,7 +125,7 @@ pub struct Agent {
     /// Whether the machine is off.
     pub is_off: bool,
     pub role: &'static str,
-    pub workloads: BTreeMap<PipelineName, Workload>,
+    pub workloads: BTreeMap<DeploymentId, Workload>,
     pub ports: BTreeMap<u16, PortState>,
     machines: u64,
     /// `None` once the agent has sent the reports that its target needs to count as connected.
@@ -191,37 +185,32 @@ impl Agent {
     /// follows, or a rollout has assigned it again.
     pub fn is_news(
         &self,
-        pipeline: &PipelineName,
-        Desired { release, environment, by, ports, beside }: &Desired,
+        deployment: &DeploymentId,
+        Desired { release, by, ports, beside }: &Desired,
     ) -> bool {
-        match self.workloads.get(pipeline) {
+        match self.workloads.get(deployment) {
             None => release.is_some() || by.is_some(),
             Some(workload) => {
                 let has_other_ports = ports.is_some() && *ports != workload.ports;
-                let is_moved = environment
-                    .as_ref()
-                    .is_some_and(|environment| *environment != workload.environment);
                 (&workload.assigned, &workload.beside) != (release, beside)
-                    || is_moved
                     || has_other_ports
                     || by.is_some() && *by != workload.assigned_by
             }
         }
     }
 
-    /// Assigns the release of a pipeline. An assignment of no release is ignored if the pipeline
+    /// Assigns the release of a deployment. An assignment of no release is ignored if the deployment
     /// never ran here, unless a rollout made that assignment.
     pub fn assign(
         &mut self,
-        pipeline: &PipelineName,
-        Desired { release: assigned, environment, by, ports, beside }: Desired,
+        deployment: &DeploymentId,
+        Desired { release: assigned, by, ports, beside }: Desired,
     ) {
-        if assigned.is_none() && by.is_none() && !self.workloads.contains_key(pipeline) {
+        if assigned.is_none() && by.is_none() && !self.workloads.contains_key(deployment) {
             return;
         }
-        let workload = self.workloads.entry(pipeline.clone()).or_insert_with(|| Workload {
+        let workload = self.workloads.entry(deployment.clone()).or_insert_with(|| Workload {
             assigned: None,
-            environment: name("none"),
             assigned_by: None,
             beside: None,
             progress: Progress::Stopped,
@@ -237,15 +226,14 @@ impl Agent {
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(workload.assigned_by));
         workload.is_unsaid |= by != workload.assigned_by;
         (workload.assigned_by, workload.beside) = (by, beside);
-        let environment = environment.unwrap_or_else(|| workload.environment.clone());
-        if workload.assigned != assigned || workload.environment != environment || is_new_attempt {
-            (workload.assigned, workload.environment) = (assigned, environment);
+        if workload.assigned != assigned || is_new_attempt {
+            workload.assigned = assigned;
             workload.is_unsaid = true;
             workload.begin();
         }
     }
 
-    /// Takes one step towards the assigned release of each pipeline.
+    /// Takes one step towards the assigned release of each deployment.
     pub fn work(
         &mut self,
         behavior: fn(&ReleaseId) -> Behavior,
@@ -254,7 +242,7 @@ impl Agent {
         random: &mut Random,
     ) {
         for place in 0..self.workloads.len() {
-            let (pipeline, workload) = self.workloads.iter().nth(place).unwrap();
+            let (deployment, workload) = self.workloads.iter().nth(place).unwrap();
             let behavior = workload.assigned.as_ref().map_or(Behavior::Good, behavior);
             let unlucky = match behavior {
                 Behavior::Good => faults && random.chance(2),
@@ -268,7 +256,7 @@ impl Agent {
                 ..Luck::default()
             };
             if matches!(workload.progress, Progress::Fetching | Progress::Starting) {
-                let others = self.workloads.iter().filter(|(other, _)| *other != pipeline);
+                let others = self.workloads.iter().filter(|(other, _)| *other != deployment);
                 luck.taken = others
                     .flat_map(|(_, workload)| &workload.instances)
                     .map(|instance| instance.port)
@@ -291,14 +279,14 @@ impl Agent {
         }
     }
 
-    /// Returns the next message, with reports on the pipelines that changed. Returns `None` if no
-    /// pipeline changed.
+    /// Returns the next message, with reports on the deployments that changed. Returns `None` if no
+    /// deployment changed.
     pub fn message(&mut self) -> Option<(ReportOrigin, Vec<Report>)> {
         let mut reports = Vec::new();
         let sequence = self.sequence + 1;
-        for (pipeline, workload) in &mut self.workloads {
+        for (deployment, workload) in &mut self.workloads {
             if std::mem::take(&mut workload.is_unsaid) {
-                let report = workload.report(pipeline);
+                let report = workload.report(deployment);
                 if workload.said.as_ref().is_some_and(|(_, said)| *said == report) {
                     continue;
                 }
@@ -342,11 +330,11 @@ impl Agent {
     }
 
     /// Once a returning agent has reported its target's current state, returns the reports that the
-    /// server adds for pipelines on which only a previous agent reported. `view` is the server's
+    /// server adds for deployments on which only a previous agent reported. `view` is the server's
     /// view of state.
     pub fn complete_reports(&mut self, view: &Snapshot) -> Option<(ReportOrigin, Vec<Report>)> {
         let (returning, target) = self.returning.as_ref().zip(self.target)?;
-        let sequence = returning.sufficient(&view.pipelines(target))?;
+        let sequence = returning.sufficient(&view.deployments(target))?;
         let missing = returning.missing_reports(&view.tables, target, &self.id).unwrap();
         (self.awaited, self.returning) = (sequence, None);
         (!missing.is_empty()).then(|| {
@@ -360,6 +348,13 @@ impl Agent {
     /// Whether its target counts as connected.
     pub fn has_returned(&self) -> bool {
         self.returning.is_none() && self.applied >= self.awaited
+    }
+
+    /// Whether two environments of one pipeline have a serving instance here.
+    pub fn serves_a_pipeline_twice(&self) -> bool {
+        let mut seen = BTreeSet::new();
+        let mut served = self.workloads.values().filter_map(Workload::serves);
+        served.any(|release| !seen.insert(&release.pipeline))
     }
 
     /// Whether an instance is still to be stopped.

@@ -28,7 +28,7 @@ use crate::{
     digest::Digest,
     event::Subject,
     fleet::observation::{Report, ReportOrigin},
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
+    ids::{BuildId, DeploymentId, EnvironmentName, ReleaseId, RolloutId},
     rejection::Rejection,
     release::Release,
     rollout::assignment::DesiredRelease,
@@ -60,8 +60,8 @@ pub struct Checks {
     wall_clock: Option<WallClock>,
     /// The live attempt of each build.
     live: BTreeMap<BuildId, u32>,
-    /// The newest report of each target on each pipeline.
-    said: BTreeMap<(PipelineName, u32), (ReportOrigin, Report)>,
+    /// The newest report of each target on each deployment.
+    said: BTreeMap<(DeploymentId, u32), (ReportOrigin, Report)>,
     /// Connected targets by server.
     present: BTreeMap<u64, RoaringBitmap>,
     lost: RoaringBitmap,
@@ -88,7 +88,7 @@ pub struct Checks {
     bad: BTreeSet<(EnvironmentName, ReleaseId)>,
     releases: BTreeMap<ReleaseId, Release>,
     /// Desired state of each target.
-    desired: BTreeMap<u32, BTreeMap<PipelineName, DesiredRelease>>,
+    desired: BTreeMap<u32, BTreeMap<DeploymentId, DesiredRelease>>,
     /// Targets whose desired state an event may have changed since the last comparison.
     affected: BTreeSet<u32>,
     /// Rollouts that changed their state with this command, and the new state.

@@ -25,7 +25,6 @@
 //! | time | `invariants/time` | `Clock`, `ClockConfirmation` | `WallClockAsMonotonic` |
 //! | newest reports | `invariants/fleet` | `ReportOrder` | `LateTruth` |
 //! | lost targets | `invariants/fleet` | `ConnectedIsNotLost` | |
-//! | one environment per target and pipeline | `invariants/fleet` | `SharedTarget` | |
 //! | sleeping rollouts | `asleep` | | |
 //! | everything ends | `history/settle` | | `Stuck` |
 //!

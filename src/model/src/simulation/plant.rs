@@ -79,7 +79,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    pub const ALL: [Plant; 46] = [
+    pub const ALL: [Plant; 45] = [
         Plant::Concurrency,
         Plant::TwoAttempts,
         Plant::StaleEpoch,
@@ -123,7 +123,6 @@ impl Plant {
         Plant::Removed(Check::WarmNeedsSplit),
         Plant::Removed(Check::ConnectedIsNotLost),
         Plant::Removed(Check::ReportOrder),
-        Plant::Removed(Check::SharedTarget),
         Plant::Removed(Check::Clock),
         Plant::Removed(Check::ClockConfirmation),
     ];
@@ -168,7 +167,6 @@ impl Plant {
             | Plant::Removed(Check::Clock | Check::ClockConfirmation) => "time:",
             Plant::LateTruth | Plant::Removed(Check::ReportOrder) => "reports:",
             Plant::Removed(Check::ConnectedIsNotLost) => "lost:",
-            Plant::Removed(Check::SharedTarget) => "shared:",
             Plant::Stuck => "liveness:",
             Plant::Removed(check) => {
                 unreachable!("{check:?} is planted by the simulation of identities")

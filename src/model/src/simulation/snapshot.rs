@@ -9,16 +9,15 @@ use std::{
 use crate::simulation::{agent::Desired, state};
 use crate::{
     fleet::{PortLeases, Target, chunk::chunk_of},
-    ids::PipelineName,
-    pipeline::Pipeline,
+    ids::DeploymentId,
     rollout::assignment::{assigned_by, assigned_release},
     routing::{derive::route_table, table::RouteTable},
     tables::MemoryTables,
 };
 
-/// Desired state of a target for every pipeline, including pipelines that the target should not
+/// Desired state of a target for every deployment, including deployments that the target should not
 /// run.
-type Assignments = Vec<(PipelineName, Desired)>;
+type Assignments = Vec<(DeploymentId, Desired)>;
 
 #[derive(Default)]
 pub struct Snapshot {
@@ -38,18 +37,20 @@ impl Snapshot {
     }
 
     /// The assignments of `target`. Empty for a target that is not in state.
-    pub fn assignments(&self, target: u32) -> &[(PipelineName, Desired)] {
+    pub fn assignments(&self, target: u32) -> &[(DeploymentId, Desired)] {
         self.assignments
             .get_or_init(|| assignments(&self.tables))
             .get(&target)
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The pipelines on which the agent of `target` reports.
-    pub fn pipelines(&self, target: u32) -> BTreeSet<PipelineName> {
-        let assigned =
-            self.assignments(target).iter().filter(|(_, desired)| desired.environment.is_some());
-        assigned.map(|(pipeline, _)| pipeline.clone()).collect()
+    /// The deployments on which the agent of `target` reports.
+    pub fn deployments(&self, target: u32) -> BTreeSet<DeploymentId> {
+        let assigned = self
+            .assignments(target)
+            .iter()
+            .filter(|(_, desired)| desired.release.is_some() || desired.by.is_some());
+        assigned.map(|(deployment, _)| deployment.clone()).collect()
     }
 }
 
@@ -61,38 +62,24 @@ fn assignments(tables: &MemoryTables) -> BTreeMap<u32, Assignments> {
         .collect();
     let leases: Vec<&PortLeases> =
         tables.records::<PortLeases>().filter(|leases| leases.port.as_str() == "http").collect();
-    let desired = |target: u32, pipeline: &PipelineName| {
+    let desired = |target: u32, id: &DeploymentId| {
         let leases = leases
             .iter()
-            .find(|leases| leases.chunk == chunk_of(target) && leases.pipeline == *pipeline);
+            .find(|leases| leases.chunk == chunk_of(target) && leases.deployment_id() == *id);
         let ports = leases.and_then(|leases| leases.pair(target));
-        let own = places.iter().filter(|(deployment, _, members)| {
-            deployment.pipeline == *pipeline && members.contains(target)
-        });
-        for (deployment, rollout, _) in own.rev() {
-            let release = assigned_release(deployment, rollout.as_ref(), target);
-            let by = assigned_by(deployment, rollout.as_ref(), target);
-            if release.is_some() || by.is_some() {
-                let beside = release
-                    .as_ref()
-                    .and_then(|release| deployment.beside(release))
-                    .map(|beside| beside.release);
-                return Desired {
-                    release,
-                    environment: Some(deployment.environment.clone()),
-                    by,
-                    ports,
-                    beside,
-                };
-            }
-        }
-        Desired { ports, ..Desired::default() }
+        let own = places
+            .iter()
+            .find(|(deployment, _, members)| deployment.id() == *id && members.contains(target));
+        let Some((deployment, rollout, _)) = own else {
+            return Desired { ports, ..Desired::default() };
+        };
+
+        let release = assigned_release(deployment, rollout.as_ref(), target);
+        let by = assigned_by(deployment, rollout.as_ref(), target);
+        let beside = release.as_ref().and_then(|release| deployment.beside(release));
+        Desired { release, by, ports, beside: beside.map(|beside| beside.release) }
     };
-    let of_target = |target| {
-        tables
-            .records()
-            .map(|Pipeline { name, .. }| (name.clone(), desired(target, name)))
-            .collect()
-    };
+    let ids = state::possible_deployments(tables);
+    let of_target = |target| ids.iter().map(|id| (id.clone(), desired(target, id))).collect();
     tables.records().map(|Target { index, .. }| (*index, of_target(*index))).collect()
 }

@@ -13,7 +13,7 @@ use crate::{
     digest::Digest,
     event::Subject,
     fleet::{self, Presence, Target, TargetByName},
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
+    ids::{BuildId, DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
     rollout::{
         BlockReason, Deployment, OpenRollout, Purpose, Rollout, RolloutHead, WaitReason,
         decide::{Next, start_or_reject},
@@ -183,4 +183,14 @@ pub fn changed_rollouts(applied: &Applied) -> BTreeSet<RolloutId> {
 pub fn changed_builds(applied: &Applied) -> BTreeSet<BuildId> {
     let id = |subject: &Subject| if let Subject::Build(id) = subject { Some(*id) } else { None };
     subjects(applied).filter_map(id).collect()
+}
+
+/// Every pipeline in every environment, deployed or not.
+pub fn possible_deployments(tables: &MemoryTables) -> Vec<DeploymentId> {
+    let mut all = Vec::new();
+    for pipeline in tables.records::<crate::pipeline::Pipeline>() {
+        let environments = tables.records::<crate::fleet::Environment>();
+        all.extend(environments.map(|one| DeploymentId::new(&pipeline.name, &one.name)));
+    }
+    all
 }

@@ -87,7 +87,7 @@ impl TaskSpec {
             );
         }
         let name: ServiceName = run.name.parse().map_err(|_| missing())?;
-        let services = [(name, DesiredService { settings, ports: BTreeMap::new() })].into();
+        let services = [(name, DesiredService::new(settings, BTreeMap::new()))].into();
         Ok(Self {
             release: DesiredRelease {
                 services,

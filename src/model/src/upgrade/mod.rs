@@ -11,6 +11,8 @@
 //!   [`Record`](crate::tables::Record) for the same table. Writing the current type drops the
 //!   former fields, so the step must come before all other steps that write this table.
 
+mod deployment_keys;
+
 use crate::tables::{Tables, TablesError};
 
 /// One step of the conversion.
@@ -23,6 +25,7 @@ type Step<T> = fn(&mut T) -> Result<(), TablesError>;
 pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     let steps: &[Step<T>] = &[
         // In the order in which they run.
+        deployment_keys::convert,
     ];
 
     steps.iter().try_for_each(|step| step(tables))

@@ -1,4 +1,4 @@
-//! The instances that targets report for one pipeline, by service and release.
+//! The instances that targets report for one deployment, by service and release.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use roaring::RoaringBitmap;
 
 use swell_model::{
     fleet::observation::{InstanceObserved, InstanceState as Reported},
-    ids::{EnvironmentName, PortName, ReleaseId, ServiceName},
+    ids::{PortName, ReleaseId, ServiceName},
     routing::table::InstanceState,
 };
 
@@ -17,31 +17,19 @@ use swell_model::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
     /// Shared with the neighboring target if it has the same value, as most do. This saves memory,
-    /// because a fleet has an instance for each target and pipeline.
-    reached: Arc<Reached>,
+    /// because a fleet has an instance for each target and deployment.
+    ports: Arc<Vec<(PortName, u16)>>,
     pub state: InstanceState,
     /// Whether the instance is kept warm beside the assigned release. A warm instance is routed
     /// only while a split includes its release.
     pub is_warm: bool,
 }
 
-/// The environment and ports at which an instance is reached.
-#[derive(Debug, PartialEq, Eq)]
-struct Reached {
-    environment: EnvironmentName,
-    ports: Vec<(PortName, u16)>,
-}
-
 impl Observed {
-    /// The only environment in which it is routed.
-    pub fn environment(&self) -> &EnvironmentName {
-        &self.reached.environment
-    }
-
     /// Returns the port named `traffic`. Falls back to the first port if the release is unknown, or
     /// uses another name for that port.
     pub fn port(&self, traffic: Option<&PortName>) -> Option<u16> {
-        let ports = &self.reached.ports;
+        let ports = &self.ports;
         let named = ports.iter().find(|(name, _)| Some(name) == traffic);
         named.or_else(|| ports.first()).map(|(_, port)| *port)
     }
@@ -51,7 +39,7 @@ impl Observed {
 type ByTarget = BTreeMap<(u32, u32), Observed>;
 
 #[derive(Debug, Default)]
-pub struct PipelineInstances(BTreeMap<ServiceName, ServiceInstances>);
+pub struct DeploymentInstances(BTreeMap<ServiceName, ServiceInstances>);
 
 #[derive(Debug, Default)]
 struct ServiceInstances {
@@ -60,7 +48,7 @@ struct ServiceInstances {
     targets: RoaringBitmap,
 }
 
-impl PipelineInstances {
+impl DeploymentInstances {
     /// Replaces the instances of one target, and returns the services whose instances changed.
     pub fn set(&mut self, target: u32, instances: &[InstanceObserved]) -> BTreeSet<ServiceName> {
         let mut reported: BTreeMap<&ServiceName, BTreeMap<&ReleaseId, Vec<Observed>>> =
@@ -77,8 +65,11 @@ impl PipelineInstances {
                 .or_default()
                 .entry(&instance.release)
                 .or_default();
-            let reached = Arc::new(Reached { environment: instance.environment.clone(), ports });
-            of_release.push(Observed { reached, state, is_warm: instance.state == Reported::Warm });
+            of_release.push(Observed {
+                ports: Arc::new(ports),
+                state,
+                is_warm: instance.state == Reported::Warm,
+            });
         }
         let mut changed = BTreeSet::new();
         for (name, service) in
@@ -114,8 +105,7 @@ impl PipelineInstances {
     }
 
     /// Returns a service's instances on `targets`, grouped by release and sorted by target number.
-    /// The cost per release is bounded by the number of `targets`. That matters because a pipeline
-    /// may run in hundreds of environments, and each asks for its own instances.
+    /// The cost per release is bounded by the number of `targets`.
     pub fn of(
         &self,
         service: &ServiceName,
@@ -179,9 +169,9 @@ fn on_targets<'i>(
 fn insert(by_target: &mut ByTarget, target: u32, now: Vec<Observed>) {
     for (place, mut observed) in (0..).zip(now) {
         if let Some((_, before)) = by_target.range(..(target, place)).next_back()
-            && before.reached == observed.reached
+            && before.ports == observed.ports
         {
-            observed.reached = Arc::clone(&before.reached);
+            observed.ports = Arc::clone(&before.ports);
         }
         by_target.insert((target, place), observed);
     }

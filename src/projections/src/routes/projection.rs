@@ -20,7 +20,10 @@ use swell_model::{
         lost,
         observation::{Observation, ReadReports, Report},
     },
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
+    ids::{
+        DeploymentId, EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName,
+        TargetName,
+    },
     release::{Release, release_key},
     rollout::{Deployment, OpenRollout, RolloutHead, Split, assignment::StateVersion},
     routing::table::{
@@ -31,8 +34,9 @@ use swell_model::{
 
 use super::{
     changes::RecentChanges,
-    instances::{Observed, PipelineInstances},
+    instances::{DeploymentInstances, Observed},
 };
+use crate::observations::parse_key;
 
 /// The routes of all services, as of one log index.
 #[derive(Debug, Default)]
@@ -50,7 +54,7 @@ pub struct Routes {
     releases: BTreeMap<ReleaseId, TrafficPorts>,
     rollouts: BTreeMap<RolloutId, KnownRollout>,
     deployments: BTreeMap<PipelineName, BTreeMap<EnvironmentName, Deployed>>,
-    instances: BTreeMap<PipelineName, PipelineInstances>,
+    instances: BTreeMap<PipelineName, BTreeMap<EnvironmentName, DeploymentInstances>>,
     /// Log index of the last change of each service.
     versions: BTreeMap<ServiceKey, u64>,
     recent: RecentChanges,
@@ -259,9 +263,10 @@ impl Routes {
             .and_then(|deployed| deployed.split.clone())
             .filter(|split| split.services.contains(&service.service));
         let mut route = ServiceRoute { version, releases: BTreeMap::new(), split: split.clone() };
-        let (Some(members), Some(instances)) =
-            (self.members.get(&service.environment), self.instances.get(&service.pipeline))
-        else {
+        let (Some(members), Some(instances)) = (
+            self.members.get(&service.environment),
+            self.instances_in(&service.pipeline, &service.environment),
+        ) else {
             return Some(route);
         };
         let mut list = Vec::new();
@@ -276,9 +281,7 @@ impl Routes {
             };
             let is_kept =
                 split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
-            let is_routed = |(_, observed): &(u32, &Observed)| {
-                *observed.environment() == service.environment && (is_kept || !observed.is_warm)
-            };
+            let is_routed = |(_, observed): &(u32, &Observed)| is_kept || !observed.is_warm;
             list.extend(by_target.filter(is_routed).filter_map(candidate));
         }
         let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
@@ -302,6 +305,14 @@ impl Routes {
         RouteTable::new(self.state_version, self.services().filter_map(route))
     }
 
+    fn instances_in(
+        &self,
+        pipeline: &PipelineName,
+        environment: &EnvironmentName,
+    ) -> Option<&DeploymentInstances> {
+        self.instances.get(pipeline)?.get(environment)
+    }
+
     /// Replaces one chunk of an environment's members.
     fn set_members(
         &mut self,
@@ -320,8 +331,9 @@ impl Routes {
         }
         for (pipeline, environments) in &self.deployments {
             if environments.contains_key(environment) {
-                let services =
-                    self.instances.get(pipeline).map(|instances| instances.services_on(&moved));
+                let services = self
+                    .instances_in(pipeline, environment)
+                    .map(|instances| instances.services_on(&moved));
                 for service in services.into_iter().flatten() {
                     touched.services.insert(service_key(pipeline, environment, service));
                 }
@@ -351,16 +363,15 @@ impl Routes {
         if targets.is_empty() {
             return;
         }
-        for (pipeline, instances) in &self.instances {
-            for service in instances.services_on(targets) {
-                for environment in
-                    self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys)
+        for (pipeline, environments) in &self.deployments {
+            for environment in environments.keys() {
+                let Some(instances) = self.instances_in(pipeline, environment) else { continue };
+                if self
+                    .members
+                    .get(environment)
+                    .is_some_and(|members| !members.is_disjoint(targets))
                 {
-                    if self
-                        .members
-                        .get(environment)
-                        .is_some_and(|members| !members.is_disjoint(targets))
-                    {
+                    for service in instances.services_on(targets) {
                         touched.services.insert(service_key(pipeline, environment, service));
                     }
                 }
@@ -374,16 +385,13 @@ impl Routes {
         let environments =
             || self.deployments.get(&release.pipeline).into_iter().flat_map(BTreeMap::keys);
         // Instances may run a release that no deployment refers to anymore.
-        for service in self
-            .instances
-            .get(&release.pipeline)
-            .into_iter()
-            .flat_map(|instances| instances.services_of(release))
-        {
-            touched.services.extend(
-                environments()
-                    .map(|environment| service_key(&release.pipeline, environment, service)),
-            );
+        for environment in environments() {
+            let Some(instances) = self.instances_in(&release.pipeline, environment) else {
+                continue;
+            };
+            for service in instances.services_of(release) {
+                touched.services.insert(service_key(&release.pipeline, environment, service));
+            }
         }
         touched.deployments.extend(
             environments().map(|environment| (release.pipeline.clone(), environment.clone())),
@@ -428,7 +436,9 @@ impl Routes {
             || self
                 .instances
                 .get(&release.pipeline)
-                .is_some_and(|instances| instances.services_of(release).next().is_some())
+                .into_iter()
+                .flat_map(BTreeMap::values)
+                .any(|instances| instances.services_of(release).next().is_some())
     }
 
     fn set_rollout(&mut self, rollout: &RolloutHead, touched: &mut Touched) {
@@ -461,7 +471,12 @@ impl Routes {
 
     fn set_observation(&mut self, observation: &Observation, touched: &mut Touched) {
         let changed = self.set_instances(observation.target, &observation.report, touched);
-        self.touch_observed(&observation.report.pipeline, observation.target, changed, touched);
+        self.touch_observed(
+            &observation.report.deployment_id(),
+            observation.target,
+            changed,
+            touched,
+        );
     }
 
     /// Replaces a target's instances, and returns the services whose instances changed.
@@ -472,25 +487,25 @@ impl Routes {
         touched: &mut Touched,
     ) -> BTreeSet<ServiceName> {
         report.instances.iter().for_each(|instance| self.note_release(&instance.release, touched));
-        self.instances.entry(report.pipeline.clone()).or_default().set(target, &report.instances)
+        let environments = self.instances.entry(report.pipeline.clone()).or_default();
+        environments.entry(report.environment.clone()).or_default().set(target, &report.instances)
     }
 
     fn touch_observed(
         &self,
-        pipeline: &PipelineName,
+        DeploymentId { pipeline, environment }: &DeploymentId,
         target: u32,
         services: BTreeSet<ServiceName>,
         touched: &mut Touched,
     ) {
-        if services.is_empty() {
-            return;
-        }
-        for environment in self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys) {
-            if self.members.get(environment).is_some_and(|members| members.contains(target)) {
-                touched.services.extend(
-                    services.iter().map(|service| service_key(pipeline, environment, service)),
-                );
-            }
+        let is_deployed =
+            self.deployments.get(pipeline).is_some_and(|known| known.contains_key(environment));
+        let is_member =
+            self.members.get(environment).is_some_and(|members| members.contains(target));
+        if is_deployed && is_member {
+            touched
+                .services
+                .extend(services.iter().map(|service| service_key(pipeline, environment, service)));
         }
     }
 
@@ -525,15 +540,12 @@ impl Routes {
                     self.remove_deployment(&pipeline, &environment, touched);
                 }
             }
-            (Table::Observations, [KeyPart::Text(pipeline), KeyPart::Number(number)]) => {
-                let Some((pipeline, instances)) =
-                    self.instances.iter_mut().find(|(name, _)| name.as_str() == pipeline)
-                else {
-                    return;
-                };
-                let changed = instances.set(*number as u32, &[]);
-                let pipeline = pipeline.clone();
-                self.touch_observed(&pipeline, *number as u32, changed, touched);
+            (Table::Observations, _) => {
+                let Some((id, target)) = parse_key(key) else { return };
+                let Some(environments) = self.instances.get_mut(&id.pipeline) else { return };
+                let Some(instances) = environments.get_mut(&id.environment) else { return };
+                let changed = instances.set(target, &[]);
+                self.touch_observed(&id, target, changed, touched);
             }
             _ => {}
         }

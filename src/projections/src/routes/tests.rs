@@ -74,7 +74,7 @@ impl Templates {
             release: world.get(release_key(&release)),
             rollout: world.rollout(rollout).head,
             deployment: world.deployment(),
-            observation: world.get(observation_key(&name("shop"), 0)),
+            observation: world.get(observation_key(&name("shop/production"), 0)),
         };
         (templates, world.tables)
     }
@@ -107,19 +107,22 @@ impl Templates {
                                 Reported::Warm,
                             ][usize::from(*state) % 5],
                             restarts: 0,
+                            has_data: false,
                         }
                     };
-                let report = Report {
-                    instances: instances.iter().map(instance).collect(),
-                    ..self.observation.report.clone()
-                };
-                tables
-                    .put(&Observation { target: *target, report, ..self.observation.clone() })
-                    .unwrap();
+                for environment in [0, 1].map(environment) {
+                    let mut instances = Vec::from_iter(instances.iter().map(instance));
+                    instances.retain(|instance| instance.environment == environment);
+                    let report =
+                        Report { environment, instances, ..self.observation.report.clone() };
+                    tables
+                        .put(&Observation { target: *target, report, ..self.observation.clone() })
+                        .unwrap();
+                }
             }
-            Operation::Forget { target } => {
-                tables.delete::<Observation>(&observation_key(&name("shop"), *target)).unwrap()
-            }
+            Operation::Forget { target } => tables
+                .delete::<Observation>(&observation_key(&name("shop/production"), *target))
+                .unwrap(),
             Operation::Target { target, zone } => {
                 let info = TargetInfo { zone: zone.to_string(), ..info(*target) };
                 tables.put(&Target { index: *target, info, ..self.target.clone() }).unwrap();

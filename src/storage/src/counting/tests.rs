@@ -197,6 +197,7 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
     let (pipeline, assigned_by) = (name("shop"), world.assigned_by(target));
     Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release,
         assigned_by,
         progress,

@@ -56,14 +56,14 @@
           {#if target.observations.length === 0}
             <Empty icon={Box} title="Nothing runs here" text="A target runs the releases of the environments that select it." />
           {:else}
-            <Few items={target.observations} most={20} noun="pipeline">
+            <Few items={target.observations} most={20} noun="deployment">
               {#snippet children(observations)}
                 <ul class="rows">
-                  {#each observations as { pipeline, release, progress, instances, failure, at } (pipeline)}
+                  {#each observations as { pipeline, environment, release, progress, instances, failure, at } (`${pipeline}/${environment}`)}
                     <li class="stack tight">
                       <div class="report">
                         <div>
-                          <h3><a href={to.pipeline(pipeline)}>{release ?? pipeline}</a></h3>
+                          <h3><a href={to.pipeline(pipeline)}>{release ?? pipeline}</a> <span class="muted">in {environment}</span></h3>
                           <Status state={progress} tone={progress === "failed" ? "bad" : tone} />
                         </div>
                         <div class="stack tight">

@@ -33,7 +33,7 @@ use swell_model::{
         ReturningAgent, TargetInfo,
         observation::{AssignedBy, ReportsHash},
     },
-    ids::{AgentId, PipelineName, TargetName},
+    ids::{AgentId, DeploymentId, TargetName},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
     principal::{Principal, Role},
     rejection::Rejection,
@@ -68,7 +68,7 @@ struct Session<'s> {
     /// The state version that the agent follows, as far as this server knows.
     following: StateVersion,
     desired_hash: Option<Digest>,
-    assigned_by: BTreeMap<PipelineName, AssignedBy>,
+    assigned_by: BTreeMap<DeploymentId, AssignedBy>,
     /// Hashes of the releases that the agent is known to have, as in `DesiredIdentity`. These are
     /// the releases that this session last sent, or found the agent to follow already.
     known: Vec<u64>,
@@ -410,7 +410,7 @@ impl Session<'_> {
         let is_answered = assigned
             .assigned_by
             .iter()
-            .all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
+            .all(|(deployment, step)| self.assigned_by.get(deployment) == Some(step));
         let is_followed = self.desired_hash == Some(identity.hash);
         if is_followed {
             // The agent has these releases even if an earlier session sent them.

@@ -65,10 +65,10 @@ impl<'s> Receiver<'s> {
     ) -> DisconnectReason {
         let Self { shared, target, outbox, .. } = self;
         loop {
-            // Check after heartbeats too, because a pipeline that the agent has not reported on may
+            // Check after heartbeats too, because a deployment that the agent has not reported on may
             // no longer be assigned to its target.
             let sufficient = returning.as_ref().and_then(|agent| {
-                agent.sufficient(&shared.view.read().assignments.pipelines(*target))
+                agent.sufficient(&shared.view.read().assignments.deployments(*target))
             });
             if let Some(sequence) = sufficient
                 && let Some(returning) = returning.take()
@@ -95,7 +95,7 @@ impl<'s> Receiver<'s> {
             {
                 let projections = shared.view.read();
                 bound_reports(&mut reports, *target, &projections.observations, || {
-                    projections.assignments.pipelines(*target)
+                    projections.assignments.deployments(*target)
                 });
             }
             if let Some(returning) = &mut returning {

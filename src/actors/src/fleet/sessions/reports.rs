@@ -25,7 +25,7 @@ use swell_artifacts::store::ContentStore;
 use swell_model::{
     command::FleetAction,
     fleet::observation::{Report, ReportOrigin, TargetReports},
-    ids::PipelineName,
+    ids::DeploymentId,
     interfaces::{Proposal, ProposeError, Proposer},
     principal::Principal,
     rejection::Rejection,
@@ -168,7 +168,7 @@ struct Answered {
 /// Reports collected for the next proposal, with the messages that it answers.
 #[derive(Default)]
 struct Batch {
-    reports: BTreeMap<(u32, PipelineName), (ReportOrigin, Report)>,
+    reports: BTreeMap<(u32, DeploymentId), (ReportOrigin, Report)>,
     messages: Vec<Answered>,
     bytes: usize,
 }
@@ -181,7 +181,7 @@ impl Batch {
     fn add(&mut self, message: Message) {
         let Message { target, origin, reports, answer, _credits } = message;
         for report in reports {
-            let key = (target, report.pipeline.clone());
+            let key = (target, report.deployment_id());
             if self.reports.get(&key).is_some_and(|(known, _)| !origin.is_newer_than(known)) {
                 continue;
             }
@@ -211,7 +211,7 @@ impl Batch {
 
     /// Makes the action that proposes the reports of one target alone.
     fn of_target(&self, target: u32) -> FleetAction {
-        let is_its = |((of, _), _): &(&(u32, PipelineName), &(ReportOrigin, Report))| *of == target;
+        let is_its = |((of, _), _): &(&(u32, DeploymentId), &(ReportOrigin, Report))| *of == target;
         let reports = self
             .reports
             .iter()
@@ -409,6 +409,7 @@ mod tests {
         let pipeline = pipeline.parse().unwrap();
         let report = Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release: None,
             assigned_by: None,
             progress,

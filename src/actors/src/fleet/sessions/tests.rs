@@ -139,7 +139,7 @@ struct Agent {
     receiving: mpsc::Receiver<ServerToAgent>,
     /// Its last desired state, and the pipelines whose releases were not sent with it.
     last: Option<DesiredTarget>,
-    unchanged: BTreeSet<PipelineName>,
+    unchanged: BTreeSet<DeploymentId>,
     served: tokio::task::JoinHandle<()>,
 }
 
@@ -227,6 +227,10 @@ fn hello(agent: &str, number: u32) -> AgentHello {
     }
 }
 
+fn deployment() -> DeploymentId {
+    "shop/production".parse().unwrap()
+}
+
 fn shop() -> PipelineName {
     name("shop")
 }
@@ -234,6 +238,7 @@ fn shop() -> PipelineName {
 fn report(progress: Progress) -> Report {
     Report {
         pipeline: shop(),
+        environment: "production".parse().unwrap(),
         release: None,
         assigned_by: None,
         progress,
@@ -327,8 +332,12 @@ async fn what_the_agent_knows_is_not_sent_again() {
         Some(ServerToAgent::Acknowledged { sequence: 1 }),
         "no desired state before it: it is the same"
     );
-    let kept: Observation =
-        server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    let kept: Observation = server
+        .node
+        .view()
+        .get(&observation_key(&"shop/production".parse().unwrap(), 0))
+        .unwrap()
+        .unwrap();
     assert_eq!(
         kept.report,
         report(Progress::Healthy),
@@ -452,8 +461,12 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
     );
     late.report(3, Progress::Healthy).await;
     server.recorded([0, 1]).await;
-    let kept: Observation =
-        server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    let kept: Observation = server
+        .node
+        .view()
+        .get(&observation_key(&"shop/production".parse().unwrap(), 0))
+        .unwrap()
+        .unwrap();
     assert_eq!(kept.report, report(Progress::Healthy));
 }
 
@@ -470,8 +483,12 @@ async fn what_ran_on_a_replaced_machine_is_recorded_as_stopped_before_the_new_on
     let mut new = server.connect(hello("b", 1));
     assert!(!new.welcome().await);
     server.recorded([0]).await;
-    let kept: Observation =
-        server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    let kept: Observation = server
+        .node
+        .view()
+        .get(&observation_key(&"shop/production".parse().unwrap(), 0))
+        .unwrap()
+        .unwrap();
     assert_eq!((kept.report.progress, kept.report.serving), (Progress::Stopped, false));
 }
 

@@ -63,7 +63,7 @@ pub(super) fn revert(id: RolloutId, targets: impl IntoIterator<Item = u32>) -> R
 #[test]
 fn reverted_target_is_leased_the_ports_of_the_stable_release_that_it_lacks() {
     let (mut world, id, _) = rolling_back();
-    port_leases::free_all(&mut world.tables, &set([0, 2]), &name("shop")).unwrap();
+    port_leases::free_all(&mut world.tables, &set([0, 2]), &name("shop/production")).unwrap();
     world.ok(revert(id, [0]));
     let leases = world.tables.records::<PortLeases>().next().unwrap();
     assert_eq!([0, 2].map(|target| leases.pair(target)), [Some([20_000, 20_001]), None]);
@@ -169,6 +169,7 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
     let (progress, instances) = (Progress::Healthy, Vec::new());
     let recovered = Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release,
         assigned_by: None,
         progress,
@@ -320,6 +321,7 @@ fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
     let (progress, instances) = (Progress::Healthy, Vec::new());
     let late = Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release,
         assigned_by,
         progress,
@@ -419,6 +421,7 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
     let (progress, instances) = (Progress::Healthy, Vec::new());
     let report = Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release,
         assigned_by,
         progress,
@@ -463,6 +466,7 @@ fn report_from_before_a_step_does_not_answer_it() {
     let (progress, instances) = (Progress::Healthy, Vec::new());
     let before = Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release,
         assigned_by: None,
         progress,

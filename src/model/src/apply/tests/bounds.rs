@@ -129,6 +129,7 @@ fn batch_holds_at_most_ten_thousand_reports() {
     let (pipeline, progress, instances) = (name("shop"), Progress::Stopped, Vec::new());
     let report = Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release: None,
         assigned_by: None,
         progress,

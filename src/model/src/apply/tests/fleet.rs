@@ -25,7 +25,7 @@ use crate::{
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     rollout::{
-        Deployment, EndReason, Purpose, RolloutState, Verdict,
+        Deployment, Purpose, RolloutState, Verdict,
         assignment::{DesiredChange, DesiredTarget, desired},
     },
     routing::messages::ServedServices,
@@ -253,7 +253,7 @@ fn fixed_port_counts_only_against_targets_whose_range_has_it() {
     let id = world.release(1, &file);
     let release: Release = world.get(release_key(&id));
     assert_eq!(
-        without_ports(&world.tables, &world.members(), &release).unwrap(),
+        without_ports(&world.tables, &world.members(), &name("production"), &release).unwrap(),
         RoaringBitmap::from([1, 2])
     );
     let narrow = refuse(&world.tables, &RoaringBitmap::from([2]), &release);
@@ -287,7 +287,7 @@ fn ports_that_no_release_needs_are_released() {
 }
 
 #[test]
-fn target_gets_a_pipeline_from_one_environment_only() {
+fn target_runs_a_pipeline_for_two_environments_with_their_own_ports_and_reports() {
     let (mut world, file) = selected(2);
     let release = world.deployed(1, &file);
     let create = |name_: &str, role: &str| EnvironmentAction::Create {
@@ -306,13 +306,16 @@ fn target_gets_a_pipeline_from_one_environment_only() {
     };
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
-    let Some(EndReason::Rejected(refused)) = world.rollout(id).head.end_reason else {
-        panic!("it has begun")
-    };
-    assert!(
-        refused.code() == "shared_target" && refused.to_string().contains("production"),
-        "{refused}"
-    );
+    world.change_wave(id);
+
+    let target = world.rollout(id).sets.changed.min().unwrap();
+    let both = desired(&world.tables, &world.get(key(target)), world.index).unwrap().deployments;
+    let services = both.values().flat_map(|release| release.services.values());
+    let ports = Vec::from_iter(services.flat_map(|service| service.ports.values().cloned()));
+    assert_eq!(ports, [[20_000, 20_001], [20_002, 20_003]]);
+
+    world.report(target, Some(&release), Progress::Failed, false);
+    assert_eq!(world.rollout(id).head.counts.failed, 0, "the report was about production");
 }
 
 #[test]
@@ -330,7 +333,7 @@ fn hash_of_desired_state_changes_with_what_runs_and_with_nothing_else() {
     };
     let pipeline = |other: &mut DesiredTarget| {
         let (_, release) = other.deployments.pop_first().unwrap();
-        other.deployments.insert(name("blog"), release);
+        other.deployments.insert(name("shop/staging"), release);
     };
     let artifact = |other: &mut DesiredTarget| {
         other.deployments.values_mut().for_each(|release| release.artifact = release.manifest);
@@ -353,7 +356,7 @@ fn change_of_a_desired_state_is_completed_only_from_the_state_that_it_changes() 
     let rest = DesiredTarget { deployments: BTreeMap::new(), ..new.clone() };
     let change = DesiredChange {
         desired: rest,
-        unchanged: BTreeSet::from([name("shop")]),
+        unchanged: BTreeSet::from([name("shop/production")]),
         hash: new.hash(),
     };
     assert_eq!(change.clone().complete(&old), None);
@@ -387,7 +390,7 @@ fn gateway_that_registers_is_published_so_that_every_server_waits_for_it() {
 }
 
 #[test]
-fn target_that_would_get_a_pipeline_from_two_environments_does_not_join() {
+fn target_that_joins_two_environments_of_a_pipeline_gets_ports_for_both() {
     let (mut world, file) = selected(2);
     let release = world.deployed(1, &file);
     let (selector, policy) =
@@ -410,8 +413,9 @@ fn target_that_would_get_a_pipeline_from_two_environments_does_not_join() {
     };
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
-    assert_eq!(world.refused(join(6, "web")), "shared_target", "from now on both run it");
-    world.ok(join(6, "none"));
+    world.ok(join(6, "web"));
+    let leases = world.tables.records::<PortLeases>();
+    assert_eq!(leases.filter_map(|leases| leases.pair(3)).count(), 2);
 }
 
 #[test]
@@ -519,9 +523,11 @@ fn report_longer_than_any_agent_sends_is_cut() {
         ports: Default::default(),
         state: InstanceState::Starting,
         restarts: 0,
+        has_data: false,
     };
     let report = Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: None,
         assigned_by: None,
         progress: Progress::Failed,
@@ -531,7 +537,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
     };
     let action = world.reports(vec![(0, report)]);
     world.ok(action);
-    let kept: Observation = world.get(observation_key(&name("shop"), 0));
+    let kept: Observation = world.get(observation_key(&name("shop/production"), 0));
     let bytes = rmp_serde::to_vec_named(&kept).unwrap().len();
     assert!(bytes < 64 << 10, "{bytes}");
     assert_eq!(kept.report.failure.unwrap().output.len(), 4096);
@@ -595,6 +601,7 @@ fn new_selector_reads_the_leases_of_a_chunk_once_for_all_pipelines() {
                 world.put(&PortLeases {
                     chunk: 0,
                     pipeline,
+                    environment: name("production"),
                     service,
                     port,
                     first_ports: Default::default(),

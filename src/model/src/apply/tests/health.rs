@@ -29,6 +29,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         ports: [].into(),
         state: if serving { InstanceState::Serving } else { InstanceState::Unhealthy },
         restarts,
+        has_data: false,
     };
     let failure = Some(TargetFailure {
         service: Some(name("web")),
@@ -42,6 +43,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
     let (pipeline, release) = (name("shop"), Some(release.clone()));
     Report {
         pipeline,
+        environment: "production".parse().unwrap(),
         release,
         assigned_by: None,
         progress,
@@ -93,7 +95,7 @@ fn each_target_has_one_health_and_targets_that_start_break_nothing() {
     world.report(2, Some(&release), Progress::Unhealthy, false);
     world.connect(1, &set(0..3));
     assert_eq!(state(&world), (HealthState::Degraded, true));
-    let observed = ObservedTargets::load(&world.tables, 0, &name("shop")).unwrap();
+    let observed = ObservedTargets::load(&world.tables, 0, &name("shop/production")).unwrap();
     let all = [
         TargetHealth::Healthy,
         TargetHealth::Starting,

@@ -52,7 +52,14 @@ pub(super) fn use_up_ports(world: &mut World, target: u32) {
         let (pipeline, service, port) = (name("blog"), name("web"), name(&format!("p{number}")));
         let mut first_ports = ChunkValues::default();
         first_ports.set(TargetChunk::of(&set([target]), 0), Some(20_000 + 2 * number));
-        world.put(&PortLeases { chunk: 0, pipeline, service, port, first_ports });
+        world.put(&PortLeases {
+            chunk: 0,
+            pipeline,
+            environment: name("production"),
+            service,
+            port,
+            first_ports,
+        });
     }
 }
 
@@ -164,7 +171,7 @@ fn join_does_not_write_the_leases_of_other_targets() {
 #[test]
 fn target_that_is_lost_when_a_rollback_ends_is_leased_the_ports_of_the_stable_release() {
     let (mut world, id, _) = rolling_back();
-    port_leases::free_all(&mut world.tables, &set([0]), &name("shop")).unwrap();
+    port_leases::free_all(&mut world.tables, &set([0]), &name("shop/production")).unwrap();
     world.connect(1, &set([]));
     world.ok(FleetAction::DeclareLost { targets: set(0..6) });
     world.ok(RolloutAction::FinishRollback { rollout: id, unreachable: set(0..6) });

@@ -179,7 +179,7 @@ fn quarantine_outlasts_undeploy_and_renames() {
 }
 
 #[test]
-fn selector_moves_deployments_and_shares_no_target() {
+fn selector_moves_deployments_and_may_share_targets() {
     let (mut world, file) = World::with_fleet(3, FILE);
     world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(0) } });
     assert_eq!(change(&mut world, select(gold())), []);
@@ -214,7 +214,7 @@ fn selector_moves_deployments_and_shares_no_target() {
         targets: [1].into(),
         left_out: Default::default(),
     });
-    assert_eq!(world.refused(select(BTreeMap::new())), "shared_target");
+    world.ok(select(BTreeMap::new()));
     world.ok(undeploy());
     let leases = world.tables.records::<PortLeases>().next().unwrap();
     assert_eq!(
@@ -310,7 +310,7 @@ fn renamed_target_keeps_its_number_and_what_it_runs() {
     world.ok(FleetAction::Cordon { name: name("db-1"), why: String::new() });
     assert_eq!(
         change(&mut world, FleetAction::Remove { name: name("db-1") }),
-        [Consequence::Abandoned(name("shop"))]
+        [Consequence::Abandoned(name("shop/production"))]
     );
 }
 

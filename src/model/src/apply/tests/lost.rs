@@ -36,9 +36,11 @@ fn serve(world: &mut World, target: u32, release: &ReleaseId, environment: &str)
         ports: BTreeMap::from([(name("http"), 20_000)]),
         state: InstanceState::Serving,
         restarts: 0,
+        has_data: false,
     };
     let report = Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: Some(release.clone()),
         assigned_by: None,
         progress: Progress::Healthy,

@@ -251,7 +251,7 @@ fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
 }
 
 #[test]
-fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_begins() {
+fn rollouts_of_two_environments_start_on_the_same_targets() {
     let (mut world, file) = selected(2);
     let release = world.release(1, &file);
     let (staging, selector) = (name("staging"), [("role".into(), "web".into())].into());
@@ -274,9 +274,7 @@ fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_
     };
     let [of_first, of_second] = [first, second].map(|id| world.plan(id));
     world.ok(of_first);
-    assert_eq!(world.refused(of_second), "plan_outdated");
-    world.begin(second);
-    assert_eq!(refused_for(&world, second), "shared_target");
+    world.ok(of_second);
 }
 
 /// Lets the leader run a rollout whose targets become healthy at once. Checks that each step stops
@@ -286,7 +284,8 @@ fn carry_out(world: &mut World, id: RolloutId) {
         assert!(world.index < 5000, "the rollout does not get there");
         let members = world.members();
         let action = decide(world, id, &members, &set([]), 10).action.unwrap();
-        let serving = ObservedSets::of(&world.tables, &name("shop"), &members).unwrap().serving;
+        let serving =
+            ObservedSets::of(&world.tables, &name("shop/production"), &members).unwrap().serving;
         world.ok(action.clone());
         let RolloutAction::AssignTargets { targets, .. } = action else { continue };
         let Rollout { head, plan, .. } = world.rollout(id);

@@ -36,6 +36,7 @@ fn fail(world: &mut World, target: u32, reason: &str) {
     };
     let report = Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: world.assigned(target),
         assigned_by: world.assigned_by(target),
         progress: Progress::Failed,

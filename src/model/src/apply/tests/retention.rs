@@ -369,11 +369,13 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
         ports: BTreeMap::from([(name("http"), port)]),
         state,
         restarts: 0,
+        has_data: false,
     };
     let say = |world: &mut World, target, instances| {
         let (pipeline, release) = (name("shop"), Some(new.clone()));
         let report = Report {
             pipeline,
+            environment: "production".parse().unwrap(),
             release,
             assigned_by: None,
             progress: Progress::Healthy,

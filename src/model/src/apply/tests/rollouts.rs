@@ -517,6 +517,7 @@ fn batch_of_reports_is_one_event_per_rollout() {
     world.store(rollout);
     let report = crate::fleet::observation::Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: Some(release),
         assigned_by: Some(AssignedBy::Change(id)),
         progress: Progress::Healthy,
@@ -547,6 +548,7 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
     world.change_wave(id);
     let report = |progress| crate::fleet::observation::Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: Some(release.clone()),
         assigned_by: Some(AssignedBy::Change(id)),
         progress,

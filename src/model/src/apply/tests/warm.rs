@@ -40,9 +40,11 @@ fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
         ports: [(name("http"), port)].into(),
         state,
         restarts: 0,
+        has_data: false,
     };
     let report = Report {
         pipeline: name("shop"),
+        environment: "production".parse().unwrap(),
         release: Some(deploy.new.clone()),
         assigned_by: None,
         progress: Progress::Healthy,

@@ -114,7 +114,7 @@ pub(crate) fn revert_targets<T: Tables>(
     lease_stable(context, &rollout, targets)?;
     let lost = lost_of(context.tables, &members)?;
     let newly = targets - &rollout.sets.reverted;
-    let serving = ObservedSets::of(context.tables, &rollout.pipeline, &newly)?.serving;
+    let serving = ObservedSets::of(context.tables, &rollout.deployment_id(), &newly)?.serving;
     let stopping = &serving - &availability::at_risk(&rollout, &members, &lost);
     // Targets that were down before but serve now stop because of this batch, so they count as
     // unavailable.

@@ -45,7 +45,7 @@ pub(crate) fn catch_up<T: Tables>(
     if !cordoned_of(context.tables, targets)?.is_empty() {
         return Err(invalid("targets", "a cordoned target keeps its release"));
     }
-    let observed = ObservedSets::of(context.tables, pipeline, targets)?;
+    let observed = ObservedSets::of(context.tables, &deployment.id(), targets)?;
     let mut stopping = RoaringBitmap::new();
     for index in targets {
         let retained = deployment.retained.iter().find(|(_, targets)| targets.contains(index));
@@ -117,7 +117,7 @@ pub(crate) fn follow_again<T: Tables>(
     for id in release.iter().chain(&deployment.stable) {
         in_place |= context.release(id)?.file.starts_in_place();
     }
-    let observed = ObservedSets::of(context.tables, &deployment.pipeline, &[target].into())?;
+    let observed = ObservedSets::of(context.tables, &deployment.id(), &[target].into())?;
     // A waiting rollback needs its own check, because it quarantines the stable release only when
     // it starts.
     let is_suspect = deployment.rollback.is_some() || deployment.quarantine_of_stable().is_some();

@@ -54,7 +54,8 @@ pub(crate) fn assign_targets<T: Tables>(
         return Err(illegal(&rollout, RefusedStep::ChangeBeforeRollback));
     }
     let release = context.release(&rollout.release)?;
-    let unleased = port_leases::lease_uncordoned(context.tables, targets, &release)?;
+    let unleased =
+        port_leases::lease_uncordoned(context.tables, targets, &rollout.environment, &release)?;
     if !unleased.cordoned.is_empty() {
         return Err(illegal(&rollout, RefusedStep::ChangeCordoned));
     }
@@ -62,7 +63,7 @@ pub(crate) fn assign_targets<T: Tables>(
     let none_lost = RoaringBitmap::new();
     let returned = availability::returned(context.tables, &rollout, &members)?;
     let stopping = targets - &(availability::at_risk(&rollout, &members, &none_lost) | &returned);
-    let serving = ObservedSets::of(context.tables, &rollout.pipeline, targets)?.serving;
+    let serving = ObservedSets::of(context.tables, &rollout.deployment_id(), targets)?.serving;
     // Targets that the preempted rollout touched are down because of that rollout, so they do not
     // count as down before.
     rollout.sets.down_before |= &(targets - &serving) - &rollout.touched();

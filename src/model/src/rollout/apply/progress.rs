@@ -46,7 +46,7 @@ struct Chunk {
 }
 
 impl Progress {
-    /// Counts a report in the running rollouts of its pipeline.
+    /// Counts a report in the running rollout of its deployment.
     pub fn observe<T: Tables>(
         &mut self,
         context: &mut Context<'_, T>,
@@ -75,7 +75,9 @@ impl Progress {
             self.pipelines.insert(pipeline.clone(), at_work);
         }
         for id in self.pipelines.get(pipeline).into_iter().flatten() {
-            if let Some(rollout) = self.rollouts.get_mut(id) {
+            if let Some(rollout) = self.rollouts.get_mut(id)
+                && rollout.head.environment == observation.report.environment
+            {
                 rollout.observe(context.tables, observation, context.at)?;
             }
         }

@@ -161,7 +161,7 @@ fn take_step<T: Tables>(
     step: RestartStep,
 ) -> Result<(), RuleError> {
     let Some(mut restart) = deployment.open_restart().cloned() else { return Ok(()) };
-    let healthy = restart.answers(context.tables, &deployment.pipeline)?.healthy;
+    let healthy = restart.answers(context.tables, &deployment.id())?.healthy;
     restart.restarted += healthy.len();
     restart.batch -= healthy;
     let subject = Subject::Environment(deployment.environment.clone());

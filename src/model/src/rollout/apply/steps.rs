@@ -243,7 +243,7 @@ fn settle_reverted<T: Tables>(
     let touched = rollout.touched() & members(context.tables, &rollout.environment)?;
     let lost = &touched - &rollout.sets.reverted;
     lease_stable(context, rollout, &lost)?;
-    let observed = ObservedSets::of(context.tables, &rollout.pipeline, &lost)?;
+    let observed = ObservedSets::of(context.tables, &rollout.deployment_id(), &lost)?;
     for index in touched {
         if rollout.sets.reverted.contains(index) {
             deployment.stop_retaining(index);
@@ -263,7 +263,7 @@ pub(super) fn lease_stable<T: Tables>(
 ) -> Result<(), RuleError> {
     if let Some(stable) = &rollout.stable {
         let stable = context.release(stable)?;
-        port_leases::lease(context.tables, targets, &stable)?;
+        port_leases::lease(context.tables, targets, &rollout.environment, &stable)?;
     }
     Ok(())
 }
@@ -286,11 +286,9 @@ fn free_ports<T: Tables>(
             gone.remove(&port);
         }
     }
-    // Only current members, because a target that has moved to another environment may need the
-    // ports there.
     let healthy = members & &rollout.sets.healthy;
     for port in &gone {
-        port_leases::free(context.tables, &healthy, &rollout.pipeline, port)?;
+        port_leases::free(context.tables, &healthy, &rollout.deployment_id(), port)?;
     }
     Ok(())
 }
@@ -308,9 +306,10 @@ fn settle_left_out<T: Tables>(
     }
     let release = context.release(&rollout.release)?;
     let left_out = members - &rollout.sets.changed;
-    let unleased = port_leases::lease_uncordoned(context.tables, &left_out, &release)?;
+    let unleased =
+        port_leases::lease_uncordoned(context.tables, &left_out, &rollout.environment, &release)?;
     let stays = unleased.cordoned | unleased.without_ports;
-    let observed = ObservedSets::of(context.tables, &rollout.pipeline, &left_out)?;
+    let observed = ObservedSets::of(context.tables, &rollout.deployment_id(), &left_out)?;
     for index in left_out {
         if !stays.contains(index) {
             follow_stable(deployment, rollout, &observed, Some(&rollout.release), index);

@@ -156,7 +156,7 @@ pub(super) fn roll_back<T: Tables>(
         }
         let members = members(context.tables, &rollback.environment)?;
         let present = &members - lost_of(context.tables, &members)?;
-        let observed = ObservedSets::of(context.tables, &rollback.pipeline, &present)?;
+        let observed = ObservedSets::of(context.tables, &rollback.deployment_id(), &present)?;
         let ready = (observed.settled_on(Some(&split.old)) | &observed.warm).len();
         if ready == 0 || ready * 100 < observed.serving.len() * WARM_ENOUGH_PERCENT {
             return Ok(());

@@ -271,7 +271,7 @@ fn without_ports<T: ReadTables>(
     let release: Option<Release> =
         if targets.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
     release.map_or(Ok(RoaringBitmap::new()), |release| {
-        port_leases::without_ports(tables, targets, &release)
+        port_leases::without_ports(tables, targets, &rollout.environment, &release)
     })
 }
 

@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use crate::{
     change::Change,
     fleet::chunk::targets_of,
-    ids::{EnvironmentName, PipelineName, RolloutId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId},
     rollout::{RolloutHead, RolloutPlanTargets},
     tables::{KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
@@ -52,8 +52,8 @@ pub struct ChangedInputs {
     environments: BTreeSet<EnvironmentName>,
     deployments: BTreeMap<EnvironmentName, BTreeSet<PipelineName>>,
     targets: RoaringBitmap,
-    /// Targets that reported, by pipeline.
-    reports: BTreeMap<PipelineName, RoaringBitmap>,
+    /// Targets that reported, by deployment.
+    reports: BTreeMap<DeploymentId, RoaringBitmap>,
 }
 
 impl ChangedInputs {
@@ -88,7 +88,7 @@ impl ChangedInputs {
             }
             Change::PortLeases(leases) => self.targets |= targets_of(leases.chunk),
             Change::Observation(observation) => {
-                let reported = self.reports.entry(observation.report.pipeline.clone()).or_default();
+                let reported = self.reports.entry(observation.report.deployment_id()).or_default();
                 reported.insert(observation.target);
             }
             Change::Removed(table, key) => self.add_removed(*table, &key.0),
@@ -118,7 +118,7 @@ impl ChangedInputs {
             || !self.targets.is_disjoint(&inputs.targets)
             || self
                 .reports
-                .get(&inputs.pipeline)
+                .get(&DeploymentId::new(&inputs.pipeline, &inputs.environment))
                 .is_some_and(|reported| !reported.is_disjoint(&inputs.targets))
             || self
                 .deployments

@@ -247,5 +247,5 @@ fn serving_nothing<T: ReadTables>(
     rollout: &Rollout,
     targets: &RoaringBitmap,
 ) -> Result<RoaringBitmap, TablesError> {
-    Ok(targets - ObservedSets::of(tables, &rollout.pipeline, targets)?.serving)
+    Ok(targets - ObservedSets::of(tables, &rollout.deployment_id(), targets)?.serving)
 }

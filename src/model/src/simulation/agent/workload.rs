@@ -1,4 +1,4 @@
-//! The instances of one pipeline on a simulated target: how they start, stay warm and drain.
+//! The instances of one deployment on a simulated target: how they start, stay warm and drain.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::{
         observation::{InstanceObserved, InstanceState, Progress, Report, TargetFailure},
         port_leases::free_port,
     },
-    ids::{PipelineName, ReleaseId},
+    ids::{DeploymentId, ReleaseId},
 };
 
 impl Workload {
@@ -72,7 +72,7 @@ impl Workload {
     }
 
     fn keeps(&self, instance: &Instance) -> bool {
-        self.beside.as_ref().is_some_and(|beside| self.is_of(instance, beside))
+        self.beside.as_ref().is_some_and(|beside| instance.release == *beside)
     }
 
     /// Makes room for a new current instance. The old instance stays warm if its release is to be
@@ -90,7 +90,7 @@ impl Workload {
         let warm =
             self.position(Role::Warm).map(|warm| &self.instances[warm]).zip(self.assigned.as_ref());
         self.progress == Progress::Fetching
-            && warm.is_some_and(|(warm, release)| warm.is_up && self.is_of(warm, release))
+            && warm.is_some_and(|(warm, release)| warm.is_up && warm.release == *release)
     }
 
     /// Drains the warm instance once it is no longer needed. Until then, the instance may die and
@@ -169,14 +169,9 @@ impl Workload {
         }
     }
 
-    /// Whether `instance` runs `release` with the settings of the environment that assigned it.
-    fn is_of(&self, instance: &Instance, release: &ReleaseId) -> bool {
-        instance.release == *release && instance.environment == self.environment
-    }
-
     fn has_current(&self, release: &ReleaseId) -> bool {
         self.position(Role::Current)
-            .is_some_and(|current| self.is_of(&self.instances[current], release))
+            .is_some_and(|current| self.instances[current].release == *release)
     }
 
     /// Starts the current instance again.
@@ -205,7 +200,7 @@ impl Workload {
             instance.role != Role::Current
                 && instance.is_up
                 && !instance.is_confirmed
-                && self.is_of(instance, release)
+                && instance.release == *release
         };
         let Some(place) = self.instances.iter().position(is_good) else { return false };
         self.step_aside();
@@ -234,7 +229,6 @@ impl Workload {
         ports.insert(port, PortState::Answers);
         self.instances.push(Instance {
             release: release.clone(),
-            environment: self.environment.clone(),
             port,
             role: Role::Current,
             is_up: true,
@@ -246,7 +240,7 @@ impl Workload {
     }
 
     /// The report on the workload's current state.
-    pub fn report(&self, pipeline: &PipelineName) -> Report {
+    pub fn report(&self, deployment: &DeploymentId) -> Report {
         let failed = matches!(self.progress, Progress::Failed | Progress::Unhealthy);
         let failure = failed.then(|| TargetFailure {
             service: None,
@@ -260,7 +254,7 @@ impl Workload {
         let instances = self.instances.iter().map(|instance| InstanceObserved {
             service: name("web"),
             release: instance.release.clone(),
-            environment: instance.environment.clone(),
+            environment: deployment.environment.clone(),
             ports: BTreeMap::from([(name("http"), instance.port)]),
             state: match (instance.role, instance.is_up) {
                 (Role::Leaving, _) => InstanceState::Draining,
@@ -269,9 +263,11 @@ impl Workload {
                 (Role::Current | Role::Warm, false) => InstanceState::Unhealthy,
             },
             restarts: 0,
+            has_data: false,
         });
         Report {
-            pipeline: pipeline.clone(),
+            pipeline: deployment.pipeline.clone(),
+            environment: deployment.environment.clone(),
             release: self.assigned.clone(),
             assigned_by: self.assigned_by,
             progress: self.progress,
@@ -284,9 +280,6 @@ impl Workload {
     /// Whether the workload runs the assigned release, and no other release except the one that
     /// should stay warm.
     pub fn has_converged(&self) -> bool {
-        let is_own = |instance: &Instance| instance.environment == self.environment;
-        self.is_settled()
-            && self.serves() == self.assigned.as_ref()
-            && self.instances.iter().all(is_own)
+        self.is_settled() && self.serves() == self.assigned.as_ref()
     }
 }

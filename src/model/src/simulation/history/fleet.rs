@@ -16,7 +16,7 @@ use crate::simulation::{
 use crate::{
     command::FleetAction,
     fleet::observation::{Observation, ReportOrigin, TargetReports, observation_key},
-    ids::{PipelineName, ReleaseId},
+    ids::{DeploymentId, ReleaseId},
     pipeline_file::Start,
     release::{Release, release_key},
     tables::{MemoryTables, ReadTables},
@@ -67,9 +67,11 @@ impl History {
             return;
         }
         let (agent, desired) = (&mut self.agents[agent], view.assignments(target));
-        if desired.iter().any(|(pipeline, desired)| agent.is_news(pipeline, desired)) {
+        if desired.iter().any(|(deployment, desired)| agent.is_news(deployment, desired)) {
             agent.following = view.index;
-            desired.iter().for_each(|(pipeline, desired)| agent.assign(pipeline, desired.clone()));
+            desired
+                .iter()
+                .for_each(|(deployment, desired)| agent.assign(deployment, desired.clone()));
         }
     }
 
@@ -77,6 +79,9 @@ impl History {
     pub(super) fn work(&mut self, agent: usize) {
         if self.plant == Some(Plant::EarlyDrain) {
             self.agents[agent].confirm_all();
+        }
+        if self.agents[agent].serves_a_pipeline_twice() {
+            self.note("target serves a pipeline in two environments");
         }
         if self.agents[agent].workloads.values().any(Workload::takes_warm_back) {
             self.note("warm instance taken back");
@@ -190,10 +195,6 @@ impl History {
         let info = super::setup::described(self.agents[agent].number, self.agents[agent].role);
         let target_name = info.name.clone();
         if self.server_says(FleetAction::Join { info })?.is_none() {
-            // With these labels, the target would belong to two environments that run the same
-            // pipeline.
-            self.note("labels refused");
-            self.agents[agent].role = "none";
             return Ok(());
         }
         let known = state::target_number(&self.world.tables, &target_name);
@@ -209,15 +210,15 @@ impl History {
     }
 
     /// Whether the server's reports for the target are exactly the agent's newest reports, for
-    /// every pipeline.
+    /// every deployment.
     fn reports_known(&self, agent: usize, server: usize) -> bool {
         let agent = &self.agents[agent];
-        self.pipelines.iter().all(|pipeline| {
+        state::possible_deployments(&self.world.tables).iter().all(|deployment| {
             let known = agent.target.and_then(|target| {
-                observation(&self.servers[server].view.tables, pipeline, target)
+                observation(&self.servers[server].view.tables, deployment, target)
             });
             known.map(|known| known.report)
-                == agent.workloads.get(pipeline).map(|workload| workload.report(pipeline))
+                == agent.workloads.get(deployment).map(|workload| workload.report(deployment))
         })
     }
 
@@ -255,13 +256,13 @@ impl History {
     pub(super) fn reports_are_known(&self) -> Step {
         for agent in &self.agents {
             let Some(target) = agent.target else { continue };
-            for (pipeline, workload) in &agent.workloads {
-                let known = observation(&self.world.tables, pipeline, target);
+            for (deployment, workload) in &agent.workloads {
+                let known = observation(&self.world.tables, deployment, target);
                 let is_known =
-                    known.as_ref().is_some_and(|known| known.report == workload.report(pipeline));
+                    known.as_ref().is_some_and(|known| known.report == workload.report(deployment));
                 if !is_known && !workload.is_unsaid {
                     let known = known.map(|known| known.report);
-                    let what = workload.report(pipeline);
+                    let what = workload.report(deployment);
                     return Err(format!(
                         "reports: web-{} said {what:?} last, and state knows {known:?}",
                         agent.number
@@ -273,6 +274,10 @@ impl History {
     }
 }
 
-fn observation(tables: &MemoryTables, pipeline: &PipelineName, target: u32) -> Option<Observation> {
-    tables.get(&observation_key(pipeline, target)).unwrap()
+fn observation(
+    tables: &MemoryTables,
+    deployment: &DeploymentId,
+    target: u32,
+) -> Option<Observation> {
+    tables.get(&observation_key(deployment, target)).unwrap()
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl History {
-    /// Draws a pipeline and an environment, usually an environment that may run the pipeline.
+    /// Draws a pipeline and an environment, usually one that is usual for the pipeline.
     fn draw_place(&mut self) -> (EnvironmentName, PipelineName) {
         if self.random.chance(35)
             && let Some(open) = self.random.pick(&self.open_rollouts())
@@ -30,7 +30,7 @@ impl History {
             _ if self.random.chance(70) => name("production"),
             _ => name("staging"),
         };
-        let environment = if self.random.chance(if self.are_apart { 50 } else { 92 }) {
+        let environment = if self.random.chance(if self.are_apart { 50 } else { 70 }) {
             usual
         } else {
             self.random.pick(&self.environments).unwrap().clone()
@@ -178,9 +178,8 @@ impl History {
         }
         self.note("target relabeled");
         let info = described(self.agents[agent].number, role);
-        match self.server_says(FleetAction::Join { info })? {
-            Some(_) => self.agents[agent].role = role,
-            None => self.note("labels refused"),
+        if self.server_says(FleetAction::Join { info })?.is_some() {
+            self.agents[agent].role = role;
         }
         Ok(())
     }

@@ -145,7 +145,7 @@ impl History {
                 .iter()
                 .filter(|agent| agent.target.is_some_and(|target| members.contains(target)))
             {
-                let workload = agent.workloads.get(&deployment.pipeline);
+                let workload = agent.workloads.get(&deployment.id());
                 let assigned = workload.and_then(|workload| workload.assigned.clone());
                 let is_retained = |(_, targets): &&(Option<ReleaseId>, RoaringBitmap)| {
                     agent.target.is_some_and(|target| targets.contains(target))

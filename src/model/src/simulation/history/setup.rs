@@ -144,8 +144,7 @@ impl History {
                 retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
             });
         }
-        // The last environment shares targets with both others, so it cannot run any of their
-        // pipelines.
+        // The last environment shares targets with both others.
         let selectors = [
             ("production", "role", "web"),
             ("staging", "role", "staging"),

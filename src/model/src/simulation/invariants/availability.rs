@@ -17,7 +17,7 @@ use crate::{
         Target,
         observation::{AssignedBy, Progress, Report},
     },
-    ids::{EnvironmentName, PipelineName, TargetName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, TargetName},
     pipeline_file::Start,
     release::{Release, release_key},
     rollout::{Rollout, RolloutState},
@@ -70,7 +70,9 @@ pub(super) fn place_of(rollout: &Rollout) -> Place {
 impl Checks {
     /// Counts a new report of `target` for the open rollouts.
     pub(super) fn count_disturbed(&mut self, open: &[Rollout], target: u32, report: &Report) {
-        for rollout in open.iter().filter(|rollout| rollout.pipeline == report.pipeline) {
+        for rollout in
+            open.iter().filter(|rollout| rollout.deployment_id() == report.deployment_id())
+        {
             let Some(book) = self.disturbances.get_mut(&place_of(rollout)) else { continue };
             let Some(step) = book.steps.get(&target) else { continue };
             let is_answer = answers(report, *step);
@@ -126,9 +128,12 @@ impl Checks {
             // rollout began.
             let is_following = book.steps.insert(target, step).is_none()
                 && stragglers.is_some_and(|stragglers| stragglers.contains(target))
-                && rollout.stable.as_ref().is_some_and(|stable| !self.said_healthy(stable, target));
+                && rollout
+                    .stable
+                    .as_ref()
+                    .is_some_and(|stable| !self.said_healthy(&rollout.environment, stable, target));
             book.answered.remove(target);
-            if self.said(&rollout.pipeline, target).is_some_and(|said| said.serving) {
+            if self.said(&rollout.deployment_id(), target).is_some_and(|said| said.serving) {
                 book.free.remove(target);
                 let is_stopping = book.disturbed.insert(target) | book.beside.remove(target);
                 if is_stopping && !rollout.settings.in_place {
@@ -204,9 +209,12 @@ impl Checks {
         })?;
         let mut late = self.caught_up.remove(place).unwrap_or_default() - given_up;
         let healthy: RoaringBitmap =
-            late.iter().filter(|target| self.said_healthy(&stable, *target)).collect();
+            late.iter().filter(|target| self.said_healthy(environment, &stable, *target)).collect();
         late -= healthy;
-        let serves = |target: &u32| self.said(pipeline, *target).is_some_and(|said| said.serving);
+        let serves = |target: &u32| {
+            self.said(&DeploymentId::new(pipeline, environment), *target)
+                .is_some_and(|said| said.serving)
+        };
         let stopping: RoaringBitmap = targets.iter().filter(serves).collect();
         late |= &stopping;
         // A step forgets the targets that have left the environment. If one returns, it follows the

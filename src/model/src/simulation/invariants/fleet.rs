@@ -17,25 +17,15 @@ use crate::{
             InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
         },
     },
-    ids::{PipelineName, ReleaseId},
-    pipeline::Pipeline,
+    ids::{DeploymentId, EnvironmentName, ReleaseId},
     rollout::{Deployment, assignment::DesiredReader},
     routing::table::{InstanceState as Routed, RouteTable, ServiceKey},
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan},
+    tables::ReadTables,
 };
 
 impl Checks {
     pub(super) fn fleet(&mut self, history: &History, command: &Command) -> Check {
-        let Action::Fleet(action) = &command.action else {
-            return if matches!(
-                command.action,
-                Action::Rollout(_) | Action::Build(_) | Action::Environment(_)
-            ) {
-                not_shared(history)
-            } else {
-                Ok(())
-            };
-        };
+        let Action::Fleet(action) = &command.action else { return Ok(()) };
         let tables = &history.world.tables;
         let known: RoaringBitmap =
             state::targets(tables).into_iter().map(|target| target.index).collect();
@@ -68,7 +58,6 @@ impl Checks {
         }
         match action {
             FleetAction::RecordReports { .. } => self.reports(history, action, &known),
-            FleetAction::Join { .. } | FleetAction::Uncordon { .. } => not_shared(history),
             _ => Ok(()),
         }
     }
@@ -83,7 +72,7 @@ impl Checks {
         let open = history.open_rollouts();
         for said in targets.iter().filter(|said| known.contains(said.target)) {
             for report in &said.reports {
-                let place = (report.pipeline.clone(), said.target);
+                let place = (report.deployment_id(), said.target);
                 let is_old = self.said.get(&place).is_some_and(|(origin, _)| {
                     let same = origin.agent == said.origin.agent;
                     same && (said.origin.incarnation, said.origin.sequence)
@@ -98,19 +87,19 @@ impl Checks {
         }
         for said in targets.iter().filter(|said| known.contains(said.target)) {
             for report in &said.reports {
-                self.known_report(history, &report.pipeline, said.target)?;
+                self.known_report(history, &report.deployment_id(), said.target)?;
             }
         }
         Ok(())
     }
 
-    fn known_report(&self, history: &History, pipeline: &PipelineName, target: u32) -> Check {
+    fn known_report(&self, history: &History, deployment: &DeploymentId, target: u32) -> Check {
         let known = history
             .world
             .tables
-            .find::<Observation>(&observation_key(pipeline, target))
+            .find::<Observation>(&observation_key(deployment, target))
             .map(|known| &known.report);
-        let said = self.said.get(&(pipeline.clone(), target)).map(|(_, report)| report);
+        let said = self.said.get(&(deployment.clone(), target)).map(|(_, report)| report);
         if known == said {
             return Ok(());
         }
@@ -120,16 +109,21 @@ impl Checks {
     pub(super) fn all_reports(&self, history: &History) -> Check {
         self.said
             .keys()
-            .try_for_each(|(pipeline, target)| self.known_report(history, pipeline, *target))
+            .try_for_each(|(deployment, target)| self.known_report(history, deployment, *target))
     }
 
-    /// The newest report of a target on a pipeline.
-    pub(super) fn said(&self, pipeline: &PipelineName, target: u32) -> Option<&Report> {
-        self.said.get(&(pipeline.clone(), target)).map(|(_, report)| report)
+    /// The newest report of a target on a deployment.
+    pub(super) fn said(&self, deployment: &DeploymentId, target: u32) -> Option<&Report> {
+        self.said.get(&(deployment.clone(), target)).map(|(_, report)| report)
     }
 
-    pub(super) fn said_healthy(&self, release: &ReleaseId, target: u32) -> bool {
-        let said = self.said(&release.pipeline, target);
+    pub(super) fn said_healthy(
+        &self,
+        environment: &EnvironmentName,
+        release: &ReleaseId,
+        target: u32,
+    ) -> bool {
+        let said = self.said(&DeploymentId::new(&release.pipeline, environment), target);
         said.is_some_and(|said| {
             said.release.as_ref() == Some(release) && said.progress == Progress::Healthy
         })
@@ -208,14 +202,14 @@ impl Checks {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
         let served = |target: u32| {
             let instances =
-                self.said(&pipeline, target).into_iter().flat_map(|said| &said.instances);
+                self.said(&deployment.id(), target).into_iter().flat_map(|said| &said.instances);
             let answers = |instance: &&InstanceObserved| match instance.state {
                 InstanceState::Warm => {
                     deployment.split.as_ref().is_some_and(|split| split.old == instance.release)
                 }
                 state => state == InstanceState::Serving,
             };
-            instances.filter(answers).filter(|instance| instance.environment == environment).count()
+            instances.filter(answers).count()
         };
         let serving: RoaringBitmap = history
             .members(&environment)
@@ -271,7 +265,7 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
     if cordoned_of(tables, &all).unwrap() != cordoned {
         return Err(format!("sets: {cordoned:?} are cordoned"));
     }
-    for Pipeline { name, .. } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap() {
+    for name in state::possible_deployments(tables) {
         let mut expected = ObservedSets {
             releases: [(None, RoaringBitmap::new())].into(),
             ..ObservedSets::default()
@@ -305,26 +299,6 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
             return Err(format!(
                 "sets: reports on {name} say {expected:?}, and state keeps {kept:?}"
             ));
-        }
-    }
-    Ok(())
-}
-
-/// Checks that no target runs the same pipeline for two environments.
-fn not_shared(history: &History) -> Check {
-    let used: Vec<_> = state::deployments_in_use(&history.world.tables).collect();
-    for (place, deployment) in used.iter().enumerate() {
-        for other in used[place + 1..].iter().filter(|other| other.pipeline == deployment.pipeline)
-        {
-            let both =
-                history.members(&deployment.environment) & history.members(&other.environment);
-            if !both.is_empty() {
-                let (one, other) = (&deployment.environment, &other.environment);
-                return Err(format!(
-                    "shared: {both:?} have {} from {one} and {other}",
-                    deployment.pipeline
-                ));
-            }
         }
     }
     Ok(())

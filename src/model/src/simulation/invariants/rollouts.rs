@@ -203,7 +203,7 @@ impl Checks {
         let wave = &self.waves[&id][*wave as usize] & &history.members(&rollout.environment);
         let unhealthy = |target: &u32| {
             let runs = runs(history, rollout, *target);
-            !self.said_healthy(&rollout.release, *target)
+            !self.said_healthy(&rollout.environment, &rollout.release, *target)
                 || runs.is_some_and(|runs| runs != rollout.release)
         };
         let free = self
@@ -271,10 +271,12 @@ impl Checks {
             // Invariant 7: a rollback ends only when its targets are restored.
             "rolled-back" => {
                 for target in touched {
-                    let said = self.said(&rollout.pipeline, target);
+                    let said = self.said(&rollout.deployment_id(), target);
                     let is_back = match (said, &rollout.stable) {
                         (None, stable) => stable.is_none(),
-                        (Some(_), Some(stable)) => self.said_healthy(stable, target),
+                        (Some(_), Some(stable)) => {
+                            self.said_healthy(&rollout.environment, stable, target)
+                        }
                         (Some(said), None) => {
                             said.release.is_none() && said.progress == Progress::Stopped
                         }
@@ -373,7 +375,7 @@ fn steps_passed_their_checks(rollout: &Rollout) -> Check {
 /// follows no release.
 fn runs(history: &History, rollout: &Rollout, target: u32) -> Option<ReleaseId> {
     let agent = history.agents.iter().find(|agent| agent.target == Some(target))?;
-    agent.workloads.get(&rollout.pipeline)?.assigned.clone()
+    agent.workloads.get(&rollout.deployment_id())?.assigned.clone()
 }
 
 /// Invariant 4: starting a `rollback` changes none of the targets that the `preempted` rollout had

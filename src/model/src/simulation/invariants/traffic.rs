@@ -100,9 +100,10 @@ impl Checks {
         let planned = by_region.remove(&Some(region)).unwrap_or_else(|| rollout.plan.targets());
         let targets =
             (planned & history.members(&rollout.environment)) - &self.lost - &rollout.sets.left_out;
-        let healthy =
-            targets.iter().filter(|target| self.said_healthy(&rollout.release, *target)).count()
-                as u64;
+        let healthy = targets
+            .iter()
+            .filter(|target| self.said_healthy(&rollout.environment, &rollout.release, *target))
+            .count() as u64;
         if u64::from(weight.0) * targets.len().max(1) > healthy * u64::from(Weight::ALL.0) {
             let release = &rollout.release;
             return Err(format!(
@@ -139,7 +140,7 @@ impl Checks {
             for instance in instances.iter().filter(|instance| instance.state == Routed::Serving) {
                 let target = state::target_number(&history.world.tables, &instance.target).unwrap();
                 let mut said = self
-                    .said(&deployment.pipeline, target)
+                    .said(&deployment.id(), target)
                     .into_iter()
                     .flat_map(|said| &said.instances);
                 let said = said.find(|said| {

@@ -2,7 +2,7 @@
 //! can make it store.
 
 use super::*;
-use crate::fleet::{session_bounds::REPORTED_PIPELINES_MAX, sessions::outbox::Outbox};
+use crate::fleet::{session_bounds::REPORTED_DEPLOYMENTS_MAX, sessions::outbox::Outbox};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
@@ -23,7 +23,7 @@ async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
         assert_eq!(agent.receive().await, Some(ServerToAgent::Acknowledged { sequence }));
         assert_eq!(agent.receive().await, Some(ServerToAgent::Routed { sequence }));
         let kept: Vec<Observation> = server.node.view().scan(&Scan::all(), 5000).unwrap();
-        assert_eq!(kept.len(), REPORTED_PIPELINES_MAX);
+        assert_eq!(kept.len(), REPORTED_DEPLOYMENTS_MAX);
         assert!(
             kept.iter().any(|kept| kept.report == report(progress)),
             "a known pipeline is still heard of"

@@ -132,11 +132,11 @@ async fn agent_hears_of_a_rollout_that_assigns_what_it_runs_already() {
         let step = server.assign(&release, number).await;
         let desired = agent.desired().await;
         assert_eq!(
-            (&desired.deployments[&shop()].release, desired.assigned_by.get(&shop())),
+            (&desired.deployments[&deployment()].release, desired.assigned_by.get(&deployment())),
             (&release, Some(&step))
         );
         assert_eq!(
-            agent.unchanged.contains(&shop()),
+            agent.unchanged.contains(&deployment()),
             number == 2,
             "what it runs already is not sent again"
         );
@@ -184,5 +184,5 @@ async fn agent_that_reconnects_is_not_sent_what_it_follows_with_the_next_change(
     assert_eq!(agent.receive().await, Some(ServerToAgent::Routed { sequence: 2 }));
     server.assign(&release, 2).await;
     agent.desired().await;
-    assert_eq!(agent.unchanged, [shop()].into());
+    assert_eq!(agent.unchanged, [deployment()].into());
 }
