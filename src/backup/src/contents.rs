@@ -34,7 +34,7 @@ pub fn recovery_point(view: &View) -> Result<RecoveryPoint> {
         .map(|(id, server)| (id, server.info.api_address))
         .collect();
     Ok(RecoveryPoint {
-        at: clock.now,
+        at: clock.real(),
         generation,
         term: epoch.0,
         index: view.applied(),

@@ -26,7 +26,7 @@ use crate::{
 /// The point in a cluster's history that a backup or a data directory holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPoint {
-    /// Time of the last command, by the cluster's clock.
+    /// Time of the last command.
     pub at: Timestamp,
     pub generation: u64,
     /// Term of the last log entry. Of two surviving servers, the one with the higher term is ahead.

@@ -1,5 +1,6 @@
 //! The cluster's time as state records it, called the adopted time. It follows the leader's wall
-//! clock only at a plausible rate, so that a jump of that clock makes nothing expire.
+//! clock only at a plausible rate, so that a jump of that clock makes nothing expire. People see
+//! the real time instead.
 
 use serde::{Deserialize, Serialize};
 
@@ -76,9 +77,23 @@ pub struct ClusterClock {
     /// Monotonic time of the last command.
     last: MonotonicTime,
     pub disagreement: Option<ClockDisagreement>,
+    /// The wall clock of the last command, if it was ahead of the adopted time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ahead: Option<Timestamp>,
 }
 
 impl ClusterClock {
+    /// The real time of the last command. It is never before the adopted time, so it runs backward
+    /// only when a wall clock that had jumped ahead is corrected.
+    pub fn real(&self) -> Timestamp {
+        self.ahead.unwrap_or_default().max(self.now)
+    }
+
+    /// Whether the recorded time `at` is still far in the future, and so came from a wrong clock.
+    pub fn is_mistaken(&self, at: Timestamp) -> bool {
+        at.since(self.real()) > CLOCK_CONFIRM_AFTER
+    }
+
     /// Moves the adopted time toward `wall`, as far as is plausible for the `monotonic` time that
     /// has passed since the last command.
     ///
@@ -111,6 +126,7 @@ impl ClusterClock {
         let earliest = self.now.0.saturating_add(passed / 2);
         let latest = self.now.0.saturating_add(passed).saturating_add(step);
         self.now = Timestamp(wall.0.clamp(earliest, latest));
+        self.ahead = (wall > self.now).then_some(wall);
         // A smaller lead is no disagreement, since the adopted time soon catches up. Even with a
         // correct clock, each command that arrives a little late causes such a lead.
         self.disagreement = (wall.0 > latest.saturating_add(CLOCK_STEP_MAX.0)).then(|| {
@@ -157,6 +173,23 @@ mod tests {
             clock.advance(Timestamp(START + second * 1000), at(1, second * 1000));
         }
         clock
+    }
+
+    #[test]
+    fn real_time_follows_a_jump_and_its_correction_while_the_adopted_time_does_not() {
+        let mut clock = running(10);
+        let before = clock.now;
+        let later = before.plus(Millis::from_secs(1860));
+
+        clock.advance(later, MonotonicTime { run: 77, elapsed: Millis(0) });
+        assert_eq!(clock.real(), later);
+        assert_eq!(clock.now, before.plus(CLOCK_STEP_MAX));
+        assert!(!clock.is_mistaken(later));
+
+        let corrected = before.plus(Millis::from_secs(20));
+        clock.advance(corrected, MonotonicTime { run: 77, elapsed: Millis::from_secs(20) });
+        assert_eq!(clock.real(), corrected);
+        assert!(clock.is_mistaken(later));
     }
 
     #[test]

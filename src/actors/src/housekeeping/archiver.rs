@@ -247,7 +247,10 @@ fn due_events(
         page => (cluster.events_archived_to, page?),
     };
     let Some(oldest) = page.first() else { return Ok(Due::Nothing) };
-    let Some(mut wanted) = events_to_seal(view, cluster.clock.now, oldest.at, settings)? else {
+    // An event from a wrong clock counts as old. It would otherwise hold back all later events.
+    let age_from = |at| if cluster.clock.is_mistaken(at) { Default::default() } else { at };
+    let Some(mut wanted) = events_to_seal(view, cluster.clock.now, age_from(oldest.at), settings)?
+    else {
         return Ok(Due::Nothing);
     };
     let lost_up_to = (start != wanted.after).then_some(start);
@@ -269,7 +272,7 @@ fn due_events(
             // Events that are newer than this view of state are not sealed.
             let is_shown = event.seq <= cluster.last_event;
             if !is_shown
-                || event.at >= wanted.before
+                || age_from(event.at) >= wanted.before
                 || writer.count() >= wanted.count_max
                 || writer.is_full()
             {

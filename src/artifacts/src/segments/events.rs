@@ -155,7 +155,7 @@ impl EventsWriter {
                 blocks.push(number);
             }
         }
-        if self.count == 0 {
+        if self.count == 0 || event.at < self.first_at {
             self.first_at = event.at;
         }
         (self.last, self.last_at, self.head) =

@@ -52,8 +52,11 @@ pub(crate) struct Context<'a, T> {
     pub principal: Principal,
     /// Origin of the principal's request. Only events keep the origin; records do not.
     pub origin: Option<Origin>,
-    /// The cluster's time for this command, as adopted from the leader's wall clock.
+    /// The real time of this command, for events and all other times that people see.
     pub at: Timestamp,
+    /// The cluster's own time, for whatever a jump of the wall clock must not bring about, such as
+    /// a deletion. It lags behind `at` for some minutes after the servers were off.
+    pub steady: Timestamp,
     /// The leader's wall clock.
     pub wall: Timestamp,
     /// The log index, which becomes the revision of changed records.
@@ -126,7 +129,8 @@ impl<'a, T: Tables> Context<'a, T> {
             cluster.clock.confirm(command.at);
         }
         Self {
-            at: cluster.clock.now,
+            at: cluster.clock.real(),
+            steady: cluster.clock.now,
             wall: command.at,
             cluster,
             tables,

@@ -66,7 +66,7 @@ pub fn apply<T: Tables>(
     let mut recording = RecordingTables::new(tables);
     let mut context = Context::new(&mut recording, cluster, command, first);
     let subject = dispatch(&mut context, command)?;
-    let at = context.at;
+    let at = context.steady;
     let mut applied = context.finish(subject)?;
     settle(&mut recording, at)?;
     applied.changes = recording.into_changes();
@@ -87,7 +87,7 @@ pub fn dry_run<T: ReadTables>(
     if_revision: Option<u64>,
 ) -> Result<(), RuleError> {
     let cluster = Cluster::load(tables)?;
-    let (at, monotonic) = (cluster.clock.now, Default::default());
+    let (at, monotonic) = (cluster.clock.real(), Default::default());
     let command = Command {
         action,
         principal,

@@ -83,7 +83,7 @@ fn check_due<'e, T: Tables>(
         return Err(ArchiveRejection::TooManyEntries(entries.len() as u64).into());
     }
     for entry in entries {
-        if entry.due_at > context.at {
+        if entry.due_at > context.steady {
             return Err(ArchiveRejection::NotDue(entry.what.clone()).into());
         }
     }
@@ -100,9 +100,9 @@ fn settle<T: Tables>(
     if context.tables.get::<ArchiveEntry>(&entry.key())?.is_none() {
         return Ok(EntryDecision::Drop);
     }
-    let decision = match decide_entry(context.tables, entry, context.at)? {
+    let decision = match decide_entry(context.tables, entry, context.steady)? {
         EntryDecision::Archive { revision } if sealed != Some(revision) => {
-            EntryDecision::Postpone { until: context.at }
+            EntryDecision::Postpone { until: context.steady }
         }
         decision => decision,
     };

@@ -166,8 +166,8 @@ fn artifact<T: Tables>(
         context.tables.delete::<ArtifactExpiry>(
             &ArtifactExpiry { expires_at: artifact.expires_at, digest }.key(),
         )?;
-        context.tables.put(&ArtifactExpiry { expires_at: context.at, digest })?;
-        context.tables.put(&Artifact { expires_at: context.at, ..artifact })?;
+        context.tables.put(&ArtifactExpiry { expires_at: context.steady, digest })?;
+        context.tables.put(&Artifact { expires_at: context.steady, ..artifact })?;
     }
     Ok(())
 }

@@ -142,7 +142,7 @@ fn edit<T: Tables>(
         revision: context.index,
         ..before.clone()
     };
-    edit_scheduling(&mut after, *edit.scheduling, context.at)?;
+    edit_scheduling(&mut after, *edit.scheduling, context.steady)?;
     check(context, &after)?;
     if after.source != before.source {
         check_new_source(context, name)?;

@@ -69,10 +69,10 @@ pub(crate) fn serve_cron<T: Tables>(
 ) -> Result<Option<BuildId>, RuleError> {
     // Compare with the state's clock, so that a server clock that jumps ahead cannot use up future
     // times.
-    if pipeline.cron.is_none() || due <= pipeline.cron_served_until || due > context.at {
+    if pipeline.cron.is_none() || due <= pipeline.cron_served_until || due > context.steady {
         return Err(invalid("scheduled time", "it was served already, or has not come"));
     }
-    context.tables.put(&Pipeline { cron_served_until: context.at, ..pipeline.clone() })?;
+    context.tables.put(&Pipeline { cron_served_until: context.steady, ..pipeline.clone() })?;
     let of_ref = Scan::prefix(queued_by_ref_prefix(&pipeline.name, git_ref));
     for queued in context.tables.scan::<QueuedByRef>(&of_ref, SCAN_RECORDS_MAX)? {
         if matches!(context.build(queued.build)?.cause, Cause::Schedule(_)) {

@@ -96,7 +96,7 @@ pub(crate) fn apply<T: Tables>(
                 context.tables,
                 &environment,
                 &context.release(&rollout.release)?,
-                context.at,
+                context.steady,
             )?;
             if left == Some(Millis(0))
                 && rollout.clearance.promotion != environment.policy.protection.promotion
@@ -250,7 +250,7 @@ fn advance_window<T: Tables>(
     name: &str,
     (period, next): (Period, Option<Period>),
 ) -> Result<Subject, RuleError> {
-    let (mut environment, now) = (context.environment(environment)?, context.at);
+    let (mut environment, now) = (context.environment(environment)?, context.steady);
     let windows = &mut environment.policy.freeze_windows;
     let place = windows.iter().position(|window| window.name == name && window.period == period);
     let (kind, window) = match place {

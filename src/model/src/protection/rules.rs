@@ -283,7 +283,7 @@ pub fn time_for<T: ReadTables>(
 ) -> Result<Timestamp, TablesError> {
     let is_needed = !environment.policy.freeze_windows.is_empty()
         || environment.policy.protection.promotion.is_some();
-    Ok(if is_needed { Cluster::load(tables)?.clock.now } else { Timestamp(0) })
+    Ok(if is_needed { Cluster::load(tables)?.clock.real() } else { Timestamp(0) })
 }
 
 /// The demand or the freeze of `environment` that keeps the deploy `rollout` from starting.

@@ -63,14 +63,14 @@ fn delete<T: Tables>(
             continue;
         }
         let heeds_age = cause == DeletionCause::Retention
-            && !is_evictable(&artifact, context.cluster.content_level, context.at);
-        if heeds_age && artifact.expires_at > context.at {
+            && !is_evictable(&artifact, context.cluster.content_level, context.steady);
+        if heeds_age && artifact.expires_at > context.steady {
             return Err(Rejection::Needed { subject, by: Need::Retention }.into());
         }
         let entry = ArtifactExpiry { expires_at: artifact.expires_at, digest: *digest };
         context.tables.delete::<ArtifactExpiry>(&entry.key())?;
         let expires_at = kept_until(&*context.tables, &artifact)?;
-        if heeds_age && expires_at > context.at {
+        if heeds_age && expires_at > context.steady {
             context.tables.put(&ArtifactExpiry { expires_at, digest: *digest })?;
             context.tables.put(&Artifact { expires_at, ..artifact })?;
             continue;

@@ -326,7 +326,7 @@ fn step_of<T: Tables>(
 }
 
 fn advance<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun) -> Result<TaskId, RuleError> {
-    match due_step(context.tables, &run, context.at)? {
+    match due_step(context.tables, &run, context.steady)? {
         Some(Step::Assign(index)) => {
             run.target =
                 context.tables.get::<Target>(&key(index))?.map(|target| (index, target.info.name));

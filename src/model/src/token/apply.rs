@@ -194,7 +194,7 @@ fn forget_ended<T: Tables>(
     let now = if group == ExpiryGroup::Keys {
         Timestamp(context.cluster.clock.uptime.0)
     } else {
-        context.at.min(context.wall)
+        context.steady.min(context.wall)
     };
     let oldest = Scan::prefix(TokenByExpiry::prefix(group));
     for listed in context.tables.scan::<TokenByExpiry>(&oldest, FORGOTTEN_AT_ONCE)? {

@@ -381,18 +381,22 @@ impl EventStore {
     }
 
     /// Finds a position from which on every event is later than `at`. The position is at most one
-    /// log entry past the first such event. A binary search works, because the time of events never
-    /// runs backward.
+    /// log entry past the first such event. A binary search works, because the time of events runs
+    /// backward only after a clock that had jumped ahead. The search passes over such events as
+    /// long as they are later than the newest one.
     ///
     /// # Errors
     /// When the database cannot be read.
     pub fn end_at(&self, at: Timestamp) -> Result<EventSeq, StorageError> {
         let start_of = |index| EventSeq { index, ordinal: 0 };
+        let newest = self.newest(next(self.last()), false, 1)?.first().map(|event| event.at);
         let (mut low, mut high) = (0, self.last().index + 1);
         while low < high {
             let middle = high - (high - low) / 2;
-            let is_later =
-                self.newest(start_of(middle), false, 1)?.first().is_some_and(|event| event.at > at);
+            let is_later = self
+                .newest(start_of(middle), false, 1)?
+                .first()
+                .is_some_and(|event| event.at > at && Some(event.at) <= newest);
             (low, high) = if is_later { (low, middle - 1) } else { (middle, high) };
         }
         // The events of the entry `low` may have different times.

@@ -1,10 +1,11 @@
 //! Asserts that the time in state never runs backward and never runs much faster than true time,
-//! however wall clocks jump.
+//! however wall clocks jump, and that events carry the real time.
 
 use super::{Check, Checks};
 use crate::simulation::{history::History, server::true_time};
 use crate::{
     apply::Applied,
+    change::Change,
     clock::{CLOCK_CONFIRM_AFTER, CLOCK_STEP_MAX, MonotonicTime},
     command::{Action, ClusterAction, Command},
     units::Millis,
@@ -41,11 +42,20 @@ impl Checks {
             }
             (self.began, self.runs) = (None, 0);
         }
+        let adopted = applied.changes.iter().rev().find_map(|change| match change {
+            Change::Cluster(cluster) => Some(cluster.clock.now),
+            _ => None,
+        });
+        let Some(now) = adopted else { return Ok(()) };
+
         for event in &applied.events {
-            if event.at < self.at {
+            if event.at != command.at.max(now) {
+                return Err(format!("time: event {} does not carry the real time", event.seq));
+            }
+            if now < self.at {
                 return Err(format!("time: it ran backwards at {}", event.seq));
             }
-            self.at = event.at;
+            self.at = now;
             if confirms {
                 continue;
             }
@@ -54,8 +64,8 @@ impl Checks {
             // when it was stamped.
             let (began_at, began) = *self
                 .began
-                .get_or_insert((event.at, true_time(command.monotonic).min(history.world.now)));
-            let (adopted, passed) = (event.at.since(began_at), history.world.now.since(began));
+                .get_or_insert((now, true_time(command.monotonic).min(history.world.now)));
+            let (adopted, passed) = (now.since(began_at), history.world.now.since(began));
             if adopted.0 > 6 * passed.0 + self.runs * CLOCK_STEP_MAX.0 {
                 return Err(format!("time: {adopted} passed in {passed} at {}", event.seq));
             }
