@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     net::SocketAddr,
+    os::fd::AsFd as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -18,10 +19,14 @@ use swell_model::{
     server::{FeatureLevels, ServerAction, ServerInfo, Servers, feature_level::check_program},
 };
 use swell_peers::Peers;
-use swell_raft::Node;
+use swell_raft::{
+    Node,
+    upgrade::{self, Upgrade},
+};
 use swell_security::{JoinToken, MachineKey, ServerIdentity};
 use swell_system::crash;
 use tokio::{
+    net::TcpListener,
     task::JoinHandle,
     time::{sleep, timeout},
 };
@@ -129,7 +134,16 @@ impl Member {
         let peers = Peers::new(id, Arc::<PeerAuthenticator>::clone(&authenticator));
         let node_options =
             swell_raft::Options::new(data, id).with_election_timeout(election_timeout);
-        let node = Node::start_with_peers(node_options, peers.clone()).await?;
+        let node = match Node::start_with_peers(node_options.clone(), peers.clone()).await {
+            Err(swell_raft::Error::Unconverted) => {
+                convert(node_options.clone(), &authenticator, &listener)
+                    .await
+                    .context("failed to convert the state of version 0.1.0")?;
+                Node::start_with_peers(node_options, peers.clone()).await?
+            }
+            started => started?,
+        };
+        upgrade::announce(&node)?;
         if is_new {
             fs::remove_file(data.join(JOINING_FILE))
                 .with_context(|| format!("failed to write in {}", data.display()))?;
@@ -208,6 +222,27 @@ impl Member {
         }
         Ok(self.node.shutdown().await?)
     }
+}
+
+/// Takes part in the conversion of the state of version 0.1.0. The peer port serves nothing else
+/// meanwhile.
+async fn convert(
+    options: swell_raft::Options,
+    authenticator: &Arc<PeerAuthenticator>,
+    listener: &TcpListener,
+) -> Result<()> {
+    let peers = Peers::new(options.node_id, Arc::<PeerAuthenticator>::clone(authenticator));
+    let upgrade = Upgrade::open(options).await?;
+    authenticator.recognize(upgrade.servers()?);
+
+    let listener = TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())?;
+    let mut receiver = Ok(None);
+    peers.serve(listener, async { receiver = upgrade.run(&peers).await }).await;
+
+    if let Some(node) = receiver? {
+        node.shutdown().await?;
+    }
+    Ok(())
 }
 
 /// Whether a node has ever started in this data directory.

@@ -170,6 +170,7 @@ fn restore_into(
         Destination { folder: OfflineFolder::open(data)?, content: open_content(data)? };
     let manifest = backup.read(Some(&destination))?;
     destination.compare(&manifest)?;
+    destination.folder.apply_log().context("failed to convert the state of version 0.1.0")?;
     let left_out = left_out_artifacts(&destination.folder.state().view())?;
     let abandon = left_out
         .chunks(ARTIFACTS_AT_ONCE)
@@ -200,7 +201,9 @@ fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     let (folder, content, seal_key) =
         (open_survivor(data)?, open_content(data)?, SealKey::load(data)?);
     // Check this before the first irreversible step.
-    check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
+    if !swell_model::upgrade::is_needed(&folder.state().view())? {
+        check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
+    }
     authority_in(&folder)?;
     Unfinished::Recovery.begin(data)?;
     folder.apply_log().context("failed to apply the rest of the log")?;

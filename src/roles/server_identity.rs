@@ -65,6 +65,11 @@ impl PeerAuthenticator {
         })
     }
 
+    /// Recognizes the members in `servers` by their keys, and refuses the removed ones.
+    pub fn recognize(&self, servers: Servers) {
+        self.servers.send_replace(servers);
+    }
+
     /// Tracks the members and the CA in the state of `node` until `stop`. Works without a leader.
     pub async fn attach(
         self: &Arc<Self>,
@@ -122,7 +127,7 @@ impl PeerAuthenticator {
 
     async fn refresh(&self, node: &Node, hosts: &[String]) -> Result<()> {
         let (view, identity) = (node.view(), &self.server.identity);
-        self.servers.send_replace(Servers::load(&view)?);
+        self.recognize(Servers::load(&view)?);
         let authority = Authority::read(&view)?
             .map_or_else(|| self.server.first_authority(), |recorded| Ok(Some(recorded)))?;
         // While a server catches up, its state may hold a CA that is older than the server's

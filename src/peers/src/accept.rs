@@ -160,9 +160,11 @@ impl Acceptor {
         server: u64,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
-        let name = request.uri().path().trim_start_matches('/');
+        let Some(name) = request.uri().path().strip_prefix(wire::PATH_PREFIX) else {
+            return Ok(failure(StatusCode::FORBIDDEN, wire::MIXED_VERSIONS));
+        };
         let Some(handler) = self.handlers(|handlers| handlers.methods.get(name).cloned()) else {
-            return Ok(failure(StatusCode::NOT_FOUND, "no such method"));
+            return Ok(failure(StatusCode::NOT_FOUND, "unknown method"));
         };
         let answer = handler(server, request.into_body()).await;
         Ok(answer.map_or_else(

@@ -6,7 +6,7 @@ pub enum PeerError {
     /// No connection could be opened, so nothing was sent.
     #[error("failed to connect to server {server}: {cause}")]
     Unreachable { server: u64, cause: String },
-    /// The other server does not accept this server's certificate.
+    /// The other server does not accept this server's certificate or version.
     #[error("server {server} refuses this server: {reason}")]
     Refused { server: u64, reason: String },
     /// The other server is starting or stopping, or runs a version that lacks the method.

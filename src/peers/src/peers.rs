@@ -259,7 +259,7 @@ impl Peers {
     ) -> Result<(A, ByteStream), PeerError> {
         let broken =
             |error: &dyn std::error::Error| PeerError::Broken { server, cause: chain(error) };
-        let request = Request::post(format!("https://peer/{}", method.name))
+        let request = Request::post(format!("https://peer{}{}", wire::PATH_PREFIX, method.name))
             .body(body.map_err(|error| broken(&error))?);
         let request = request.map_err(|error| broken(&error))?;
         let exchange = async {
@@ -276,6 +276,9 @@ impl Peers {
             let reason = String::from_utf8_lossy(&reason.to_bytes()).into_owned();
             Err(match head.status {
                 StatusCode::FORBIDDEN => PeerError::Refused { server, reason },
+                StatusCode::NOT_FOUND if reason == wire::ANSWER_OF_0_1_0 => {
+                    PeerError::Refused { server, reason: wire::MIXED_VERSIONS.to_owned() }
+                }
                 StatusCode::NOT_FOUND => PeerError::Unsupported { server, method: method.name },
                 _ => PeerError::Broken { server, cause: reason },
             })

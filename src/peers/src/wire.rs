@@ -15,7 +15,18 @@ use crate::authenticator::Authenticator;
 
 pub(crate) const HTTP2: &[u8] = b"h2";
 pub(crate) const CONSENSUS: &[u8] = b"swell-consensus";
-pub(crate) const MESH: &[u8] = b"swell-mesh";
+pub(crate) const MESH: &[u8] = b"swell-mesh-2";
+
+/// The beginning of each request's path. Version 0.1.0 has none and another [`MESH`], so neither
+/// version acts on a message of the other.
+pub(crate) const PATH_PREFIX: &str = "/2/";
+
+/// The answer of version 0.1.0 to every request of this version.
+pub(crate) const ANSWER_OF_0_1_0: &str = "no such method";
+
+/// The reason that both sides give when one of them runs version 0.1.0.
+pub(crate) const MIXED_VERSIONS: &str = "servers of version 0.1.0 and of later versions cannot be \
+    mixed; stop all servers, upgrade them, and start them together";
 
 /// Timeout for connecting and for the handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -37,7 +37,8 @@ pub struct Elections {
 impl Elections {
     /// Begins to watch the leader and to answer candidates.
     pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
-        let (may_campaign, next_campaign) = (AtomicBool::new(true), Mutex::new(Instant::now()));
+        let may_campaign = AtomicBool::new(!consensus.options.awaits_conversion);
+        let next_campaign = Mutex::new(Instant::now());
         let elections = Arc::new(Self {
             consensus: Arc::clone(consensus),
             may_campaign,

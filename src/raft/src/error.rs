@@ -17,10 +17,19 @@ pub enum Error {
         log = log.display()
     )]
     Outdated { server: u64, log: PathBuf },
+    /// The data directory must first go through [`crate::upgrade`].
+    #[error("the data directory has the state of version 0.1.0; `swell server` converts it")]
+    Unconverted,
     /// The node's options contradict each other.
     #[error("failed to start a node with these options: {0}")]
     Options(String),
     /// Consensus does not start, or has stopped.
     #[error("this server has stopped: {0}")]
     Stopped(String),
+}
+
+impl Error {
+    pub(crate) fn stopped(why: impl ToString) -> Self {
+        Self::Stopped(why.to_string())
+    }
 }

@@ -10,13 +10,23 @@ use std::{
     time::{Duration, Instant},
 };
 
+use openraft::EntryPayload;
+use swell_model::{
+    command::Action,
+    server::{FeatureLevels, ServerAction, Servers},
+    upgrade,
+};
 use swell_storage::{
     EventStore, StateStore, StorageError, checkpoint::SnapshotStore, log::RaftLog, state::StateDb,
 };
 
 use crate::{
-    error::Error, format::decode_id, machine::last_event, options::Options,
-    stop_signal::StopSignal, types::LogId,
+    error::Error,
+    format::{decode_entry, decode_id},
+    machine::last_event,
+    options::Options,
+    stop_signal::StopSignal,
+    types::LogId,
 };
 
 pub(super) const LOG: &str = "raft";
@@ -29,6 +39,9 @@ pub const FOLDERS: [&str; 4] = [LOG, STATE, EVENTS, SNAPSHOTS];
 
 /// A marker file next to the log. It keeps a server with an outdated log from starting again.
 pub(super) const OUTDATED: &str = "OUTDATED";
+
+/// Number of first log entries among which one has founded the cluster.
+const FOUNDED_WITHIN: u64 = 16;
 
 /// The opened parts of a data directory.
 pub struct Opened {
@@ -45,7 +58,32 @@ pub fn open(options: &Options) -> Result<Opened, Error> {
     if data_dir.join(LOG).join(OUTDATED).exists() {
         return Err(Error::Outdated { server: options.node_id, log: data_dir.join(LOG) });
     }
-    open_parts(data_dir)
+
+    let opened = open_parts(data_dir)?;
+    if !options.awaits_conversion && is_unconverted(&opened.log, &opened.state)? {
+        return Err(Error::Unconverted);
+    }
+    Ok(opened)
+}
+
+/// Whether the directory is that of version 0.1.0. While state is empty, the entry that founded the
+/// cluster tells.
+pub fn is_unconverted(log: &RaftLog, state: &StateStore) -> Result<bool, Error> {
+    let view = state.view();
+    if !Servers::load(&view).map_err(Error::stopped)?.members.is_empty() {
+        return upgrade::is_needed(&view).map_err(Error::stopped);
+    }
+
+    for bytes in log.read(0..FOUNDED_WITHIN, usize::MAX)? {
+        let entry = decode_entry(&bytes).map_err(Error::stopped)?;
+        let EntryPayload::Normal(group) = entry.payload else { continue };
+        for command in group.commands.iter() {
+            if let Action::Server(ServerAction::Found { info, .. }) = &command.action {
+                return Ok(info.feature_levels.max < FeatureLevels::SUPPORTED.min);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Like `open`, but accepts an outdated log, which may be the best copy that is left.
@@ -63,7 +101,12 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     let purged = purged.map(|id| id.index);
     let bounds = LogBounds { end: held.last().or(purged), purged };
     reconcile(bounds, &state, &snapshots, log.path())?;
-    recover_events(bounds, &state, &snapshots, &events)?;
+    if is_unconverted(&log, &state)? {
+        // The current rules would not write the missing events as version 0.1.0 did.
+        events.skip_to(last_event(&state).map_err(Error::stopped)?)?;
+    } else {
+        recover_events(bounds, &state, &snapshots, &events)?;
+    }
     // openraft purges a log that ends before state. Without a new snapshot, a lagging server could
     // then get neither the entries nor a snapshot that covers them.
     let applied = state.current().applied().map(|applied| applied.index);

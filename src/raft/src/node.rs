@@ -101,7 +101,7 @@ impl Node {
                 .await?;
         let applied = node.linearizable_view().await.map(drop);
         node.shutdown().await?;
-        applied.map_err(stopped)
+        applied.map_err(Error::stopped)
     }
 
     async fn start_with(
@@ -113,7 +113,7 @@ impl Node {
         let stop_signal = Arc::new(StopSignal::new());
         let its_options = options.clone();
         let opened = tokio::task::spawn_blocking(move || folder::open(&its_options)).await;
-        let Opened { log, state, snapshots, events } = opened.map_err(stopped)??;
+        let Opened { log, state, snapshots, events } = opened.map_err(Error::stopped)??;
         let (snapshots, feed_bytes_max) = (Arc::new(snapshots), options.feed_bytes_max);
         let machine = Machine::new(
             state.clone(),
@@ -123,9 +123,9 @@ impl Node {
             feed_bytes_max,
             Arc::clone(&stop_signal),
         )
-        .map_err(stopped)?;
+        .map_err(Error::stopped)?;
         let verifier = verify_in_background(state.current(), Arc::clone(&stop_signal))?;
-        let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
+        let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(Error::stopped)?;
         let store = LogStore::new(log.clone(), machine.clone(), &options, is_sole_voter);
         let parts = store.parts.clone();
         let threads = ConsensusThreads::start()
@@ -142,18 +142,20 @@ impl Node {
                 Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
             let raft = Raft::new(node_id, config, network.clone(), store, machine.clone())
                 .await
-                .map_err(stopped)?;
+                .map_err(Error::stopped)?;
             network.metrics.get_or_init(|| raft.metrics());
             // Once this call returns, the metrics reflect the contents of the data directory.
-            if !raft.is_initialized().await.map_err(stopped)?
+            if !raft.is_initialized().await.map_err(Error::stopped)?
                 && let Some(founder) = founder
             {
-                raft.initialize(BTreeMap::from([(node_id, founder)])).await.map_err(stopped)?;
+                raft.initialize(BTreeMap::from([(node_id, founder)]))
+                    .await
+                    .map_err(Error::stopped)?;
             }
-            if is_sole_voter {
+            if is_sole_voter && !options.awaits_conversion {
                 // A sole voter has no other server to wait for, so it elects itself without waiting
                 // for the timeout.
-                raft.trigger().elect(true).await.map_err(stopped)?;
+                raft.trigger().elect(true).await.map_err(Error::stopped)?;
             }
             let consensus =
                 Consensus::start(options, raft, peers, stop_signal, Arc::clone(&machine.progress));
@@ -172,7 +174,7 @@ impl Node {
         };
         let started = threads.run(starting).await;
         let (queue, clocks, reads, elections, consensus) =
-            started.ok_or_else(|| stopped("consensus panicked at its start"))??;
+            started.ok_or_else(|| Error::stopped("consensus panicked at its start"))??;
         let (log, verifier) = (Mutex::new(Some(log)), Mutex::new(Some(verifier)));
         let shared = Shared {
             consensus,
@@ -403,10 +405,6 @@ impl Proposer for Node {
     }
 }
 
-fn stopped(why: impl ToString) -> Error {
-    Error::Stopped(why.to_string())
-}
-
 fn config(options: &Options) -> Result<Config, Error> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let config = Config {
@@ -415,6 +413,7 @@ fn config(options: &Options) -> Result<Config, Error> {
         // `Elections` sends the heartbeats at their real interval.
         heartbeat_interval: millis(options.election_timeout_min * 3 / 5),
         enable_heartbeat: false,
+        enable_elect: !options.awaits_conversion,
         election_timeout_min: millis(options.election_timeout_min),
         election_timeout_max: 2 * millis(options.election_timeout_min),
         // A server that comes back waits no longer than this backoff for its entries.

@@ -9,19 +9,20 @@ use openraft::BasicNode;
 
 use super::{
     error::Error,
-    folder::{OUTDATED, Opened, open_parts},
+    folder::{OUTDATED, Opened, is_unconverted, open_parts},
     format::{Position, decode_entry, decode_vote, encode_id, encode_position, encode_vote},
-    machine::{apply_entry, position},
-    types::{LogId, Membership, Vote},
+    machine::{apply_entry, last_event, position},
+    types::{Entry, LogId, Membership, Vote},
 };
-use swell_model::{change::AppliedBatch, cluster::Cluster};
+use swell_model::{change::AppliedBatch, cluster::Cluster, upgrade};
 use swell_storage::{EventStore, StateStore, state::Applied};
+use swell_system::crash;
 
 /// Bytes of log entries in one transaction.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// The open databases of a data directory. No node can start on that directory while they are open.
-pub struct OfflineFolder(Opened);
+pub struct OfflineFolder(pub(crate) Opened);
 
 impl OfflineFolder {
     /// Opens the databases as a node does, and creates those that are missing.
@@ -59,33 +60,93 @@ impl OfflineFolder {
         Ok(last.map_or(0, |last| last.leader_id.term))
     }
 
+    /// The latest term in which this server has voted or received an entry.
+    pub(crate) fn known_term(&self) -> io::Result<u64> {
+        let vote = self.0.log.vote().as_deref().map(decode_vote).transpose()?;
+        Ok(self.last_term()?.max(vote.map_or(0, |vote| vote.leader_id.term)))
+    }
+
+    /// The next entries after `last`, or `None` at the end of the log.
+    pub(crate) fn entries_after(&self, last: Option<LogId>) -> io::Result<Option<Vec<Entry>>> {
+        let first = last.map_or(0, |last| last.index + 1);
+        let mut entries = Vec::new();
+        for bytes in self.0.log.read(first..u64::MAX, BATCH_BYTES)? {
+            let entry = decode_entry(&bytes)?;
+            // This entry is from an earlier term than a snapshot that was installed over it, so no
+            // majority had the entry.
+            if Some(entry.log_id) <= last {
+                break;
+            }
+            entries.push(entry);
+        }
+        Ok((!entries.is_empty()).then_some(entries))
+    }
+
     /// Applies the rest of the log, committed or not, because a lost leader may have acknowledged
-    /// any of these entries. Afterward the directory must never rejoin its former cluster.
+    /// any of these entries. The state of version 0.1.0 is converted first. Afterward the directory
+    /// must never rejoin its former cluster.
     ///
     /// # Errors
     /// When the directory cannot be read or written.
     pub fn apply_log(&self) -> io::Result<()> {
         let Opened { log, state, events, .. } = &self.0;
+        if is_unconverted(log, state).map_err(io::Error::other)? {
+            return self.convert(self.known_term()? + 1);
+        }
+
         let db = state.current();
         let mut position = position(&db)?;
-        loop {
-            let (before, mut tx, mut batch) =
-                (position.last, db.transaction(), AppliedBatch::default());
-            for bytes in log.read(before.map_or(0, |last| last.index + 1)..u64::MAX, BATCH_BYTES)? {
-                let entry = decode_entry(&bytes)?;
-                // This entry is from an earlier term than a snapshot that was installed over it, so
-                // no majority had the entry.
-                if Some(entry.log_id) <= position.last {
-                    break;
-                }
+        while let Some(entries) = self.entries_after(position.last)? {
+            let mut tx = db.transaction();
+            let mut batch = AppliedBatch::default();
+            for entry in entries {
                 apply_entry(&mut tx, &mut position, &mut batch, entry)?;
-            }
-            if position.last == before {
-                return Ok(());
             }
             events.append(batch.events.iter().map(Arc::as_ref))?;
             tx.commit(&applied(&position)?)?;
         }
+        Ok(())
+    }
+
+    /// Converts the state of version 0.1.0 and applies the rest of the log, in one transaction. The
+    /// result counts as a further entry, in `term`. No log has that entry, so other servers can
+    /// reach it only through a snapshot.
+    pub(crate) fn convert(&self, term: u64) -> io::Result<()> {
+        let Opened { state, events, .. } = &self.0;
+        let after = last_event(state)?;
+        events.discard_after(after)?;
+
+        let db = state.current();
+        let mut tx = db.transaction();
+        upgrade::convert(&mut tx).map_err(io::Error::other)?;
+
+        let mut position = position(&db)?;
+        while let Some(entries) = self.entries_after(position.last)? {
+            let mut batch = AppliedBatch::default();
+            for entry in entries {
+                apply_entry(&mut tx, &mut position, &mut batch, entry)?;
+            }
+            events.append(batch.events.iter().map(Arc::as_ref))?;
+        }
+        upgrade::finish(&mut tx, after).map_err(io::Error::other)?;
+
+        let id = LogId::new_term_index(term, self.last_index() + 1);
+        position.last = Some(id);
+        events.sync()?;
+        crash::point("upgrade::before_commit");
+        tx.commit(&applied(&position)?)?;
+        db.sync()?;
+
+        // After a crash here, the next start finds state ahead of the log, and does the rest.
+        crash::point("upgrade::after_commit");
+        self.restart_log(id)
+    }
+
+    /// Replaces the log up to `id`, which state has reached, with a snapshot.
+    fn restart_log(&self, id: LogId) -> io::Result<()> {
+        let Opened { log, state, snapshots, .. } = &self.0;
+        snapshots.finish(&snapshots.begin(&state.current())?)?;
+        Ok(block_on(log.purge(id.index, encode_id(id)?))?)
     }
 
     /// Makes `node` the only voter, with an entry after the index `after` and in a later term than
@@ -95,20 +156,10 @@ impl OfflineFolder {
     /// # Errors
     /// When the directory cannot be read or written.
     pub fn make_sole_voter(self, node: u64, peer_address: &str, after: u64) -> io::Result<()> {
-        let Opened { log, state, snapshots, events, .. } = &self.0;
+        let Opened { log, state, events, .. } = &self.0;
         let (db, cluster) =
             (state.current(), Cluster::load(&state.view()).map_err(io::Error::other)?);
-        let voted = log
-            .vote()
-            .as_deref()
-            .map(decode_vote)
-            .transpose()?
-            .map_or(0, |vote| vote.leader_id.term);
-        let term = position(&db)?
-            .last
-            .map_or(0, |last| last.leader_id.term)
-            .max(voted)
-            .max(cluster.epoch.0);
+        let term = self.known_term()?.max(cluster.epoch.0);
         let index = after.max(self.last_index());
         if term.max(index) > u64::MAX / 2 {
             return Err(io::Error::other("no cluster reaches this term or log index"));
@@ -123,8 +174,7 @@ impl OfflineFolder {
         block_on(log.save_vote(encode_vote(&Vote::new(term + 1, node))?))?;
         db.transaction().commit(&applied(&Position { last: Some(id), membership })?)?;
         db.sync()?;
-        snapshots.finish(&snapshots.begin(&db)?)?;
-        block_on(log.purge(id.index, encode_id(id)?))?;
+        self.restart_log(id)?;
         let outdated = log.path().join(OUTDATED);
         if outdated.exists() { fs::remove_file(outdated) } else { Ok(()) }
     }
@@ -143,11 +193,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::{
-        Node, Options,
-        format::encode_entry,
-        types::{Commands, Entry},
-    };
+    use crate::{Node, Options, format::encode_entry, types::Commands};
     use swell_model::{
         command::{ClusterAction, Command},
         event::{EventSeq, follow_chain},

@@ -52,6 +52,9 @@ pub struct Options {
     /// and applying waits for it once they exceed this bound. The default is 128 MiB, about 20 s of
     /// the largest wave.
     pub feed_bytes_max: usize,
+    /// Whether the node runs only to receive the converted state. It then accepts the state of
+    /// version 0.1.0, and never leads.
+    pub awaits_conversion: bool,
 }
 
 impl Options {
@@ -70,6 +73,7 @@ impl Options {
             snapshot_every_bytes: 256 << 20,
             keep_entries: 5_000,
             feed_bytes_max: 128 << 20,
+            awaits_conversion: false,
         }
     }
 

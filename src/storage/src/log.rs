@@ -41,6 +41,12 @@ use writer::{Request, write};
 /// room.
 const QUEUE_MAX: usize = 1024;
 
+/// An empty column family that keeps version 0.1.0 out of a data directory. That version checks no
+/// format before it applies entries. But it opens the log first, and RocksDB then fails with the
+/// name of the family that it does not know.
+const FENCE: &str =
+    "a version later than 0.1.0 has used this directory; run that version, or restore a backup";
+
 /// The log and the vote. Cheap to clone. Dropping the last clone waits until all queued changes are
 /// written and the database is closed. The directory may then be opened again, and the process may
 /// exit.
@@ -78,8 +84,11 @@ impl RaftLog {
         files::create_dir(path)?;
         let mut options = rocks::options();
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        let db =
-            DB::open_cf_descriptors(&options, path, rocks::families(&options, [ENTRIES, META]));
+        let db = DB::open_cf_descriptors(
+            &options,
+            path,
+            rocks::families(&options, [ENTRIES, META, FENCE]),
+        );
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let shared = Shared {
             db: OpenDatabase::new(db),

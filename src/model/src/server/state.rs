@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use crate::{
     digest::Digest,
+    event_seq::EventSeq,
     ids::ServerName,
     tables::{Key, ReadTables, Record, Table, TablesError},
 };
@@ -22,8 +23,9 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
-    /// The levels that this version supports.
-    pub const SUPPORTED: Self = Self { min: 1, max: 1 };
+    /// The levels that this version supports. The state of version 0.1.0 is at level 1, until
+    /// [`crate::upgrade`] converts it.
+    pub const SUPPORTED: Self = Self { min: 2, max: 2 };
 
     /// Whether `level` is within the range.
     pub fn contains(self, level: u32) -> bool {
@@ -101,11 +103,19 @@ pub struct Servers {
     pub next_id: u64,
     /// The cluster's feature level. No server proposes an action that needs a higher level.
     pub feature_level: u32,
+    /// The last event that the rules of version 0.1.0 appended, if the state was converted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub converted_after: Option<EventSeq>,
 }
 
 impl Default for Servers {
     fn default() -> Self {
-        Self { members: BTreeMap::new(), next_id: Self::FOUNDER, feature_level: 1 }
+        Self {
+            members: BTreeMap::new(),
+            next_id: Self::FOUNDER,
+            feature_level: FeatureLevels::SUPPORTED.min,
+            converted_after: None,
+        }
     }
 }
 

@@ -13,7 +13,13 @@
 
 mod deployment_keys;
 
-use crate::tables::{Tables, TablesError};
+pub mod election;
+
+use crate::{
+    event::EventSeq,
+    server::{FeatureLevels, Servers},
+    tables::{ReadTables, Tables, TablesError},
+};
 
 /// One step of the conversion.
 type Step<T> = fn(&mut T) -> Result<(), TablesError>;
@@ -29,4 +35,24 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     ];
 
     steps.iter().try_for_each(|step| step(tables))
+}
+
+/// Whether the state is that of version 0.1.0.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn is_needed<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+    Ok(Servers::load(tables)?.feature_level < FeatureLevels::SUPPORTED.min)
+}
+
+/// Records that the state was converted after the event `after`. Between [`convert`] and this call,
+/// the caller applies the commands that version 0.1.0 had accepted and not yet applied.
+///
+/// # Errors
+/// When state cannot be read or written.
+pub fn finish<T: Tables>(tables: &mut T, after: EventSeq) -> Result<(), TablesError> {
+    let mut servers = Servers::load(tables)?;
+    servers.feature_level = FeatureLevels::SUPPORTED.min;
+    servers.converted_after = Some(after);
+    tables.put(&servers)
 }
