@@ -167,6 +167,7 @@ impl World {
             why: None,
             if_plan: None,
             force: false,
+            options: Default::default(),
         })
     }
 

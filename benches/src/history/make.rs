@@ -538,6 +538,7 @@ fn one_build(
                 why: None,
                 if_plan: None,
                 force: false,
+                options: Default::default(),
             };
             events.extend(one_rollout(batch, Command { action: create.into(), ..command })?);
         }

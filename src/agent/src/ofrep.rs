@@ -109,10 +109,15 @@ fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Valu
             failure(key.unwrap_or_default(), "PARSE_ERROR", "the body is not JSON of up to 64 KiB"),
         );
     };
-    let (user, values) = (
-        request["context"]["targetingKey"].as_str().filter(|user| !user.is_empty()),
-        flags.of(&deployment),
-    );
+    let user = match targeting_key(&request) {
+        Ok(user) => user,
+        Err(details) => {
+            let failure = failure(key.unwrap_or_default(), "INVALID_CONTEXT", details);
+            return (StatusCode::BAD_REQUEST, failure);
+        }
+    };
+    let user = user.as_deref();
+    let values = flags.of(&deployment);
     let mut all = values.iter().flat_map(|values| &values.flags);
     let Some(key) = key else {
         return (
@@ -126,6 +131,16 @@ fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Valu
             StatusCode::NOT_FOUND,
             failure(key, "FLAG_NOT_FOUND", "this deployment has no such flag"),
         ),
+    }
+}
+
+/// The user that a request names. Many applications number their users, so `42` means `"42"`.
+fn targeting_key(request: &Value) -> Result<Option<String>, &'static str> {
+    match &request["context"]["targetingKey"] {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok((!text.is_empty()).then(|| text.clone())),
+        Value::Number(number) if !number.is_f64() => Ok(Some(number.to_string())),
+        _ => Err("the targeting key must be a string or a whole number"),
     }
 }
 
@@ -145,4 +160,19 @@ fn one(name: &FlagName, flag: &Flag, user: Option<&str>) -> (StatusCode, Value) 
 
 fn failure(key: &str, code: &str, details: &str) -> Value {
     json!({ "key": key, "errorCode": code, "errorDetails": details })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_names_a_user_and_other_values_are_errors() {
+        let user = |key: Value| targeting_key(&json!({ "context": { "targetingKey": key } }));
+        assert_eq!(user(json!(42)), Ok(Some("42".to_owned())));
+        assert_eq!(user(json!("")), Ok(None));
+        for wrong in [json!(4.2), json!(true), json!({ "id": 42 })] {
+            assert!(user(wrong).is_err());
+        }
+    }
 }

@@ -128,8 +128,11 @@ pub struct DeploymentView {
     pub history: Vec<PastView>,
     /// Releases that may not be deployed until they are cleared.
     pub quarantined: Vec<QuarantinedView>,
-    /// The hold on automatic deploys, if there is one. A manual rollback also sets a hold.
+    /// The hold on automatic deploys, if there is one. A rollback or an abort also sets a hold.
     pub hold: Option<StatementView>,
+    /// Secrets whose new versions are rolled out once the open rollouts have ended.
+    #[serde(default)]
+    pub queued_secrets: Vec<String>,
 }
 
 /// Rollout that has ended in this environment.
@@ -202,6 +205,12 @@ impl DeploymentView {
                 .map(|restart| RestartView::of(tables, restart))
                 .transpose()?,
             hold: deployment.hold.as_ref().map(Into::into),
+            queued_secrets: deployment
+                .rotation
+                .iter()
+                .flat_map(|rotation| &rotation.secrets)
+                .map(ToString::to_string)
+                .collect(),
             former: default_goal(tables, &deployment)?.map(|release| release.to_string()),
             environment: deployment.environment.to_string(),
             pipeline: deployment.pipeline.to_string(),

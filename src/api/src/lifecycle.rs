@@ -79,6 +79,9 @@ impl From<&Consequence> for ConsequenceView {
                 );
                 ("history_deleted", Some(pipeline), detail)
             }
+            Consequence::SecretDeleted(name) => {
+                ("secret_deleted", None, format!("its value of the secret {name} is deleted"))
+            }
             Consequence::RefsDeleted(refs) => (
                 "refs_deleted",
                 None,

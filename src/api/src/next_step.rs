@@ -26,7 +26,9 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
         Gate::Bake => "If the bake passes",
         _ => "If the checks pass",
     };
-    let then = match waves.get(rollout.wave as usize)?.steps.get(rollout.step as usize + 1) {
+    let skips_bakes = rollout.clearance.bakes_skipped.is_some();
+    let mut later = waves.get(rollout.wave as usize)?.steps.iter().skip(rollout.step as usize + 1);
+    let then = match later.find(|step| !skips_bakes || step.gate != Gate::Bake) {
         Some(step) if step.gate == Gate::Bake && rollout.settings.unsplit.is_none() => {
             format!(
                 "{release} bakes for {} with {}% of the traffic",

@@ -66,8 +66,8 @@ pub struct RolloutView {
     pub waits_for: Option<String>,
     /// Stable code of the reason for waiting, such as `convergence`, `paused` or `frozen`.
     pub wait_code: Option<String>,
-    /// Whether the rollout waits for a person to resume, promote or abort it. Always true once it
-    /// has `failed`, even after the problem was fixed.
+    /// Whether the rollout waits for a person to resume, promote or abort it. Also true once it
+    /// has `failed`, until a later rollout repairs the deployment.
     pub needs_person: bool,
     /// Sentence that says what happens next automatically. Null if nothing does.
     pub next_step: Option<String>,
@@ -130,6 +130,11 @@ pub struct RolloutView {
     pub approvals_missing: u32,
     /// Who allowed the rollout to start during a freeze, and why.
     pub freeze_override: Option<StatementView>,
+    /// Who told the rollout to skip all bakes, and why.
+    pub bakes_skipped: Option<StatementView>,
+    /// Whether automatic deploys are on hold, and this rollout does not end the hold.
+    #[serde(default)]
+    pub hold_stays: bool,
     /// The runs of the rollout's tasks that the server still keeps, oldest first. Empty in lists.
     #[serde(default)]
     pub tasks: Vec<TaskView>,
@@ -156,6 +161,17 @@ pub struct SlowTargetView {
     pub progress: Option<Progress>,
     /// Time of that report.
     pub since: Option<u64>,
+    /// The problem that delays the target, such as the error of its last probe.
+    pub problem: Option<String>,
+}
+
+/// Result of rotating a secret in one deployment.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RotationView {
+    /// The rollout of the new version. Null if the rotation is queued, or was not needed.
+    pub rollout: Option<RolloutView>,
+    /// Whether the rotation starts by itself once the open rollouts have ended.
+    pub queued: bool,
 }
 
 /// Pause of a rollout.
@@ -295,7 +311,7 @@ impl RolloutView {
         view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
         let deployment: Option<Deployment> =
             tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
-        view.add_split(rollout, deployment.as_ref());
+        view.add_deployment(rollout, deployment.as_ref());
         // Show the current stable release, because other rollouts may have changed it while this
         // one was blocked.
         if let Some(deployment) =
@@ -350,8 +366,24 @@ impl RolloutView {
         Ok(view)
     }
 
+    /// Adds what depends on the present state of the rollout's `deployment`.
+    pub fn add_deployment(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
+        self.add_split(rollout, deployment);
+
+        let hold = deployment.and_then(|deployment| deployment.hold.as_ref());
+        let may_deploy = rollout.state == RolloutState::Blocked || rollout.state.is_forward();
+        self.hold_stays = hold.is_some() && !(may_deploy && rollout.clearance.lifts(hold));
+
+        let awaits_repair = deployment.is_some_and(|there| there.awaits_repair_of(rollout.id));
+        if rollout.state == RolloutState::Failed && !awaits_repair {
+            self.needs_person = false;
+            self.waits_for = None;
+            self.wait_code = None;
+        }
+    }
+
     /// Adds the traffic split of `deployment`, as far as `rollout` caused it.
-    pub fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
+    fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
         let Some((deployment, split)) =
             deployment.and_then(|deployment| Some((deployment, deployment.split.as_ref()?)))
         else {
@@ -431,6 +463,8 @@ impl RolloutView {
             approvals: rollout.clearance.approvals.iter().map(Into::into).collect(),
             approvals_missing: 0,
             freeze_override: rollout.clearance.freeze_override.as_ref().map(Into::into),
+            bakes_skipped: rollout.clearance.bakes_skipped.as_ref().map(Into::into),
+            hold_stays: false,
             tasks: Vec::new(),
             why: reason::why(rollout),
             by: rollout.by.to_string(),
@@ -467,6 +501,11 @@ impl Wait {
                 text: reason::wait(&wait, &Compared::of(rollout)),
                 code: wait.code(),
                 needs_person: wait.needs_person(),
+            },
+            RolloutWait::BehindPaused(id) => Self {
+                text: format!("rollout {id} is paused in this environment, and waits for a person"),
+                code: "rollout",
+                needs_person: false,
             },
             RolloutWait::ActorFailing(failure) => Self {
                 text: reason::actor_failure(&failure),
@@ -509,11 +548,16 @@ fn slowest<T: ReadTables>(
         let last: Option<Observation> =
             tables.get(&observation_key(&rollout.deployment_id(), target))?;
         let last = last.filter(|last| last.report.release.as_ref() == Some(&rollout.release));
-        changing.push((target, last.map(|last| (last.at.0, last.report.progress)).unzip()));
+        changing.push((target, last));
     }
-    changing.sort_by_key(|(_, (since, _))| *since);
-    let view = |(target, (since, progress))| {
-        Ok(SlowTargetView { target: name_of(tables, target)?, progress, since })
+    changing.sort_by_key(|(_, last)| last.as_ref().map(|last| last.at));
+    let view = |(target, last): (u32, Option<Observation>)| {
+        Ok(SlowTargetView {
+            target: name_of(tables, target)?,
+            progress: last.as_ref().map(|last| last.report.progress),
+            since: last.as_ref().map(|last| last.at.0),
+            problem: last.and_then(|last| last.report.failure).map(|failure| failure.reason),
+        })
     };
     changing.into_iter().take(SLOWEST_MAX).map(view).collect()
 }

@@ -52,6 +52,10 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutApprovalRequested => rollout("waits for approval"),
         EventKind::RolloutApproved => rollout("was approved"),
         EventKind::RolloutFreezeOverridden => rollout("may begin during the freeze"),
+        EventKind::RolloutBakesSkipped => rollout("skips its bakes"),
+        EventKind::EnvironmentRotationQueued => {
+            format!("A rotated secret waits for the rollouts of {pipeline} in {name}")
+        }
         EventKind::RolloutPromotionMet => {
             format!("{release} has been healthy for long enough to enter {environment}")
         }

@@ -3,17 +3,20 @@
 use swell_model::{
     actor_failure::{ActorFailure, actor_failure_key},
     event::Subject,
+    ids::RolloutId,
     rollout::{
-        Rollout, WaitReason,
+        BlockReason, Rollout, RolloutHead, WaitReason,
         decide::{Conditions, next},
     },
-    tables::{ReadTables, TablesError},
+    tables::{ReadTables, TablesError, key},
 };
 
 /// What a rollout waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RolloutWait {
     Reason(WaitReason),
+    /// The rollout cannot start, because this earlier rollout is paused.
+    BehindPaused(RolloutId),
     /// The rollout's actor on the leader keeps failing.
     ActorFailing(ActorFailure),
 }
@@ -30,5 +33,10 @@ pub fn waits_for<T: ReadTables>(
         return Ok(Some(RolloutWait::ActorFailing(failure)));
     }
     let seen = Conditions::from_state(tables, rollout, rollout.elapsed)?;
+    if let Some(BlockReason::Rollout(id)) = seen.blocked
+        && tables.get::<RolloutHead>(&key(id.0))?.is_some_and(|earlier| earlier.paused.is_some())
+    {
+        return Ok(Some(RolloutWait::BehindPaused(id)));
+    }
     Ok(next(tables, rollout, &seen)?.waits_for.map(RolloutWait::Reason))
 }

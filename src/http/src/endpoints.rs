@@ -195,6 +195,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(rollouts::list)),
         of(WORK, routes!(rollouts::create)),
         of(WORK, routes!(reconfigurations::create)),
+        of(WORK, routes!(reconfigurations::rotate)),
         of(READ, routes!(rollouts::get)),
         of(READ, routes!(analysis::get)),
         of(READ, routes!(distribution::spread)),

@@ -19,7 +19,7 @@ use crate::{
     identity::IdentityAction,
     ids::{
         BuildId, EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RepositoryName,
-        RolloutId, RunnerName, TargetName,
+        RolloutId, RunnerName, SecretName, TargetName,
     },
     image::ImageAction,
     notification::NotificationCursor,
@@ -30,7 +30,7 @@ use crate::{
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
     rollout::{
-        Evidence, FailingRequests, Gate, Purpose, Verdict,
+        DeployOptions, Evidence, FailingRequests, Gate, Purpose, Verdict,
         plan::{Plan, PlanBasis},
     },
     routing::service::ServedServices,
@@ -436,6 +436,16 @@ pub enum EnvironmentAction {
         /// Targets of earlier steps that missed the deadline. They no longer count as unavailable.
         given_up: RoaringBitmap,
     },
+    /// Rolls out the current version of a secret, as a copy of the stable release. While a rollout
+    /// is open, the rotation waits: `environment.rotation-queued`.
+    RotateSecret {
+        name: EnvironmentName,
+        pipeline: PipelineName,
+        secret: SecretName,
+        why: Option<String>,
+    },
+    /// Starts the rotation that waited, if it is due. Proposed by the leader.
+    StartRotation { name: EnvironmentName, pipeline: PipelineName },
     /// Stops the old release that `rollout` left warm: `environment.warm-time-ended`. Proposed by
     /// the pipeline's actor.
     StopWarmRelease { name: EnvironmentName, pipeline: PipelineName, rollout: RolloutId },
@@ -530,16 +540,20 @@ pub enum RolloutAction {
         if_plan: Option<Digest>,
         /// Deploys the release although it is quarantined in another environment. Needs `why`.
         force: bool,
+        #[serde(default)]
+        options: DeployOptions,
     },
     /// Creates a release from the artifact of `release` and the run-time settings of `file`, and
     /// creates a rollout for it: `release.created`, `rollout.created`. Proposed by users. Rejected
     /// unless `release` is the environment's stable release, no rollout is open, and the build
-    /// phases are unchanged.
+    /// phases are unchanged. The new release keeps the secret versions of `release`.
     Reconfigure {
         environment: EnvironmentName,
         release: ReleaseId,
         file: Box<PipelineFile>,
         why: Option<String>,
+        #[serde(default)]
+        options: DeployOptions,
     },
     /// Starts a rollout that is no longer blocked, with the given plan: `rollout.started`.
     Start {
@@ -612,13 +626,16 @@ pub enum RolloutAction {
     Pause { rollout: RolloutId, why: Option<String> },
     /// Resumes a paused rollout: `rollout.resumed`. Proposed by users.
     Resume { rollout: RolloutId },
-    /// Stops a rollout and reverts its changed targets: `rollout.abort-requested`. Proposed by
-    /// users.
+    /// Stops a rollout and reverts its changed targets: `rollout.abort-requested`. Also puts
+    /// automatic deploys on hold. Proposed by users.
     Abort { rollout: RolloutId, why: Option<String> },
     /// Passes the current gate without waiting. Proposed by users. Rejected while targets are not
     /// healthy, unless the user forces it and gives a reason. If an irreversible release failed in
     /// the middle of a wave, the rollout continues with that wave: `rollout.resumed`.
     Promote { rollout: RolloutId, force: bool, why: Option<String> },
+    /// Skips the current bake and all later ones: `rollout.bakes-skipped`. Proposed by users, with
+    /// a reason. With `force`, it also passes the current gate as a forced promotion does.
+    SkipBakes { rollout: RolloutId, force: bool, why: Option<String> },
 }
 
 macro_rules! into_action {

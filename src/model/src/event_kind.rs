@@ -265,6 +265,8 @@ names! {
     EnvironmentDeploysSuspended => "environment.deploys-suspended",
     /// Automatic deploys of a pipeline were resumed.
     EnvironmentDeploysResumed => "environment.deploys-resumed",
+    /// The rotation of a secret waits for the open rollouts of a pipeline to end.
+    EnvironmentRotationQueued => "environment.rotation-queued",
     /// A feature flag was created, changed or removed.
     FlagChanged => "flag.changed",
     /// A run of a task was created and waits for a target.
@@ -329,6 +331,8 @@ names! {
     RolloutApproved => "rollout.approved",
     /// A person allowed a rollout to begin during a freeze.
     RolloutFreezeOverridden => "rollout.freeze-overridden",
+    /// A person told a rollout to skip all of its remaining bakes.
+    RolloutBakesSkipped => "rollout.bakes-skipped",
     /// A rollout began to change targets.
     RolloutStarted => "rollout.started",
     /// The canary's targets are healthy, and the rollout began to watch them.

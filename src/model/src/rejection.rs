@@ -389,7 +389,7 @@ Rejection::NotFound(Subject::Task(_)) => "`swell task ls PIPELINE` lists the run
             Rejection::NewerRelease { release, .. } => {
                 format!("nothing, or deploy the older one: `swell deploy {} --release RELEASE`", release.pipeline)
             }
-Rejection::Held { holder: Subject::Task(id), .. } => format!("wait for its end; `swell task show {id}` shows its state"),
+Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task show {id}`; then wait, or end it with `swell task cancel {id}`"),
             Rejection::Held { holder, .. } => format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder)),
             Rejection::Restarting { .. } => "wait for its end: `swell status --watch`".into(),
             Rejection::Quarantined { release, environment, .. } => {

@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use swell_model::{
     change::{AppliedBatch, Change},
     ids::TaskId,
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    tables::{KeyPart, ReadTables, SCAN_RECORDS_MAX, Scan, Table, TablesError, key},
     task::{OpenTask, TaskRun, messages::AssignedTask},
 };
 
@@ -33,11 +33,26 @@ impl Tasks {
 
     /// Applies `batch`, and returns the targets whose runs may have changed.
     pub fn update(&mut self, batch: &AppliedBatch) -> RoaringBitmap {
-        let runs = batch
-            .changes
-            .iter()
-            .filter_map(|change| if let Change::TaskRun(run) = change { Some(run) } else { None });
-        runs.flat_map(|run| self.set(run)).collect()
+        let mut targets = RoaringBitmap::new();
+        for change in batch.changes.iter() {
+            match change {
+                Change::TaskRun(run) => targets.extend(self.set(run)),
+                Change::Removed(Table::TaskRuns, key) => {
+                    if let [KeyPart::Number(id)] = key.0[..] {
+                        targets.extend(self.remove(TaskId(id)));
+                    }
+                }
+                _ => {}
+            }
+        }
+        targets
+    }
+
+    /// Forgets a run, and returns its target.
+    fn remove(&mut self, id: TaskId) -> Option<u32> {
+        let target = self.targets.remove(&id)?;
+        self.assigned.remove(&(target, id));
+        Some(target)
     }
 
     /// The runs of `target`, oldest first.
@@ -50,8 +65,8 @@ impl Tasks {
 
     /// Stores a run, and returns its previous and its current target.
     fn set(&mut self, run: &TaskRun) -> Vec<u32> {
-        let (before, now) = (self.targets.remove(&run.id), AssignedTask::of(run));
-        before.and_then(|target| self.assigned.remove(&(target, run.id)));
+        let before = self.remove(run.id);
+        let now = AssignedTask::of(run);
         if let Some((target, assigned)) = now {
             self.targets.insert(run.id, target);
             self.assigned.insert((target, run.id), assigned);

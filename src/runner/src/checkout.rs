@@ -20,6 +20,7 @@ use swell_model::{
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
     units::Millis,
 };
+use swell_system::cron::schedule_mistake;
 
 /// Interval between disk space checks during a checkout.
 const MEASURE_EVERY: Duration = Duration::from_millis(200);
@@ -173,7 +174,8 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
         let hint = "correct it and push again; `swell validate` says the same without a push";
         failure(format!("`{path}` cannot be used{first}"), hint, render_all(problems, path, text))
     };
-    let file = PipelineFile::parse(text).map_err(|problems| with(&problems))?;
+    let file = PipelineFile::parse_with_calendar(text, schedule_mistake)
+        .map_err(|problems| with(&problems))?;
     if !file.can_be_built() {
         let hint = "add `[package]` with a `run` that puts what is to be deployed under $OUT, and push again";
         return Err(failure(

@@ -42,6 +42,16 @@ pub fn next_time(expression: &str, time_zone: &str, after_ms: u64) -> Result<u64
     Ok(next.timestamp().as_millisecond().cast_unsigned())
 }
 
+/// Finds the mistake in a task's schedule, and returns its key in the pipeline file with a message.
+/// A machine without a time zone database cannot tell, and accepts every zone.
+pub fn schedule_mistake(expression: &str, time_zone: &str) -> Option<(&'static str, String)> {
+    if zone(time_zone).is_err() && zone("Europe/Berlin").is_ok() {
+        let message = format!("{time_zone:?} is not a time zone, such as \"Europe/Berlin\"");
+        return Some(("time_zone", message));
+    }
+    next_time(expression, "UTC", 0).err().map(|error| ("cron", error.to_string()))
+}
+
 /// The start and end of the window's occurrence that contains `now_ms`, or else of the next
 /// occurrence. `from` and `until` are both local times such as `2027-12-24T12:00`, or both cron
 /// expressions. Start and end each follow the local clock, so a weekend with a clock change is an

@@ -20,6 +20,7 @@
   let choice = $derived(action.choice?.initial ?? "");
   let typed = $state<Record<string, string>>({});
   let checked = $state(false);
+  let urgent = $state(false);
   let insisted = $state(false);
   /** The release and environment for which the server has asked for force. */
   let refused = $state<string>();
@@ -35,8 +36,8 @@
   const texts = $derived(Object.fromEntries(fields.map((field) => [field.name, entered(textOf(field))])));
   const goal = $derived(`${plan?.release} ${plan?.environment}`);
   const forced = $derived(insisted && refused === goal);
-  const input = $derived({ why: entered(why), choice, texts, checked, forced, plan });
-  const needsReason = $derived(action.reason === "required" || forced || (checked && action.option?.needsReason));
+  const input = $derived({ why: entered(why), choice, texts, checked, forced, urgent, plan });
+  const needsReason = $derived(action.reason === "required" || forced || urgent || (checked && action.option?.needsReason));
   const command = $derived(shellLine(["swell", ...action.command(input), ...flag("--why", input.why)]));
   const ready = $derived(!busy && (!action.plan || plan !== undefined));
 
@@ -107,6 +108,7 @@
         {/if}
         {#each fields.filter(({ when }) => when) as field (field.name)}{@render entry(field)}{/each}
         {#if action.option}<label class="row"><input type="checkbox" bind:checked /> {action.option.label}</label>{/if}
+        {#if action.urgent}<label class="row"><input type="checkbox" bind:checked={urgent} /> {action.urgent}</label>{/if}
         {#if action.force && refused === goal}
           <label class="row"><input type="checkbox" bind:checked={insisted} /> {action.force.label}</label>
         {/if}

@@ -14,6 +14,8 @@ export interface Input {
   checked: boolean;
   /** Whether the action's `force` is offered and checked. */
   forced: boolean;
+  /** Whether the action's `urgent` is checked. */
+  urgent: boolean;
   plan?: Plan;
 }
 
@@ -61,6 +63,8 @@ export interface Action {
   option?: { label: string; needsReason?: boolean };
   /** An option that needs a reason, and is offered once the server has refused the action with this code. */
   force?: { code: string; label: string };
+  /** The label of an option that skips every bake, and needs a reason. */
+  urgent?: string;
   plan?: PlanRequest;
   /** A release that the dialog shows, with its commits since the stable one. */
   change?: { release: string; stable?: string | null };

@@ -40,7 +40,7 @@ export const hold = (pipeline: string, name: string): Action => ({
   label: "Hold automatic deploys",
   icon: Hand,
   title: `Hold automatic deploys of ${pipeline} to ${name}`,
-  effect: `This stops automatic deploys until somebody resumes them or deploys by hand. An automatic rollout that has not started is canceled.`,
+  effect: `This stops automatic deploys until somebody resumes them or deploys another build by hand. An automatic rollout that has not started is canceled.`,
   operation: `post ${holdPath}`,
   reason: "optional",
   command: () => ["hold", "set", pipeline, "--env", name],

@@ -14,20 +14,24 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   reason: "optional",
   plan: { pipeline, environment, release },
   option: { label: "If the environment is frozen, wait for the end of the freeze" },
+  urgent: "Skip every bake. Probes, approvals and freezes still apply",
   force: { code: "quarantined_elsewhere", label: "Deploy it although it was rolled back in another environment" },
-  command: ({ plan, checked, forced }) => [
+  command: ({ plan, checked, forced, urgent }) => [
     "deploy",
     pipeline,
     ...flag("--env", plan?.environment),
     ...flag("--release", plan?.release),
     ...(checked ? ["--queue"] : []),
     ...(forced ? ["--force"] : []),
+    ...(urgent ? ["--now"] : []),
   ],
-  async run({ plan, why, checked, forced }, headers) {
+  async run({ plan, why, checked, forced, urgent }, headers) {
     const request = {
       pipeline,
       queue: checked,
       force: forced,
+      now: urgent,
+      lift_hold: true,
       environment: plan!.environment,
       release: plan!.release,
       if_plan: plan!.digest,
@@ -37,7 +41,7 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   },
 });
 
-const quarantine = "The release that is taken back is quarantined until an admin clears it.";
+const aftermath = "The release that is taken back is quarantined until an admin clears it. " + "Automatic deploys are put on hold until somebody resumes them or deploys another build by hand.";
 
 export const rollBack = (pipeline: string, environment: string, release?: string): Action => ({
   label: "Roll back",
@@ -45,8 +49,7 @@ export const rollBack = (pipeline: string, environment: string, release?: string
   title: `Roll back ${pipeline} in ${environment}`,
   effect:
     "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress. " +
-    quarantine +
-    " Automatic deploys are put on hold until somebody resumes them or deploys by hand.",
+    aftermath,
   operation: "post /v1/rollbacks",
   danger: true,
   reason: "optional",
@@ -106,13 +109,15 @@ export const promote = ({ id, release, wave, wait_code }: Rollout): Action => ({
   effect:
     wait_code === "region-unhealthy"
       ? `This lets ${release} enter the next region although its targets are not healthy. That needs the option below, and a reason.`
-      : `This skips the current gate of wave ${wave}, so ${release} goes on without its verdict. Later gates still apply.`,
+      : `This skips the current gate of wave ${wave}, so ${release} goes on without its verdict.`,
   operation: "post /v1/rollouts/{id}/promote",
   reason: "optional",
   option: { label: "Go on even if targets are not healthy", needsReason: true },
-  command: ({ checked }) => ["promote", id, ...(checked ? ["--force"] : [])],
-  async run({ why, checked }, headers) {
-    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: checked }, headers });
+  urgent: "Skip all later bakes too",
+  command: ({ checked, urgent }) => ["promote", id, ...(urgent ? ["--all"] : []), ...(checked ? ["--force"] : [])],
+  async run({ why, checked, urgent }, headers) {
+    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: checked, all: urgent }, headers });
+    if (urgent) return { done: `Rollout ${id} skips its bakes.` };
     return { done: wait_code === "region-unhealthy" ? `Rollout ${id} continues.` : `Rollout ${id} has skipped its gate.` };
   },
 });
@@ -124,7 +129,7 @@ export const abort = ({ id, release, environment, stable, irreversible }: Rollou
   effect:
     `This stops the rollout of ${release} to ${environment}. ` +
     (stable ? `Traffic and all changed targets return to ${stable}.` : "No earlier release ran there, so its instances stop.") +
-    ` ${quarantine}` +
+    ` ${aftermath}` +
     (irreversible
       ? ` ${release} is marked irreversible: the earlier release may not work with the data that it has written.`
       : ""),

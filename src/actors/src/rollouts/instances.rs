@@ -50,6 +50,12 @@ impl InstancesTask {
                     pipeline: pipeline.clone(),
                 });
             }
+            if deployment.is_rotation_due() {
+                actions.push(EnvironmentAction::StartRotation {
+                    name: name.clone(),
+                    pipeline: pipeline.clone(),
+                });
+            }
             let members = match environments.entry(name.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(members(tables, &name)?),

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::finish;
+use super::{finish, hold};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -18,6 +18,9 @@ use swell_model::rollout::RolloutState;
 pub struct PromoteArgs {
     /// Id of the rollout, such as r7
     pub id: String,
+    /// Skip every remaining bake; probes, approvals and freezes still apply
+    #[arg(long, requires = "why")]
+    pub all: bool,
     /// Continue even if targets are not healthy
     #[arg(long, requires = "why")]
     pub force: bool,
@@ -64,7 +67,11 @@ pub struct RetryArgs {
 
 /// `swell promote`: skips the waiting time of the current gate.
 pub async fn promote(context: &Context, args: PromoteArgs) -> Result<Exit> {
-    rollout(context, &args.id, "promote", json!({ "force": args.force, "why": args.why })).await
+    let mut request = json!({ "force": args.force, "why": args.why });
+    if args.all {
+        request["all"] = true.into();
+    }
+    rollout(context, &args.id, "promote", request).await
 }
 
 /// `swell pause`: pauses a rollout.
@@ -186,6 +193,9 @@ async fn done(
             format!("{}{waiting}\n", resource.sentence())
         }
     })?;
+    if action == "abort" {
+        hold::mention(context, &value)?;
+    }
     // Promoting past the last gate ends the rollout, so `promote` exits with the rollout's result.
     // An abort that ends a rollout has succeeded, whatever the final state.
     Ok(resource.exit().filter(|_| action == "promote").unwrap_or(Exit::Done))

@@ -25,6 +25,7 @@ use swell_model::{
     digest::Digest,
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
 };
+use swell_system::cron::schedule_mistake;
 
 /// The shortest accepted prefix of a digest, in digits.
 const PREFIX_MIN: usize = 4;
@@ -233,7 +234,7 @@ fn pipeline_file(path: &Path) -> Result<String> {
     if text.len() > FILE_BYTES_MAX {
         return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", path.display())));
     }
-    match PipelineFile::parse(&text) {
+    match PipelineFile::parse_with_calendar(&text, schedule_mistake) {
         Ok(_) => Ok(text),
         Err(found) => {
             let shown = render_all(&found, &path.display().to_string(), &text);

@@ -1,8 +1,10 @@
 //! `swell deploy`: deploys a release to an environment.
 
+use std::io::{self, IsTerminal as _};
+
 use serde_json::json;
 
-use super::{body, choose, finish};
+use super::{body, choose, finish, hold};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -32,6 +34,9 @@ pub struct DeployArgs {
     /// Wait for the end of a freeze instead of failing
     #[arg(long)]
     pub queue: bool,
+    /// Skip every bake; probes, approvals and freezes still apply
+    #[arg(long, requires = "why")]
+    pub now: bool,
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -52,8 +57,16 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
         ("force", args.force.then(|| true.into())),
         ("if_plan", args.if_plan.map(Into::into)),
         ("queue", args.queue.then(|| true.into())),
+        ("now", args.now.then(|| true.into())),
+        ("lift_hold", is_typed_by_person(context).then(|| true.into())),
         ("why", args.why.map(Into::into)),
     ]);
     let rollout = client.post(&["v1", "rollouts"], &request).await?;
+    hold::mention(context, &rollout)?;
     finish::started(context, &client, ResourceKind::Rollout, rollout, &args.follow).await
+}
+
+/// Whether a person runs this command, and not a script. Some CI systems give jobs a terminal.
+fn is_typed_by_person(context: &Context) -> bool {
+    io::stdin().is_terminal() && (context.var)("CI").is_none()
 }

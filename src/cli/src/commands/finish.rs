@@ -19,12 +19,6 @@ pub async fn started(
     args: &FollowArgs,
 ) -> Result<Exit> {
     let resource = FollowedResource::read(kind, &value)?;
-    if resource.awaits_approval() && !args.detach {
-        context.output.result(&value, || {
-            format!("{}; {}\n", resource.sentence(), resource.waiting().unwrap_or_default())
-        })?;
-        return Ok(Exit::AwaitsApproval);
-    }
     if args.detach {
         context.output.result(&value, || resource.result())?;
         context.output.progress(resource.how_to_resume());

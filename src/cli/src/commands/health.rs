@@ -96,7 +96,18 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
         out += &format!("\n{lines}");
     }
     out.extend(deployments.iter().map(hold_lines));
+    out.extend(deployments.iter().map(rotation_line));
     out
+}
+
+/// A paragraph about rotated secrets that are not rolled out yet. Empty if there are none.
+fn rotation_line(deployment: &DeploymentView) -> String {
+    let DeploymentView { pipeline, environment, queued_secrets, .. } = deployment;
+    if queued_secrets.is_empty() {
+        return String::new();
+    }
+    let secrets = queued_secrets.join(", ");
+    format!("\nThe rotation of {secrets} waits for the rollouts of {pipeline} in {environment}\n")
 }
 
 /// A paragraph about the hold on automatic deploys. Empty if there is no hold.

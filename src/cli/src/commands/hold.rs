@@ -1,17 +1,19 @@
 //! `swell hold`: stops and resumes the automatic deploys of a pipeline to an environment.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::choose;
 use crate::{
     context::Context,
     failure::{Exit, Result},
+    views,
 };
+use swell_api::rollout::RolloutView;
 
 /// Subcommands of `swell hold`.
 #[derive(Debug, clap::Subcommand)]
 pub enum HoldCommand {
-    /// Stops automatic deploys, as a rollback does; manual deploys stay possible
+    /// Stops automatic deploys, as a rollback or an abort does; manual deploys stay possible
     Set {
         #[command(flatten)]
         place: Place,
@@ -54,4 +56,14 @@ pub async fn run(context: &Context, command: HoldCommand) -> Result<Exit> {
         .output
         .result(&value, || format!("automatic deploys of {pipeline} to {environment} {state}\n"))?;
     Ok(Exit::Done)
+}
+
+/// Says so if automatic deploys stay on hold after `rollout`.
+pub(super) fn mention(context: &Context, rollout: &Value) -> Result<()> {
+    let RolloutView { pipeline, environment, hold_stays, .. } = views::read(rollout)?;
+    if hold_stays {
+        let lift = format!("swell hold lift {pipeline} -e {environment}");
+        context.output.progress(format!("automatic deploys are on hold; `{lift}` resumes them"));
+    }
+    Ok(())
 }

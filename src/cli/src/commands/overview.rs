@@ -22,6 +22,7 @@ use swell_api::{
 };
 use swell_model::{
     attention::AttentionKind,
+    ids::ReleaseId,
     rollout::{RestartState, RolloutState},
     units::Millis,
 };
@@ -289,13 +290,7 @@ impl Overview {
             let warm =
                 split.and_then(|split| traffic::warm(split, now)).map(|warm| format!("; {warm}"));
             let [requests, errors] = traffic::columns(deployment);
-            let newest =
-                deployment.quarantined.iter().max_by_key(|kept| kept.at).map(
-                    |kept| match deployment.quarantined.len() - 1 {
-                        0 => kept.release.clone(),
-                        older => format!("{} and {older} older", kept.release),
-                    },
-                );
+            let newest = newest_quarantined(deployment);
             let [releases, state, restarts] = health::columns(context, deployment);
             [
                 deployment.environment.clone(),
@@ -372,4 +367,14 @@ fn builds_table(builds: &[BuildView], now_ms: u64) -> String {
         builds.iter().map(row),
         "",
     )
+}
+
+/// The quarantined release with the highest number, and how many others there are.
+fn newest_quarantined(deployment: &DeploymentView) -> Option<String> {
+    let releases = deployment.quarantined.iter().map(|kept| &kept.release);
+    let newest = releases.max_by_key(|release| release.parse::<ReleaseId>().ok())?;
+    Some(match deployment.quarantined.len() - 1 {
+        0 => newest.clone(),
+        older => format!("{newest} and {older} older"),
+    })
 }

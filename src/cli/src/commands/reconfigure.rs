@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use serde_json::json;
 
-use super::{body, choose, finish, validate};
+use super::{body, choose, finish, hold, validate};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -32,6 +32,9 @@ pub struct ReconfigureArgs {
     /// Take all settings from this pipeline file; its phases must be unchanged
     #[arg(long, value_name = "FILE", group = "changes")]
     pub file: Option<PathBuf>,
+    /// Skip every bake; probes, approvals and freezes still apply
+    #[arg(long, requires = "why")]
+    pub now: bool,
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -55,6 +58,7 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
         ("environment", Some(json!(environment))),
         ("variables", Some(json!(variables))),
         ("file", args.file.as_deref().map(validate::read).transpose()?.map(Into::into)),
+        ("now", args.now.then(|| true.into())),
         ("why", args.why.map(Into::into)),
     ]);
     let value = client.post(&["v1", "reconfigurations"], &request).await?;
@@ -62,5 +66,6 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
     context
         .output
         .progress(format!("{release} has the new settings; commit them to swell.toml, or the next build is without them"));
+    hold::mention(context, &value)?;
     finish::started(context, &client, ResourceKind::Rollout, value, &args.follow).await
 }

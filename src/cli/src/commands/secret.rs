@@ -21,7 +21,7 @@ use crate::{
     output::table,
     views,
 };
-use swell_api::secret::SecretView;
+use swell_api::{rollout::RotationView, secret::SecretView};
 use swell_model::secret::{Scope, VALUE_BYTES_MAX};
 
 /// Subcommands of `swell secret`
@@ -289,12 +289,29 @@ async fn rotate(
     let (mut remaining, mut rollouts, mut text) =
         (to_rotate(&secret, args, false), Vec::<Value>::new(), String::new());
     let ended: Result<Exit> = async {
+        let mut outcome = Exit::Done;
         while let Some((pipeline, environment)) = remaining.first().copied() {
-            let request = json!({ "pipeline": pipeline, "environment": environment, "why": why });
-            let (mut rollout, mut exit) = (client.post(&["v1", "reconfigurations"], &request).await?, Exit::Done);
+            let request = json!({
+                "pipeline": pipeline, "environment": environment, "secret": args.name, "why": why
+            });
+            let mut rotation = client.post(&["v1", "rotations"], &request).await?;
             remaining.pop_first();
+            if let Some(event) = awaited_event(&views::read(&rotation)?) {
+                text += &format!("{pipeline} in {environment} gets the new version when {event}\n");
+                // The old version is still in use, so a script must not go on to revoke it.
+                outcome = if following.detach { Exit::Done } else { Exit::TimedOut };
+                continue;
+            }
+
+            let mut rollout = rotation["rollout"].take();
+            if rollout.is_null() {
+                continue;
+            }
+            let mut exit = Exit::Done;
             if !following.detach {
-                let followed = follow(context, client, ResourceKind::Rollout, rollout, following.timeout, false).await?;
+                let kind = ResourceKind::Rollout;
+                let followed =
+                    follow(context, client, kind, rollout, following.timeout, false).await?;
                 (rollout, exit) = (followed.value, followed.exit);
             } else if !remaining.is_empty() {
                 // `--detach` can start only one rollout, but another deployment has begun to use
@@ -306,11 +323,11 @@ async fn rotate(
             if exit != Exit::Done {
                 context
                     .output
-                    .progress("the new value stays the current one, which the next release gets; if it is wrong, set another");
+                    .progress("the next build gets the new value; if it is wrong, set another");
                 return Ok(exit);
             }
         }
-        Ok(Exit::Done)
+        Ok(outcome)
     }
     .await;
     if !remaining.is_empty() {
@@ -321,17 +338,16 @@ async fn rotate(
         };
         let commands =
             Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
-        context.output.warn(format!(
-            "still to be rolled out: {}; once no rollout is open, go on with {commands}",
-            listed(&remaining)
-        ));
+        context
+            .output
+            .warn(format!("still to be rolled out: {}; go on with {commands}", listed(&remaining)));
     }
     let remaining: Value = remaining
         .iter()
         .map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment }))
         .collect();
     let exit = ended.map_err(|failure| failure.with_field("remaining", remaining.clone()))?;
-    let text = if rollouts.is_empty() {
+    let text = if text.is_empty() {
         format!("no release runs with an older version of {}\n", args.name)
     } else {
         text
@@ -341,6 +357,15 @@ async fn rotate(
         || text,
     )?;
     Ok(exit)
+}
+
+/// What must happen before a rotation can start. None if nothing is in its way.
+fn awaited_event(rotation: &RotationView) -> Option<&'static str> {
+    let Some(rollout) = &rotation.rollout else {
+        return rotation.queued.then_some("its open rollouts have ended");
+    };
+    let is_frozen = matches!(rollout.wait_code.as_deref(), Some("frozen" | "freeze-window"));
+    is_frozen.then_some("the freeze ends")
 }
 
 /// The pipelines and environments that a rotation rolls out to. If the new value is not set yet,

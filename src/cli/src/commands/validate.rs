@@ -15,6 +15,7 @@ use crate::{
     output::Tone,
 };
 use swell_model::pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile};
+use swell_system::cron::schedule_mistake;
 
 /// `swell validate [FILE]`
 #[derive(Debug, clap::Args)]
@@ -28,7 +29,7 @@ pub struct ValidateArgs {
 pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
     let name = args.file.display().to_string();
     let text = read(&args.file)?;
-    let (file, problems) = match PipelineFile::parse(&text) {
+    let (file, problems) = match PipelineFile::parse_with_calendar(&text, schedule_mistake) {
         Ok(file) => (Some(file), Vec::new()),
         Err(problems) => (None, problems),
     };

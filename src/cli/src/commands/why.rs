@@ -107,6 +107,11 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
         rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()),
         once,
     );
+    for slow in &rollout.slowest {
+        if let Some(problem) = &slow.problem {
+            out += &format!("{}: {problem}\n", slow.target);
+        }
+    }
     let live = traffic::arms(rollout);
     let last = rollout
         .verdicts

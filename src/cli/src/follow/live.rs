@@ -60,6 +60,10 @@ pub async fn follow(
         if let Some(exit) = resource.exit() {
             break exit;
         }
+        // Only `--watch` waits for people, who may take days to approve.
+        if resource.awaits_approval() && !as_lines {
+            break Exit::AwaitsApproval;
+        }
         tokio::select! {
             item = feed.next(), if !events_end => {
                 events_end = matches!(item, Item::End(_));

@@ -181,6 +181,9 @@ impl FollowedResource {
     /// That line appears if a deploy was not fully judged, or if a rollback has moved the traffic
     /// back before reverting its targets.
     pub fn result(&self) -> String {
+        if let Some(waiting) = self.waiting().filter(|_| self.awaits_approval()) {
+            return format!("{}; {waiting}\n", self.sentence());
+        }
         let note = match self {
             Self::Rollout(rollout) if rollout.state == RolloutState::Deployed => {
                 rollout.not_judged.clone()

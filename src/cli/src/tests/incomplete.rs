@@ -32,6 +32,9 @@ fn rotating(seen: &Seen, users: &[&str]) -> Reply {
     match seen.path.as_str() {
         "/v1/secrets/db" => secret(users, false),
         "/v1/secrets" => secret(&["billing", "shop"], true),
+        "/v1/rotations" => {
+            Reply::Json(200, json!({ "rollout": { "id": "r7", "state": "deploying" } }))
+        }
         "/v1/events" => Reply::Stream(Vec::new(), true),
         _ => Reply::Json(200, json!({ "id": "r7", "state": "deploying" })),
     }
@@ -80,7 +83,7 @@ async fn rotation_of_a_shared_value_is_resumed_by_environment() {
 #[tokio::test]
 async fn rotation_whose_request_fails_names_remaining_deployments() {
     let server = Fake::start(|seen| match seen.path.as_str() {
-        "/v1/reconfigurations" => away(),
+        "/v1/rotations" => away(),
         _ => rotating(seen, &["billing", "shop"]),
     })
     .await;
@@ -102,7 +105,7 @@ async fn detached_rotation_of_several_deployments_is_refused_before_any_change()
 async fn detached_rotation_that_finds_another_deployment_starts_only_the_first() {
     let server = Fake::start(|seen| rotating(seen, &["billing"])).await;
     let said = typed(&server.addr, &[ROTATE, &["--detach"]].concat()).run().await;
-    assert_eq!(server.seen_at("POST", "/v1/reconfigurations").len(), 1);
+    assert_eq!(server.seen_at("POST", "/v1/rotations").len(), 1);
     assert_eq!(said.exit, Exit::Failed);
     assert_eq!(
         said.json()["remaining"],

@@ -113,6 +113,7 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "items": [rollout()], "next": null })
         }
         (_, ["v1", "builds", ..] | ["v1", "pipelines", _, "artifacts"]) => build(),
+        (_, ["v1", "rotations"]) => json!({ "rollout": rollout(), "queued": false }),
         (_, ["v1", "rollouts" | "rollbacks" | "reconfigurations", ..]) => rollout(),
         (_, ["v1", "plans"]) => {
             json!({ "release": "shop@12", "stable": "shop@12", "environment": "production" })

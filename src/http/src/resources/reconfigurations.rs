@@ -1,6 +1,6 @@
-//! `/v1/reconfigurations`: changes of run-time settings without a build.
+//! `/v1/reconfigurations` and `/v1/rotations`: new settings or secret versions without a build.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::extract::State;
 use hyper::StatusCode;
@@ -14,13 +14,13 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::rollout::RolloutView;
+use swell_api::rollout::{RolloutView, RotationView};
 use swell_model::{
-    command::RolloutAction,
+    command::{EnvironmentAction, RolloutAction},
     event::Subject,
-    ids::{EnvironmentName, PipelineName},
+    ids::{EnvironmentName, PipelineName, SecretName},
     pipeline::Pipeline,
-    rollout::{Deployment, deployment_key},
+    rollout::{DeployOptions, Deployment, Rollout, deployment_key},
     tables::{ReadTables as _, key},
 };
 use swell_raft::View;
@@ -40,12 +40,15 @@ pub struct CreateReconfiguration {
     /// Variables to set for all services in this environment; `null` removes one.
     #[serde(default)]
     variables: BTreeMap<String, Option<String>>,
+    /// Skips every bake. Needs `why`, and an operator in a protected environment.
+    #[serde(default)]
+    now: bool,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
 /// Makes a new release from the artifact that an environment runs and the changed run-time
-/// settings, and starts its rollout.
+/// settings, and starts its rollout. The release keeps the secret versions that are running.
 #[utoipa::path(
     post, path = "/v1/reconfigurations", operation_id = "createReconfiguration", tag = "rollouts",
     request_body = CreateReconfiguration,
@@ -65,7 +68,7 @@ pub async fn create(
 }
 
 fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, Problem> {
-    let CreateReconfiguration { pipeline, environment, file, variables, why } = wanted;
+    let CreateReconfiguration { pipeline, environment, file, variables, now, why } = wanted;
     let _: Pipeline =
         existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     rollouts::check_unfrozen(view, &environment, "try again later")?;
@@ -86,5 +89,54 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_file", found.message, hint)
         })?;
     }
-    Ok(RolloutAction::Reconfigure { environment, release, file: Box::new(file), why })
+    let options = DeployOptions { skips_bakes: now, ..DeployOptions::default() };
+    Ok(RolloutAction::Reconfigure { environment, release, file: Box::new(file), why, options })
+}
+
+/// A secret to roll out.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateRotation {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pipeline: PipelineName,
+    /// Environment to change.
+    #[schema(value_type = String)]
+    environment: EnvironmentName,
+    /// Name of the secret.
+    #[schema(value_type = String)]
+    secret: SecretName,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Rolls out the current version of a secret to one deployment. While a rollout is open there, the
+/// rotation is queued.
+#[utoipa::path(
+    post, path = "/v1/rotations", operation_id = "createRotation", tag = "rollouts",
+    request_body = CreateRotation,
+    responses((status = OK, body = RotationView)),
+)]
+pub async fn rotate(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(wanted): Body<CreateRotation>,
+) -> Result<Answer<RotationView>, Problem> {
+    let CreateRotation { pipeline, environment, secret, why } = wanted;
+    let place = deployment_key(&environment, &pipeline);
+    let action = EnvironmentAction::RotateSecret { name: environment, pipeline, secret, why };
+    let outcome = app.propose(caller, guards, action).await?;
+
+    let waits = Arc::clone(&app.waits);
+    app.read(move |view| {
+        let started = match outcome.subject {
+            Subject::Rollout(id) => Rollout::load(view, id)?,
+            _ => None,
+        };
+        let rollout = started.map(|it| rollouts::full(view, &waits, &it, None)).transpose()?;
+        let queued = view.get::<Deployment>(&place)?.is_some_and(|there| there.rotation.is_some());
+        Ok(Answer::read(view, RotationView { rollout, queued }, None).after(&outcome))
+    })
+    .await
 }

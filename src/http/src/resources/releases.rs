@@ -27,6 +27,7 @@ use swell_model::{
     tables::{Key, ReadTables, Scan, key},
 };
 use swell_raft::View;
+use swell_system::cron::schedule_mistake;
 
 /// Filters of a list of releases.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -180,7 +181,7 @@ fn no_default(pipeline: &PipelineName, newest: Option<Release>) -> Problem {
 
 /// Parses the pipeline file of a release that is made without a build.
 pub fn parse_file(text: &str) -> Result<PipelineFile, Problem> {
-    PipelineFile::parse(text).map_err(|found| {
+    PipelineFile::parse_with_calendar(text, schedule_mistake).map_err(|found| {
         let detail =
             format!("the pipeline file is invalid:\n{}", render_all(&found, "swell.toml", text));
         Problem::new(

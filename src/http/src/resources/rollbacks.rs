@@ -74,6 +74,7 @@ pub async fn create(
         why,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     rollouts::start(&app, caller, guards, action).await
 }

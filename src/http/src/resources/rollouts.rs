@@ -30,8 +30,8 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
     rollout::{
-        Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead, RolloutState,
-        TrafficEvidence, checks, deployment_key,
+        DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead,
+        RolloutState, TrafficEvidence, checks, deployment_key,
         planning::{check_plannable, planned},
     },
     routing::traffic::TrialKey,
@@ -106,7 +106,7 @@ pub async fn list(
 /// The view of a rollout in a list.
 pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
     let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
-    item.add_split(
+    item.add_deployment(
         rollout,
         view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref(),
     );
@@ -329,6 +329,13 @@ pub struct CreateRollout {
     /// Deploys the release although it is quarantined in another environment. Needs `why`.
     #[serde(default)]
     force: bool,
+    /// Skips every bake. Needs `why`, and an operator in a protected environment.
+    #[serde(default)]
+    now: bool,
+    /// Says that a person asks for this deploy. Once it has deployed another build, it ends the
+    /// hold on automatic deploys, if the caller may lift holds. Scripts leave this out.
+    #[serde(default)]
+    lift_hold: bool,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
@@ -348,7 +355,18 @@ pub async fn create(
     if let Some(outcome) = app.remembered(&guards).await? {
         return started(&app, &outcome).await;
     }
-    let CreateRollout { pipeline, environment, release, if_plan, queue, from, force, why } = wanted;
+    let CreateRollout {
+        pipeline,
+        environment,
+        release,
+        if_plan,
+        queue,
+        from,
+        force,
+        now,
+        lift_hold,
+        why,
+    } = wanted;
     let chosen = move |view: &View| {
         let release = match from {
             Some(_) if release.is_some() => {
@@ -381,6 +399,7 @@ pub async fn create(
         why,
         if_plan,
         force,
+        options: DeployOptions { skips_bakes: now, lifts_hold: lift_hold },
     };
     start(&app, caller, guards, action).await
 }
@@ -452,7 +471,7 @@ pub async fn resume(
     act(&app, caller, guards, id, RolloutAction::Resume { rollout: id }).await
 }
 
-/// Aborts a rollout and reverts what it changed.
+/// Aborts a rollout, reverts what it changed, and puts automatic deploys on hold.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/abort", operation_id = "abortRollout", tag = "rollouts",
     params(("id" = String, Path)),
@@ -473,6 +492,9 @@ pub async fn abort(
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Promote {
+    /// Skips the current bake and all later ones. Needs `why`.
+    #[serde(default)]
+    all: bool,
     /// Continues even if targets are unhealthy. Takes effect only together with `why`.
     #[serde(default)]
     force: bool,
@@ -481,7 +503,7 @@ pub struct Promote {
 }
 
 /// Skips the waiting time of the current gate. Fails while targets are unhealthy, unless `force` is
-/// set.
+/// set. In a protected environment, only operators may promote.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/promote", operation_id = "promoteRollout", tag = "rollouts",
     params(("id" = String, Path)),
@@ -493,7 +515,12 @@ pub async fn promote(
     caller: Caller,
     guards: Guards,
     At(id): At<RolloutId>,
-    Body(Promote { force, why }): Body<Promote>,
+    Body(Promote { all, force, why }): Body<Promote>,
 ) -> Result<Answer<RolloutView>, Problem> {
-    act(&app, caller, guards, id, RolloutAction::Promote { rollout: id, force, why }).await
+    let action = if all {
+        RolloutAction::SkipBakes { rollout: id, force, why }
+    } else {
+        RolloutAction::Promote { rollout: id, force, why }
+    };
+    act(&app, caller, guards, id, action).await
 }

@@ -7,7 +7,11 @@ use axum::{Json, extract::State};
 
 use super::{builds, events, rollouts};
 use crate::{app::App, input::At, problem::Problem, reads::waits::Waits};
-use swell_api::{event::EventView, reason, why::WhyView};
+use swell_api::{
+    event::EventView,
+    reason,
+    why::{WhyView, circumstance_hint},
+};
 use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{
     build::{Build, BuildState},
@@ -111,6 +115,7 @@ fn of_rollout(
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
     let hint = is_stuck
         .then(|| reason::not_restored_hint(rollout))
+        .or(circumstance_hint(view, rollout)?)
         .or_else(|| reason::verdict_hint(rollout));
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
     let now = shown

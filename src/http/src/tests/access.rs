@@ -155,6 +155,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         "POST /v1/pipelines/{name}/flags/{flag}",
         "POST /v1/pipelines/{name}/trigger",
         "POST /v1/reconfigurations",
+        "POST /v1/rotations",
         "POST /v1/repositories",
         "POST /v1/repositories/{name}/protect",
         "POST /v1/restarts",

@@ -26,8 +26,7 @@ use crate::{
     release::{Artifact, Release, release_key},
     repository::Repository,
     rollout::{
-        Deployment, DeploymentByPipeline, Quarantined, Rollout, RolloutHead, RolloutState,
-        deployment_key,
+        Deployment, DeploymentByPipeline, Rollout, RolloutHead, RolloutState, deployment_key,
     },
     tables::{Record, Tables, key},
     units::Timestamp,
@@ -338,19 +337,20 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 
-    /// Writes a new deployment that holds only `quarantined`, unless that list is empty.
-    /// Quarantines must outlive their deployment, because only a person may clear them.
-    pub fn keep_quarantined(
+    /// Writes a new deployment with only the quarantines and the hold of `former`, if it has any.
+    /// They must outlive their deployment, because only a person may end them.
+    pub fn keep_safeguards(
         &mut self,
         environment: &EnvironmentName,
         pipeline: &PipelineName,
-        quarantined: Vec<Quarantined>,
+        former: &Deployment,
     ) -> Result<(), RuleError> {
-        if quarantined.is_empty() {
+        if former.quarantined.is_empty() && former.hold.is_none() {
             return Ok(());
         }
         self.put_deployment(&mut Deployment {
-            quarantined,
+            quarantined: former.quarantined.clone(),
+            hold: former.hold.clone(),
             ..Deployment::new(environment.clone(), pipeline.clone())
         })
     }

@@ -208,6 +208,7 @@ impl World {
             why: None,
             if_plan: None,
             force: false,
+            options: Default::default(),
         })?;
         let Subject::Rollout(id) = applied.outcome.subject else { panic!("not a rollout") };
         self.begin(id);

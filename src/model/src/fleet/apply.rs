@@ -329,7 +329,9 @@ fn report<T: Tables>(
             };
             context.tables.put(&observation)?;
             observed.observe(context.tables, &observation)?;
-            progress.observe(context, &observation)?;
+            let has_rebooted =
+                known.as_ref().is_some_and(|known| observation.shows_reboot_since(known));
+            progress.observe(context, &observation, has_rebooted)?;
             events.observe(context, known.as_ref().map(|known| &known.report), &observation)?;
         }
     }

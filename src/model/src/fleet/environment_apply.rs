@@ -15,8 +15,9 @@ use crate::{
     rejection::{Rejection, RuleError},
     rollout::{
         Deployment,
-        apply::{catch_up, restart, traffic},
+        apply::{catch_up, reconfigure, restart, traffic},
     },
+    secret::lifecycle::remove_values_of,
     tables::{Tables, key},
     units::{Amount, BasisPoints},
 };
@@ -55,6 +56,12 @@ pub(crate) fn apply<T: Tables>(
         }
         EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => {
             catch_up(context, name, pipeline, targets, given_up)
+        }
+        EnvironmentAction::RotateSecret { name, pipeline, secret, why } => {
+            reconfigure::rotate(context, name, pipeline, secret, why.as_ref())
+        }
+        EnvironmentAction::StartRotation { name, pipeline } => {
+            reconfigure::start_rotation(context, name, pipeline)
         }
         EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => {
             traffic::stop_warm_release(context, name, pipeline, *rollout)
@@ -113,6 +120,7 @@ fn create<T: Tables>(
         revision: context.index,
     };
     check(&environment)?;
+    remove_values_of(context, name)?;
     let members = selected(context.tables, selector)?;
     set_members(context, &mut environment, &members)?;
     context

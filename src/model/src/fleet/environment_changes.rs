@@ -11,7 +11,7 @@ use crate::{
     protection::rules::{check_operator, freeze},
     rejection::{Rejection, RuleError},
     rollout::{Deployment, deployed::deployments_in},
-    secret::lifecycle::rename_environment,
+    secret::lifecycle::{remove_values_of, rename_environment},
     tables::{Record, Tables, key},
     task,
     units::Timestamp,
@@ -81,7 +81,7 @@ pub(super) fn undeploy<T: Tables>(
     }
     task::lifecycle::forget(context, pipeline, name)?;
     context.delete_deployment(&deployment)?;
-    context.keep_quarantined(name, pipeline, deployment.quarantined)?;
+    context.keep_safeguards(name, pipeline, &deployment)?;
     let targets = context.all_targets();
     port_leases::free_all(context.tables, &targets, &DeploymentId::new(pipeline, name))?;
     Ok(subject)
@@ -104,7 +104,7 @@ pub(super) fn rename<T: Tables>(
     })?;
     change_set::<EnvironmentMembers, _>(context.tables, to, &members, &RoaringBitmap::new())?;
     for deployment in deployments {
-        context.keep_quarantined(to, &deployment.pipeline, deployment.quarantined)?;
+        context.keep_safeguards(to, &deployment.pipeline, &deployment)?;
     }
     rename_environment(context, name, to)?;
     task::lifecycle::relocate(context, |at, pipeline| {
@@ -119,6 +119,7 @@ pub(super) fn remove<T: Tables>(
     name: &EnvironmentName,
 ) -> Result<Subject, RuleError> {
     take(context, name)?;
+    remove_values_of(context, name)?;
     let subject = Subject::Environment(name.clone());
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
     context.event(subject.clone(), EventKind::EnvironmentRemoved);

@@ -296,6 +296,21 @@ pub struct Observation {
     pub at: Timestamp,
 }
 
+impl Observation {
+    /// Whether the target's machine rebooted since `before`: a new agent found its instances gone,
+    /// and knows of no failure that ended them.
+    pub(crate) fn shows_reboot_since(&self, before: &Self) -> bool {
+        let restarts = |report: &Report| -> u64 {
+            report.instances.iter().map(|instance| u64::from(instance.restarts)).sum()
+        };
+        let has_stopped = before.report.serving && !self.report.serving;
+
+        self.origin.incarnation != before.origin.incarnation
+            && self.report.failure.as_ref().is_none_or(|failure| failure.exit.is_none())
+            && (has_stopped || restarts(&self.report) > restarts(&before.report))
+    }
+}
+
 impl Record for Observation {
     const TABLE: Table = Table::Observations;
     const IS_FOLLOWED: bool = true;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId};
+use crate::ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName};
 
 /// A dependent that blocks a change for as long as it exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub enum Consequence {
     HistoryDeleted(PipelineName),
     /// This many refs of the repository are deleted, together with their commits.
     RefsDeleted(u32),
+    /// The environment's own value of this secret is deleted.
+    SecretDeleted(SecretName),
     /// The pipeline's next release may start a rollout to the environment.
     DeploysAgain { environment: EnvironmentName, pipeline: PipelineName },
     /// The pipeline file of the newest release has sections for the environment. Those sections
@@ -77,6 +79,7 @@ impl Consequence {
             | Abandoned(_)
             | HistoryDeleted(_)
             | RefsDeleted(_)
+            | SecretDeleted(_)
             | NamedInFile { .. }
             | DataStays(_) => true,
             Starts { .. } | DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) => false,

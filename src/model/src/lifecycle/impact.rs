@@ -24,6 +24,7 @@ use crate::{
         deployed::{deployments_in, deployments_of},
         deployment_key,
     },
+    secret::lifecycle::of_environment,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -126,9 +127,12 @@ pub fn consequences<T: ReadTables>(
         Action::Environment(EnvironmentAction::Edit { name, edit }) => {
             edit.selector.iter().try_for_each(|selector| found.select(name, selector))?;
         }
-        Action::Environment(
-            EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name },
-        ) => {
+        Action::Environment(EnvironmentAction::Rename { name, .. }) => {
+            found.files_that_name(name)?
+        }
+        Action::Environment(EnvironmentAction::Remove { name }) => {
+            let secrets = of_environment(tables, name)?.into_iter();
+            found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.name)));
             found.files_that_name(name)?;
         }
         Action::Pipeline(PipelineAction::Edit {

@@ -76,7 +76,7 @@ pub(super) fn rename<T: Tables>(
             used.push(kept.release.clone());
             kept.release = successor.release(&kept.release);
         }
-        context.keep_quarantined(&deployment.environment, to, deployment.quarantined)?;
+        context.keep_safeguards(&deployment.environment, to, &deployment)?;
     }
     for id in used {
         // If the retention was raised, it may cover releases that are already archived.

@@ -105,6 +105,28 @@ impl PipelineFile {
         Err(found)
     }
 
+    /// Parses a file, and checks the schedules of its tasks against a calendar. `mistake` gets the
+    /// expression and the time zone, and returns the wrong key with a message.
+    ///
+    /// # Errors
+    /// As for [`Self::parse`].
+    pub fn parse_with_calendar(
+        text: &str,
+        mistake: impl Fn(&str, &str) -> Option<(&'static str, String)>,
+    ) -> Result<Self, Vec<Diagnostic>> {
+        let file = Self::parse(text)?;
+        let mut found = Vec::new();
+        for (name, task) in &file.task {
+            let Some(cron) = &task.cron else { continue };
+            if let Some((key, message)) = mistake(cron, task.time_zone.as_deref().unwrap_or("UTC"))
+            {
+                let path = format!("task.{name}.{key}");
+                found.push(file.marks.diagnostic(&path, "bad_value", message, None));
+            }
+        }
+        if found.is_empty() { Ok(file) } else { Err(found) }
+    }
+
     fn read(root: &Section<'_>) -> Self {
         let caches = |value: Value<'_>| {
             let items = value.items("a list of tables: write `[[cache]]`", CACHES_MAX)?;

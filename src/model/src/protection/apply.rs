@@ -16,7 +16,7 @@ use crate::{
     rollout::{
         BlockReason, RolloutHead, RolloutState,
         apply::{
-            hold,
+            hold, request_hold,
             steps::{named_event, open_head, save_head},
         },
         deployments_of,
@@ -54,18 +54,10 @@ pub(crate) fn apply<T: Tables>(
             advance_window(context, environment, name, (*period, *next))
         }
         ProtectionAction::Hold { environment, pipeline, why } => {
-            hold::request(context, environment, pipeline, why.as_ref())
+            request_hold(context, environment, pipeline, why.as_ref())
         }
         ProtectionAction::LiftHold { environment, pipeline } => {
-            let mut deployment = context.deployment(environment, pipeline)?;
-            if !hold::lift(context, &mut deployment) {
-                return Err(invalid(
-                    "hold",
-                    format!("automatic deploys of {pipeline} to {environment} are not on hold"),
-                ));
-            }
-            context.put_deployment(&mut deployment)?;
-            Ok(Subject::Environment(environment.clone()))
+            hold::lift(context, environment, pipeline)
         }
         ProtectionAction::Approve { rollout, why } => {
             let (mut rollout, environment) = waiting(context, *rollout, "an approval")?;

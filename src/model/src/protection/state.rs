@@ -23,7 +23,8 @@ pub struct Protection {
     pub approvals: u32,
     /// The people who may approve. An empty set allows every developer.
     pub approvers: BTreeSet<String>,
-    /// The developers who may run commands, set flags and undeploy, as administrators may.
+    /// The developers who may run commands, set flags, skip bakes, lift holds and undeploy, as
+    /// administrators may.
     pub operators: BTreeSet<String>,
 }
 
@@ -123,4 +124,17 @@ pub struct Clearance {
     pub freeze_override: Option<Statement>,
     /// The wave with which a person let the rollout enter an unhealthy region.
     pub forced_wave: Option<u32>,
+    /// Who told the rollout to skip its bakes, and why.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bakes_skipped: Option<Statement>,
+    /// The time of the hold that ends when the release is deployed. A later hold stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lifts_hold_of: Option<Timestamp>,
+}
+
+impl Clearance {
+    /// Whether `hold` ends when the rollout has deployed its release.
+    pub fn lifts(&self, hold: Option<&Statement>) -> bool {
+        hold.is_some_and(|hold| self.lifts_hold_of == Some(hold.at))
+    }
 }

@@ -78,6 +78,7 @@ fn create(release: &ReleaseId, purpose: Purpose, force: bool) -> RolloutAction {
         why,
         if_plan: None,
         force,
+        options: Default::default(),
     }
 }
 
@@ -99,6 +100,7 @@ fn reconfigure(release: &ReleaseId, file: &PipelineFile) -> RolloutAction {
         release: release.clone(),
         file: Box::new(file),
         why: None,
+        options: Default::default(),
     }
 }
 

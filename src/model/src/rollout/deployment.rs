@@ -1,7 +1,7 @@
 //! A pipeline in an environment: its stable release, its open rollouts, and the releases that it
 //! can go back to.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::SplitPhase;
 use crate::{
     change::Change,
-    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, SecretName},
     protection::Statement,
     release::Uses,
     rollout::{
@@ -42,6 +42,14 @@ pub struct Quarantined {
     pub rollout: RolloutId,
     pub reason: RollbackReason,
     pub at: Timestamp,
+}
+
+/// Secrets whose current versions are rolled out once the deployment has no open rollout.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Rotation {
+    pub secrets: BTreeSet<SecretName>,
+    /// The newest request.
+    pub request: Statement,
 }
 
 /// A pipeline in an environment.
@@ -92,6 +100,9 @@ pub struct Deployment {
     /// Set while automatic deploys are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Statement>,
+    /// The rotation that waits for the open rollouts to end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Rotation>,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -127,6 +138,22 @@ impl Deployment {
                 .history
                 .iter()
                 .any(|past| past.end == RolloutState::Deployed && past.release == *release)
+    }
+
+    /// Whether the failed rollout `id` still needs a person, because no later rollout has deployed
+    /// a release.
+    pub fn awaits_repair_of(&self, id: RolloutId) -> bool {
+        let mut since_deploy =
+            self.history.iter().take_while(|past| past.end != RolloutState::Deployed);
+        since_deploy.any(|past| past.rollout == id)
+    }
+
+    /// Whether a waiting rotation may start. It copies the stable release, so that release must be
+    /// neither quarantined nor about to be replaced.
+    pub fn is_rotation_due(&self) -> bool {
+        self.rotation.is_some()
+            && self.open_rollouts().next().is_none()
+            && self.quarantine_of_stable().is_none()
     }
 
     /// Whether `release` may not be deployed here until a person clears it.
@@ -226,6 +253,7 @@ impl Deployment {
             split: None,
             failing: None,
             hold: None,
+            rotation: None,
             revision: 0,
         }
     }

@@ -4,6 +4,7 @@ mod aggregate;
 pub(crate) mod apply;
 pub mod assignment;
 pub mod availability;
+mod blame;
 pub mod checks;
 pub mod chosen;
 pub mod decide;
@@ -33,7 +34,7 @@ pub use self::{
     deployed::deployments_of,
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, FailingRequests, HISTORY_MAX,
-        PastRollout, Quarantined, default_goal, deployment_key, irreversible_since,
+        PastRollout, Quarantined, Rotation, default_goal, deployment_key, irreversible_since,
         running_rollback,
     },
     reason::{
@@ -49,7 +50,7 @@ pub use self::{
     split::{GatewayShares, PREVIEW_HEADER, Round, Split, SplitPhase, Trial},
     stage_clock::{Stage, StageClock},
     state::{
-        ELAPSED_EVERY, ELAPSED_SHARE, FAILURES_KEPT_MAX, FailedTarget, Gate, Pause,
+        DeployOptions, ELAPSED_EVERY, ELAPSED_SHARE, FAILURES_KEPT_MAX, FailedTarget, Gate, Pause,
         PreviousAssignments, Purpose, RolloutState, Settings, TargetSets, Unsplit, Verdict,
         VerdictRecord, WaveStatus,
     },

@@ -245,7 +245,7 @@ pub(crate) fn check_release<T: ReadTables>(
             return Err(Rejection::ArtifactDeleted(release.id.clone()).into());
         }
     }
-    versions::decide(tables, release, &environment.name, deployment).map(drop)
+    versions::decide(tables, release, &environment.name, deployment, Default::default()).map(drop)
 }
 
 /// Checks the destination of a rollback. A rollback skips the gates that guard a deploy, so it may

@@ -476,7 +476,8 @@ chunk_sets!(
     restored,
     restore_failed,
     late,
-    left_out
+    left_out,
+    interrupted
 );
 
 impl ChunkSets {

@@ -150,6 +150,17 @@ impl Purpose {
     }
 }
 
+/// What a person asks of a deploy, besides its release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployOptions {
+    /// Skips every bake. Needs a reason, and an operator in a protected environment.
+    pub skips_bakes: bool,
+    /// Lifts the hold once the release is deployed, if it is another build than the stable one and
+    /// the requester may lift holds.
+    pub lifts_hold: bool,
+}
+
 /// The settings that control how waves are changed and judged. They come from the pipeline file,
 /// limited by the environment's policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -363,6 +374,10 @@ pub struct TargetSets {
     /// free ports. A later wave changes those that can be changed by then. The others converge
     /// after the rollout.
     pub left_out: RoaringBitmap,
+    /// The `changed` targets whose machines rebooted during the current step, or were lost when it
+    /// failed.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub interrupted: RoaringBitmap,
 }
 
 /// The evidence of one target's failure.

@@ -72,6 +72,16 @@ fn choose<'s>(
     versions().find(|(_, version)| is_pinned(version)).or_else(|| versions().next())
 }
 
+/// The version of `name` that a new build would get in `environment`.
+pub(crate) fn current_version<T: ReadTables>(
+    tables: &T,
+    name: &SecretName,
+    environment: &EnvironmentName,
+) -> Result<Option<u32>, TablesError> {
+    let Some(secret) = tables.get::<Secret>(&key(name.as_str()))? else { return Ok(None) };
+    Ok(choose(&secret, Some(environment), |_| false).map(|(_, version)| version.number))
+}
+
 /// Grants all secrets in `wanted`, or fails with a list of all that are withheld. `wanted` maps
 /// each name to whether its value must be text.
 fn grant<T: ReadTables>(

@@ -245,7 +245,7 @@ fn revoke<T: Tables>(
     Ok(secret)
 }
 
-fn remove<T: Tables>(
+pub(super) fn remove<T: Tables>(
     context: &mut Context<'_, T>,
     name: &SecretName,
     only: Option<&EnvironmentName>,

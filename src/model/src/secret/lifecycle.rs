@@ -2,6 +2,7 @@
 //! removed or changed. The functions that search for affected secrets read every secret.
 
 use super::{
+    apply::remove,
     rejection::SecretRejection,
     state::{ReleaseSecrets, Secret},
 };
@@ -65,21 +66,38 @@ pub(crate) fn replace_pipeline<T: Tables>(
     Ok(())
 }
 
-/// Moves the entries of an environment to its new name. If a removed environment left entries under
-/// the new name, those move to the old name.
+/// The secrets that have a value of their own for `environment`.
+pub(crate) fn of_environment<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+) -> Result<Vec<Secret>, TablesError> {
+    select(tables, |secret| secret.entry(Some(environment)).is_some())
+}
+
+/// Deletes the values of an environment that is removed. Also called before a name is taken,
+/// because version 0.1.0 left such values behind.
+pub(crate) fn remove_values_of<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+) -> Result<(), RuleError> {
+    for secret in of_environment(context.tables, environment)? {
+        let secret = remove(context, &secret.name, Some(environment), false)?;
+        context.tables.put(&Secret { revision: context.index, ..secret })?;
+    }
+    Ok(())
+}
+
+/// Moves the entries of an environment to its new name.
 pub(crate) fn rename_environment<T: Tables>(
     context: &mut Context<'_, T>,
     from: &EnvironmentName,
     to: &EnvironmentName,
-) -> Result<(), TablesError> {
-    for mut secret in select(context.tables, |secret| {
-        secret.entry(Some(from)).or(secret.entry(Some(to))).is_some()
-    })? {
+) -> Result<(), RuleError> {
+    remove_values_of(context, to)?;
+    for mut secret in of_environment(context.tables, from)? {
         for name in secret.entries.iter_mut().filter_map(|entry| entry.environment.as_mut()) {
             if *name == *from {
                 name.clone_from(to);
-            } else if *name == *to {
-                name.clone_from(from);
             }
         }
         context.tables.put(&Secret { revision: context.index, ..secret })?;

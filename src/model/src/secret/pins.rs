@@ -5,13 +5,13 @@
 use super::{
     access::{Granted, Replacement, proven_ref, replacements},
     state::ReleaseSecrets,
-    versions::decide,
+    versions::{Pins, decide},
 };
 use crate::{
     apply::context::Context,
     build::Build,
     event::{DataKey, EventKind, Subject},
-    ids::ReleaseId,
+    ids::{EnvironmentName, ReleaseId},
     principal::Role,
     rejection::RuleError,
     release::Release,
@@ -52,15 +52,26 @@ pub(crate) fn inherit_ref<T: Tables>(
     })?)
 }
 
+/// The versions that `release` has pinned in `environment`.
+pub(crate) fn pinned<T: Tables>(
+    context: &Context<'_, T>,
+    release: &ReleaseId,
+    environment: &EnvironmentName,
+) -> Result<Pins, RuleError> {
+    let mut record = ReleaseSecrets::load(&*context.tables, release)?;
+    Ok(record.pins.remove(environment).unwrap_or_default())
+}
+
 /// Pins the versions that [`decide`] allows. One event per secret covers the reads of all targets.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
     rollout: &RolloutHead,
     deployment: &Deployment,
+    kept: Pins,
 ) -> Result<(), RuleError> {
     let Some((record, granted)) =
-        decide(context.tables, release, &rollout.environment, Some(deployment))?
+        decide(context.tables, release, &rollout.environment, Some(deployment), kept)?
     else {
         return Ok(());
     };

@@ -44,7 +44,25 @@ fn reconfigure(release: &ReleaseId, file: PipelineFile) -> RolloutAction {
         release: release.clone(),
         file: Box::new(file),
         why: None,
+        options: Default::default(),
     }
+}
+
+fn rotate() -> EnvironmentAction {
+    EnvironmentAction::RotateSecret {
+        name: name("production"),
+        pipeline: name("shop"),
+        secret: name("db"),
+        why: None,
+    }
+}
+
+/// Completes the deploy that waits, and returns its release.
+fn deploy_next(world: &mut World) -> ReleaseId {
+    let id = world.deployment().next.unwrap();
+    world.begin(id);
+    world.complete(id);
+    world.rollout(id).head.release
 }
 
 fn given(world: &World, release: &ReleaseId) -> Option<u32> {
@@ -65,7 +83,7 @@ fn release_keeps_its_version_until_that_is_revoked() {
     world.ok(set(None, shop()));
     assert_eq!(given(&world, &first), Some(1));
     assert!(usages(&world.tables, &world.get(key("db"))).unwrap()[0].is_outdated);
-    let Subject::Rollout(rotation) = world.ok(reconfigure(&first, file)).outcome.subject else {
+    let Subject::Rollout(rotation) = world.ok(rotate()).outcome.subject else {
         panic!("no rollout")
     };
     let second = world.rollout(rotation).release.clone();
@@ -210,6 +228,7 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     });
     world.ok(set(None, shop()));
     let outdated =
@@ -482,8 +501,9 @@ fn renamed_environment_keeps_its_value_and_gets_none_that_a_removed_one_left() {
     };
     assert_eq!(
         (current("live"), current("production"), secret.revision),
-        (Some(2), Some(1), world.index)
+        (Some(2), None, world.index)
     );
+    assert_eq!(world.tables.scan::<SealedValue>(&Scan::all(), 9).unwrap().len(), 1);
 }
 
 #[test]
@@ -645,4 +665,50 @@ fn hint_for_a_secret_in_use_says_that_the_general_value_may_take_its_place() {
         environment: name("production"),
     };
     assert!(in_use.hint().contains("general value"), "{}", in_use.hint());
+}
+
+#[test]
+fn reconfiguration_keeps_the_running_version_unless_it_is_revoked() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    let first = world.deployed(1, &file);
+    world.ok(set(None, shop()));
+
+    world.ok(reconfigure(&first, file.clone()));
+    let second = deploy_next(&mut world);
+    assert_eq!(given(&world, &second), Some(1));
+
+    world.ok(revoke(1));
+    world.ok(reconfigure(&second, file));
+    let third = deploy_next(&mut world);
+    assert_eq!(given(&world, &third), Some(2));
+}
+
+#[test]
+fn rotation_beside_an_open_rollout_reaches_whichever_release_stays() {
+    let start =
+        || EnvironmentAction::StartRotation { name: name("production"), pipeline: name("shop") };
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    world.deployed(1, &file);
+    let second = world.release(2, &file);
+    let running = world.start(&second, Deploy).unwrap();
+    let third = world.release(3, &file);
+    let waiting = world.start(&third, Deploy).unwrap();
+    world.ok(set(None, shop()));
+    world.ok(rotate());
+    world.ok(start());
+    assert_eq!(world.deployment().next, Some(waiting));
+    world.complete(running);
+
+    let mut aborted = world.clone();
+    aborted.ok(RolloutAction::Abort { rollout: waiting, why: None });
+    aborted.ok(start());
+    let copy = deploy_next(&mut aborted);
+    assert_eq!(given(&aborted, &copy), Some(2));
+
+    deploy_next(&mut world);
+    assert_eq!(given(&world, &third), Some(2));
+    world.ok(start());
+    assert_eq!((world.deployment().next, world.deployment().rotation), (None, None));
 }

@@ -126,7 +126,15 @@ pub fn presence_after(
 }
 
 pub fn start(environment: EnvironmentName, release: ReleaseId, purpose: Purpose) -> RolloutAction {
-    RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false }
+    RolloutAction::Create {
+        environment,
+        release,
+        purpose,
+        why: None,
+        if_plan: None,
+        force: false,
+        options: Default::default(),
+    }
 }
 
 /// Adds the starting action to `next` if the rollout waits only for its plan.
@@ -160,6 +168,7 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::Pause { rollout, .. }
         | RolloutAction::Resume { rollout }
         | RolloutAction::Abort { rollout, .. }
+        | RolloutAction::SkipBakes { rollout, .. }
         | RolloutAction::Promote { rollout, .. } => *rollout,
     })
 }

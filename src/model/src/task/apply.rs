@@ -371,7 +371,7 @@ pub(super) fn cancel<T: Tables>(
     }
 }
 
-fn end_attempt<T: Tables>(
+pub(super) fn end_attempt<T: Tables>(
     context: &mut Context<'_, T>,
     mut run: TaskRun,
     exit: TaskExit,

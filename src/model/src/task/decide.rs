@@ -57,11 +57,8 @@ pub fn due_step<T: ReadTables>(
                 .map(Step::Assign)
                 .or_else(|| (now.since(run.queued_at) > STARTED_WITHIN).then(failure))
         }
-        TaskState::Running => {
-            let is_removed = tables.get::<Target>(&key(own.min().unwrap_or(u32::MAX)))?.is_none();
-            (is_removed || !lost_of(tables, &own)?.is_empty())
-                .then_some(Step::End(TaskExit::TargetLost))
-        }
+        TaskState::Running => (is_removed(tables, run)? || !lost_of(tables, &own)?.is_empty())
+            .then_some(Step::End(TaskExit::TargetLost)),
         // The shim ends the command at its timeout, with or without an agent. A target that has
         // reconnected reports the outcome itself.
         TaskState::Unknown
@@ -69,7 +66,8 @@ pub fn due_step<T: ReadTables>(
         {
             let is_over = run
                 .started_at
-                .is_some_and(|at| now > at.plus(run.settings.timeout).plus(ENDED_WITHIN));
+                .is_some_and(|at| now > at.plus(run.settings.timeout).plus(ENDED_WITHIN))
+                || is_given_up(tables, run)?;
             // If a person must decide anyway, keep the attempt open, because the target may still
             // report the real outcome.
             let needs_person = !run.settings.idempotent
@@ -79,6 +77,22 @@ pub fn due_step<T: ReadTables>(
         }
         _ => None,
     })
+}
+
+fn is_removed<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<bool, TablesError> {
+    let Some(index) = run.target_index() else { return Ok(true) };
+    Ok(tables.get::<Target>(&key(index))?.is_none())
+}
+
+/// Whether a run on a lost target ends before its timeout, although its command may still run.
+/// Removing a target says that its machine is gone. A scheduled task that is safe to repeat
+/// continues elsewhere, as a worker does. Two migrations must never overlap.
+fn is_given_up<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<bool, TablesError> {
+    match run.trigger {
+        Trigger::Schedule(_) if run.settings.idempotent => Ok(true),
+        _ if run.is_migration() => Ok(false),
+        _ => is_removed(tables, run),
+    }
 }
 
 /// The open migration of an earlier rollout that the migration `run` must wait for. Two migrations

@@ -2,8 +2,8 @@
 //! pipeline or environment is renamed or removed.
 
 use super::{
-    apply::{cancel, command_digest, create},
-    end::TaskState,
+    apply::{cancel, command_digest, create, end_attempt},
+    end::{TaskExit, TaskState},
     state::{Schedule, TaskHistory, TaskRun, Trigger},
 };
 use crate::{
@@ -145,19 +145,25 @@ pub(crate) fn adopt_schedules<T: Tables>(
 }
 
 /// Deletes the runs and schedules of a deployment that is being removed. The record of its
-/// migrations stays, because its database stays too. Rejected while a run is open.
+/// migrations stays, because its database stays too. Scheduled runs are stopped, because a
+/// busy schedule may never leave a gap. Rejected while any other run is open.
 pub(crate) fn forget<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
     environment: &EnvironmentName,
 ) -> Result<(), RuleError> {
     let history = TaskHistory::load(context.tables, pipeline, environment)?;
-    if let Some(id) = history.open.first() {
+    let open = history.open_runs(context.tables)?;
+    if let Some(run) = open.iter().find(|run| !matches!(run.trigger, Trigger::Schedule(_))) {
         return Err(Rejection::Held {
             subject: Subject::Environment(environment.clone()),
-            holder: Subject::Task(*id),
+            holder: Subject::Task(run.id),
         }
         .into());
+    }
+    // An agent stops the command of a run that no longer exists.
+    for run in open {
+        end_attempt(context, run, TaskExit::Stopped)?;
     }
     for (id, _) in &history.runs {
         context.tables.delete::<TaskRun>(&key(id.0))?;
@@ -167,6 +173,7 @@ pub(crate) fn forget<T: Tables>(
     }
     Ok(context.tables.put(&TaskHistory {
         runs: Vec::new(),
+        open: Vec::new(),
         schedules: Default::default(),
         ..history
     })?)

@@ -3,7 +3,7 @@
 use super::{Decision, TaskAction, TaskExit, TaskHistory, TaskState, messages::OutputPart};
 use crate::{
     apply::testing::{World, name},
-    command::{EnvironmentAction, RolloutAction},
+    command::{EnvironmentAction, FleetAction, RolloutAction},
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
     principal::Role,
@@ -169,11 +169,12 @@ fn each_due_time_gets_one_run_and_never_two_at_once() {
     world.ok(serve(served(&world)));
     let undeploy =
         EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None };
-    assert_eq!(world.refused(undeploy.clone()), "held");
     world.finish_run(TaskExit::Signal(9));
     assert!(
         world.runs().last().is_some_and(|run| run.state == TaskState::Unknown && !run.is_open())
     );
+    world.ok(serve(served(&world)));
+    world.start_run();
     world.ok(undeploy);
     assert_eq!((world.runs().len(), history(&world).schedules.len()), (0, 0));
 }
@@ -199,4 +200,38 @@ fn output_keeps_its_end_and_its_offsets() {
     assert!(
         output.last_lines().starts_with("line 998") && output.last_lines().ends_with("line 99999")
     );
+}
+
+#[test]
+fn scheduled_run_on_a_lost_target_ends_if_it_is_idempotent_or_the_target_is_removed() {
+    for idempotent in [true, false] {
+        let (mut world, file) =
+            world("", &format!("cron = '* * * * *'\nidempotent = {idempotent}"));
+        let (rollout, _) = deploy(&mut world, 1, &file);
+        world.drive(rollout);
+        let after = history(&world).schedules["job"].served_until;
+        world.ok(TaskAction::RunScheduled {
+            environment: name("production"),
+            pipeline: name("shop"),
+            task: "job".into(),
+            after,
+            due: Ok(after.plus(Millis(1000))),
+        });
+        let id = world.start_run();
+        assert_eq!(world.runs()[0].target_index(), Some(0));
+
+        world.connect(1, &[1, 2].into());
+        world.ok(FleetAction::DeclareLost { targets: [0].into() });
+        world.ok(TaskAction::Advance { id });
+        world.ok(TaskAction::Advance { id });
+        if idempotent {
+            assert_eq!(world.runs()[0].target_index(), Some(1));
+            continue;
+        }
+
+        assert_eq!(history(&world).open, [id], "its command may still run");
+        world.ok(FleetAction::Remove { name: name("web-0") });
+        world.ok(TaskAction::Advance { id });
+        assert!(history(&world).open.is_empty());
+    }
 }

@@ -473,6 +473,7 @@ const COMMANDS: &[(&str, Prepare)] = &[
             why: None,
             if_plan: None,
             force: false,
+            options: Default::default(),
         }
         .into()
     }),

@@ -101,6 +101,9 @@
           <ActionButton action={liftHold(pipeline, environment)} small />
         </Notice>
       {/if}
+      {#if deployment.queued_secrets?.length}
+        <Notice tone="idle" text="The rotation of {deployment.queued_secrets.join(', ')} waits for the open rollouts to end." />
+      {/if}
       {#if next && !rollout}
         <Notice tone="idle" text="Rollout {next} is waiting to start.">
           <a class="link" href={to.rollout(next)}>Open the rollout</a>

@@ -263,6 +263,7 @@ fn reason_for_a_rollout_stands_in_the_event_of_its_requester() {
         why,
         if_plan: None,
         force: false,
+        options: Default::default(),
     });
     assert_eq!(
         (applied.events[0].kind, applied.events[0].why.as_deref()),
@@ -281,7 +282,13 @@ fn with_variable(
 
 fn reconfigure(release: &ReleaseId, file: &PipelineFile) -> RolloutAction {
     let (release, file) = (release.clone(), Box::new(file.clone()));
-    RolloutAction::Reconfigure { environment: name("production"), release, file, why: None }
+    RolloutAction::Reconfigure {
+        environment: name("production"),
+        release,
+        file,
+        why: None,
+        options: Default::default(),
+    }
 }
 
 #[test]

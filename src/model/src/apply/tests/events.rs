@@ -148,6 +148,7 @@ fn refused_rollouts_are_recorded_with_the_typed_rejection() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     let Subject::Rollout(rollout) = world.ok(create).outcome.subject else {
         panic!("not a rollout")

@@ -303,6 +303,7 @@ fn target_runs_a_pipeline_for_two_environments_with_their_own_ports_and_reports(
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
@@ -410,6 +411,7 @@ fn target_that_joins_two_environments_of_a_pipeline_gets_ports_for_both() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);

@@ -218,16 +218,19 @@ fn irreversible_release_that_fails_in_the_middle_of_a_wave_goes_on_when_promoted
 }
 
 #[test]
-fn forced_promotion_accepts_a_target_that_is_starting_only_after_its_deadline() {
+fn one_forced_promotion_covers_the_failed_targets_and_those_that_never_start() {
     let (mut world, id, release) =
-        rollout(4, "strategy = \"rolling\"\nmax_unavailable = 2\nirreversible = true\n");
+        rollout(4, "strategy = \"rolling\"\nmax_unavailable = 3\nirreversible = true\n");
     step(&mut world, id, 0);
     world.report(0, Some(&release), Progress::Failed, false);
-    for (elapsed_secs, accepted) in [(0, set([0])), (LATE, set([0, 1]))] {
-        step(&mut world, id, elapsed_secs);
-        world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("we know".into()) });
-        assert_eq!(world.rollout(id).sets.accepted, accepted);
-    }
+    world.report(2, Some(&release), Progress::Healthy, true);
+    step(&mut world, id, 0);
+    world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("we know".into()) });
+
+    step(&mut world, id, LATE);
+    world.report(3, Some(&release), Progress::Healthy, true);
+    step(&mut world, id, LATE);
+    assert_eq!(world.rollout(id).state, RolloutState::Deployed);
 }
 
 #[test]

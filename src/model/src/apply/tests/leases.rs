@@ -79,6 +79,7 @@ fn start_in_staging(world: &mut World, role: &str, release: ReleaseId) -> Rollou
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     let Subject::Rollout(id) = world.ok(create).outcome.subject else { panic!("not a rollout") };
     world.begin(id);

@@ -61,6 +61,7 @@ fn deploy(release: &str, environment: &str) -> RolloutAction {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     }
 }
 

@@ -17,6 +17,7 @@ mod events;
 mod fleet;
 mod gates;
 mod health;
+mod incidents;
 mod judging;
 mod leases;
 mod lifecycle;

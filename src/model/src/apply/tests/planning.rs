@@ -54,6 +54,7 @@ fn start(
         why: None,
         if_plan,
         force: false,
+        options: Default::default(),
     });
     let Subject::Rollout(id) = applied.outcome.subject else { panic!("not a rollout") };
     id
@@ -115,6 +116,7 @@ fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     assert_eq!(world.refused(unknown("nowhere", &release.to_string())), "not_found");
     assert_eq!(world.refused(unknown(PRODUCTION, "shop@9")), "not_found");
@@ -152,6 +154,7 @@ fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     });
     let id = start(&mut world, &release, Purpose::Deploy, Some(shown));
     world.begin(id);
@@ -268,6 +271,7 @@ fn rollouts_of_two_environments_start_on_the_same_targets() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     };
     let Subject::Rollout(second) = world.ok(create).outcome.subject else {
         panic!("not a rollout")

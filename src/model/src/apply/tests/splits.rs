@@ -107,6 +107,7 @@ impl SecondDeploy {
             why: None,
             if_plan: None,
             force: false,
+            options: Default::default(),
         });
         self.world.deployment().rollback.unwrap()
     }

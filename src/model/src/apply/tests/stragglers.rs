@@ -475,6 +475,7 @@ fn uncordoned_target_does_not_follow_the_release_that_a_rollback_is_leaving() {
         why: None,
         if_plan: None,
         force: false,
+        options: Default::default(),
     });
     unplanned.ok(uncordon(2));
     assert_eq!(unplanned.assigned(2), Some(old.clone()));

@@ -8,15 +8,16 @@ use crate::{
     check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
     fleet::{ObservedSets, lost_of, members},
-    ids::RolloutId,
+    ids::{EnvironmentName, PipelineName, RolloutId},
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        EndReason, Gate, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
+        EndReason, Gate, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState, StartReason,
         apply::{
             create::quarantine,
+            hold,
             steps::{
-                end, illegal, lease_stable, move_to, named_event, open, open_batch, open_head,
-                save, save_head,
+                clear_quarantine, end, illegal, lease_stable, move_to, named_event, open,
+                open_batch, open_head, save, save_head,
             },
             traffic,
         },
@@ -28,8 +29,51 @@ use crate::{
     units::Millis,
 };
 
-/// Aborts a rollout. Allowed in every state until the rollout has ended.
+/// Sets the hold at a person's request. An automatic rollout that has not begun is canceled.
+pub(crate) fn request_hold<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+    pipeline: &PipelineName,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(context.environment(environment)?.name);
+    context.pipeline(pipeline)?;
+    let mut deployment = context.deployment(environment, pipeline)?;
+    hold::set(context, &mut deployment, why);
+    context.put_deployment(&mut deployment)?;
+    if let Some((next, Err(refusal))) = deployment.next.map(|next| (next, hold::check(&deployment)))
+    {
+        let next = context.rollout(next)?;
+        if !matches!(next.start_reason, StartReason::Requested(_)) {
+            end(
+                context,
+                next,
+                RolloutState::Canceled,
+                Some(EndReason::Rejected(Box::new(refusal))),
+            )?;
+        }
+    }
+    Ok(subject)
+}
+
+/// Aborts a rollout, and puts automatic deploys on hold. Allowed in every state until the rollout
+/// has ended.
 pub(crate) fn abort<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+    why: Option<String>,
+) -> Result<Subject, RuleError> {
+    let subject = stop(context, id, why.clone())?;
+
+    let RolloutHead { environment, pipeline, .. } = context.rollout_head(id)?;
+    if context.deployment(&environment, &pipeline)?.hold.is_none() {
+        let why = why.unwrap_or_else(|| format!("{id} was aborted"));
+        request_hold(context, &environment, &pipeline, Some(&why))?;
+    }
+    Ok(subject)
+}
+
+fn stop<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
     why: Option<String>,
@@ -43,7 +87,7 @@ pub(crate) fn abort<T: Tables>(
     if rollout.has_tried_release() {
         // Only the head is needed here. The rollout's targets are read later, when they are
         // reverted.
-        turn_back(context, &mut rollout, RollbackReason::Aborted { by, why })?;
+        turn_back(context, &mut rollout, RollbackReason::Aborted { by, why }, false)?;
         return save_head(context, rollout);
     }
     let rollout = context.rollout(id)?;
@@ -59,11 +103,41 @@ pub(crate) fn begin<T: Tables>(
     mut rollout: Rollout,
     reason: RollbackReason,
 ) -> Result<Subject, RuleError> {
-    turn_back(context, &mut rollout, reason)?;
+    let is_excused = is_excused(context, &mut rollout, &reason)?;
+    turn_back(context, &mut rollout, reason, is_excused)?;
     if !rollout.has_moved_targets() {
         return end(context, rollout, RolloutState::RolledBack, Some(EndReason::NothingChanged));
     }
     save(context, rollout)
+}
+
+/// Notes which changed targets are lost, and returns whether the machines explain the rollback.
+fn is_excused<T: Tables>(
+    context: &Context<'_, T>,
+    rollout: &mut Rollout,
+    reason: &RollbackReason,
+) -> Result<bool, RuleError> {
+    if !matches!(reason, RollbackReason::Verdict { .. }) {
+        return Ok(false);
+    }
+    let lost = lost_of(context.tables, &rollout.sets.changed)?;
+    rollout.sets.interrupted |= lost;
+    Ok(!rollout.targets_to_blame(reason).is_empty())
+}
+
+/// Clears the quarantine that `rollout` set, if its machines turned out to be at fault. Gateways
+/// notice a machine that lost power long before the servers do.
+fn review_quarantine<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &mut Rollout,
+) -> Result<(), RuleError> {
+    let Some(reason) = rollout.rollback_reason.clone() else { return Ok(()) };
+    if !is_excused(context, rollout, &reason)? {
+        return Ok(());
+    }
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    clear_quarantine(context, &mut deployment, &rollout.release);
+    context.put_deployment(&mut deployment)
 }
 
 /// Switches a rollout to rolling back. Takes the traffic away from its release, quarantines the
@@ -72,6 +146,7 @@ fn turn_back<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
     reason: RollbackReason,
+    is_excused: bool,
 ) -> Result<(), RuleError> {
     rollout.paused = None;
     rollout.elapsed = Millis(0);
@@ -86,6 +161,7 @@ fn turn_back<T: Tables>(
     if rollout.purpose == Purpose::Deploy
         && rollout.stable.as_ref() != Some(&rollout.release)
         && rollout.has_tried_release()
+        && !is_excused
     {
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
     }
@@ -148,6 +224,7 @@ pub(crate) fn finish_rollback<T: Tables>(
     if rollout.state != RolloutState::RollingBack || !all_reverted {
         return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));
     }
+    review_quarantine(context, &mut rollout)?;
     let missing = touched - &rollout.sets.restored;
     let absent = &missing & unreachable;
     rollout.sets.left_out |= &absent;

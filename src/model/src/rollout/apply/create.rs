@@ -22,7 +22,7 @@ use crate::{
         planning::{blocked, check_release, settings},
         running_rollback,
     },
-    secret::pins,
+    secret::{pins, versions::Pins},
     tables::{Tables, key},
     units::Millis,
 };
@@ -40,6 +40,8 @@ pub(crate) struct Request<'a> {
     /// Whether to deploy the release even if it is quarantined in another environment.
     pub is_forced: bool,
     pub by: Principal,
+    /// The secret versions that the release keeps, instead of getting the current ones.
+    pub kept_secrets: Pins,
 }
 
 /// Creates a rollout in the blocked state, where it waits for its plan and for anything else that
@@ -141,7 +143,7 @@ pub(crate) fn create<T: Tables>(
     if request.is_forced {
         event.data(DataKey::Forced, true);
     }
-    pins::pin(context, &release, &rollout, &deployment)?;
+    pins::pin(context, &release, &rollout, &deployment, request.kept_secrets)?;
     take_place(context, &rollout, &mut deployment)?;
     match rollout.purpose {
         Purpose::Deploy => deployment.next = Some(id),
@@ -308,6 +310,7 @@ fn create_automatic<T: Tables>(
                     if_plan: None,
                     is_forced: false,
                     by,
+                    kept_secrets: Pins::new(),
                 },
             )
         }),

@@ -9,11 +9,14 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     fleet::{ObservedSets, connected, lost_of, members, port_leases},
     ids::RolloutId,
-    protection::{ProtectionRejection, rules::approvals_missing},
+    protection::{
+        ProtectionRejection, Statement,
+        rules::{approvals_missing, check_operator},
+    },
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        EndReason, Evidence, FailureCause, Gate, PauseReason, Purpose, RollbackReason, Rollout,
-        RolloutState, Split, Verdict, VerdictRecord, WaveTally,
+        EndReason, Evidence, Gate, PauseReason, Purpose, RollbackReason, Rollout, RolloutState,
+        Split, Verdict, VerdictRecord, WaveTally,
         apply::event_reason::EventReason,
         apply::{
             backward,
@@ -169,7 +172,11 @@ fn judge<T: Tables>(
         .data(DataKey::Gate, gate.name())
         .data(DataKey::Verdict, verdict.name());
     evidence.describe(event);
-    let (by, at) = (context.principal.clone(), context.at);
+    let by = match &evidence {
+        Evidence::Promoted { by, .. } => by.clone(),
+        _ => context.principal.clone(),
+    };
+    let at = context.at;
     rollout.verdicts.push(VerdictRecord {
         wave,
         step,
@@ -287,6 +294,7 @@ pub(crate) fn promote<T: Tables>(
     if rollout.gate == Gate::Before {
         return Err(TaskRejection::MigrationPending(id).into());
     }
+    check_operator(&context.environment(&rollout.environment)?, &context.principal, "skip a gate")?;
     let members = members(context.tables, &rollout.environment)?;
     if rollout.settings.checks_regions
         && let Some((region, _)) =
@@ -310,13 +318,18 @@ pub(crate) fn promote<T: Tables>(
         // Accept the failures, or they would fail every later gate too.
         rollout.sets.accepted |= &rollout.sets.failed;
         let tally = WaveTally::new(&rollout, &members);
-        if let Some(PauseReason::Irreversible(Evidence::TooManyFailures { cause, .. })) =
-            rollout.paused.as_ref().map(|pause| &pause.reason)
-            && has_targets_to_change(&rollout, &tally)
-        {
-            if matches!(cause, Some(FailureCause::Deadline(_))) {
-                rollout.sets.accepted |= &tally.changed - &tally.healthy;
-            }
+        let is_stopped_by_targets = matches!(
+            rollout.paused.as_ref().map(|pause| &pause.reason),
+            Some(PauseReason::Irreversible(
+                Evidence::TooManyFailures { .. } | Evidence::NoneHealthy { .. }
+            ))
+        );
+        if is_stopped_by_targets {
+            // The decision covers the targets that are still starting, so that their deadline does
+            // not ask the same question again.
+            rollout.sets.accepted |= &tally.changed - &tally.healthy;
+        }
+        if is_stopped_by_targets && has_targets_to_change(&rollout, &tally) {
             rollout.paused = None;
             let event = named_event(context, &rollout, EventKind::RolloutResumed);
             event.data(DataKey::Targets, rollout.sets.accepted.len()).why_given(why.as_ref());
@@ -404,11 +417,27 @@ fn begin_step<T: Tables>(
     (rollout.gate, rollout.pending) =
         step.map_or((Gate::Convergence, Vec::new()), |step| (step.gate, step.checks));
     rollout.elapsed = Millis(0);
+    rollout.sets.interrupted.clear();
+    if rollout.gate == Gate::Bake
+        && let Some(skipped) = rollout.clearance.bakes_skipped.clone()
+    {
+        return skip_bake(context, rollout, skipped);
+    }
     task::lifecycle::begin_step(context, &mut rollout)?;
     if rollout.settings.unsplit.is_none() {
         traffic::shift(context, &rollout)?;
     }
     save(context, rollout)
+}
+
+/// Passes the bake that has just begun, in the name of the person who skipped all bakes.
+fn skip_bake<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: Rollout,
+    Statement { by, why, .. }: Statement,
+) -> Result<Subject, RuleError> {
+    let step = (rollout.wave, rollout.step, rollout.gate);
+    judge(context, rollout, step, Verdict::Overridden, Evidence::Promoted { by, why })
 }
 
 /// Begins the next round of analysis, because the reports of round `after` are full. Also returns

@@ -1,41 +1,18 @@
-//! Sets and lifts the hold on automatic deploys. A person's rollback sets the hold, so that a build
-//! that was already running does not bring the fault back.
+//! Sets and lifts the hold on automatic deploys. A person's rollback or abort sets the hold, so
+//! that the next build does not bring the fault back. Only a person ends it.
 
 use crate::{
-    apply::context::Context,
+    apply::context::{Context, Draft, invalid},
     event::{DataKey, EventKind, Subject},
     ids::{EnvironmentName, PipelineName},
-    protection::{ProtectionRejection, Statement},
+    protection::{ProtectionRejection, Statement, rules::check_operator},
     rejection::{Rejection, RuleError},
-    rollout::{Deployment, EndReason, RolloutState, StartReason, apply::steps::end, reason::given},
+    rollout::{Deployment, RolloutHead, reason::given},
     tables::Tables,
 };
 
-/// Sets the hold at a person's request. An automatic rollout that has not begun is canceled.
-pub(crate) fn request<T: Tables>(
-    context: &mut Context<'_, T>,
-    environment: &EnvironmentName,
-    pipeline: &PipelineName,
-    why: Option<&String>,
-) -> Result<Subject, RuleError> {
-    let subject = Subject::Environment(context.environment(environment)?.name);
-    context.pipeline(pipeline)?;
-    let mut deployment = context.deployment(environment, pipeline)?;
-    set(context, &mut deployment, why);
-    context.put_deployment(&mut deployment)?;
-    if let Some((next, Err(refusal))) = deployment.next.map(|next| (next, check(&deployment))) {
-        let next = context.rollout(next)?;
-        if !matches!(next.start_reason, StartReason::Requested(_)) {
-            end(
-                context,
-                next,
-                RolloutState::Canceled,
-                Some(EndReason::Rejected(Box::new(refusal))),
-            )?;
-        }
-    }
-    Ok(subject)
-}
+/// The action that a protected environment allows only to its operators.
+const LIFT: &str = "lift a hold";
 
 pub(super) fn set<T: Tables>(
     context: &mut Context<'_, T>,
@@ -51,17 +28,64 @@ pub(super) fn set<T: Tables>(
     event.data(DataKey::Pipeline, &deployment.pipeline).why_given(why);
 }
 
-/// Lifts the hold, and returns whether there was one.
-pub(crate) fn lift<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) -> bool {
-    let was_set = deployment.hold.take().is_some();
-    if was_set {
-        let event = context.event(
-            Subject::Environment(deployment.environment.clone()),
-            EventKind::EnvironmentDeploysResumed,
-        );
-        event.data(DataKey::Pipeline, &deployment.pipeline);
+/// Lifts the hold at a person's request.
+pub(crate) fn lift<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+) -> Result<Subject, RuleError> {
+    check_operator(&context.environment(name)?, &context.principal, LIFT)?;
+    let mut deployment = context.deployment(name, pipeline)?;
+    if deployment.hold.is_none() {
+        let why = format!("automatic deploys of {pipeline} to {name} are not on hold");
+        return Err(invalid("hold", why));
     }
-    was_set
+
+    clear(context, &mut deployment);
+    context.put_deployment(&mut deployment)?;
+    Ok(Subject::Environment(name.clone()))
+}
+
+/// Lets `rollout` end the current hold, if it deploys another build and the command's principal may
+/// lift holds. New settings or secrets for the stable build repair nothing on the branch.
+pub(super) fn allow_lifting<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &Deployment,
+    rollout: &mut RolloutHead,
+) -> Result<(), RuleError> {
+    let Some(hold) = &deployment.hold else { return Ok(()) };
+    if let Some(stable) = &deployment.stable
+        && context.release(stable)?.build == context.release(&rollout.release)?.build
+    {
+        return Ok(());
+    }
+
+    let environment = context.environment(&rollout.environment)?;
+    if check_operator(&environment, &context.principal, LIFT).is_ok() {
+        rollout.clearance.lifts_hold_of = Some(hold.at);
+    }
+    Ok(())
+}
+
+/// Lifts the hold that `rollout` was allowed to end, now that its release is deployed.
+pub(super) fn lift_after<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+) {
+    if rollout.clearance.lifts(deployment.hold.as_ref()) {
+        clear(context, deployment).data(DataKey::Rollout, rollout.id);
+    }
+}
+
+fn clear<'c, T: Tables>(
+    context: &'c mut Context<'_, T>,
+    deployment: &mut Deployment,
+) -> &'c mut Draft {
+    deployment.hold = None;
+    let subject = Subject::Environment(deployment.environment.clone());
+    let event = context.event(subject, EventKind::EnvironmentDeploysResumed);
+    event.data(DataKey::Pipeline, &deployment.pipeline)
 }
 
 /// Refuses an automatic deploy while the hold is set.

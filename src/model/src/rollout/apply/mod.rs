@@ -8,12 +8,14 @@ mod event_reason;
 mod forward;
 pub(crate) mod hold;
 mod progress;
-mod reconfigure;
+pub(crate) mod reconfigure;
 pub(crate) mod restart;
 mod start;
 pub(crate) mod steps;
 pub(crate) mod traffic;
+mod urgent;
 
+pub(crate) use backward::request_hold;
 pub(crate) use catch_up::{catch_up, follow_again};
 pub(crate) use create::create_automatic_rollouts;
 pub(crate) use progress::Progress;
@@ -36,10 +38,10 @@ pub(crate) fn apply<T: Tables>(
     action: &RolloutAction,
 ) -> Result<Subject, RuleError> {
     match action {
-        RolloutAction::Create { environment, release, purpose, why, if_plan, force } => {
+        RolloutAction::Create { environment, release, purpose, why, if_plan, force, options } => {
             let (purpose, if_plan, by) = (*purpose, *if_plan, context.principal.clone());
             let reason = StartReason::Requested(given(why.as_ref()));
-            create::create(
+            urgent::request(
                 context,
                 create::Request {
                     environment,
@@ -49,11 +51,20 @@ pub(crate) fn apply<T: Tables>(
                     if_plan,
                     is_forced: *force,
                     by,
+                    kept_secrets: Default::default(),
                 },
+                *options,
             )
         }
-        RolloutAction::Reconfigure { environment, release, file, why } => {
-            reconfigure::reconfigure(context, environment, release, file, given(why.as_ref()))
+        RolloutAction::Reconfigure { environment, release, file, why, options } => {
+            reconfigure::reconfigure(
+                context,
+                environment,
+                release,
+                file,
+                given(why.as_ref()),
+                *options,
+            )
         }
         RolloutAction::Start { rollout, plan, basis, secret } => {
             start::start(context, *rollout, plan, basis, *secret)
@@ -93,6 +104,9 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::Resume { rollout } => forward::resume(context, *rollout),
         RolloutAction::Abort { rollout, why } => {
             backward::abort(context, *rollout, given(why.as_ref()))
+        }
+        RolloutAction::SkipBakes { rollout, force, why } => {
+            urgent::skip_bakes(context, *rollout, *force, given(why.as_ref()))
         }
         RolloutAction::Promote { rollout, force, why } => {
             forward::promote(context, *rollout, *force, given(why.as_ref()))?;

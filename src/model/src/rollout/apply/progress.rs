@@ -51,6 +51,7 @@ impl Progress {
         &mut self,
         context: &mut Context<'_, T>,
         observation: &Observation,
+        has_rebooted: bool,
     ) -> Result<(), RuleError> {
         let pipeline = &observation.report.pipeline;
         if !self.pipelines.contains_key(pipeline) {
@@ -78,7 +79,7 @@ impl Progress {
             if let Some(rollout) = self.rollouts.get_mut(id)
                 && rollout.head.environment == observation.report.environment
             {
-                rollout.observe(context.tables, observation, context.at)?;
+                rollout.observe(context.tables, observation, has_rebooted, context.at)?;
             }
         }
         Ok(())
@@ -120,6 +121,7 @@ impl AtWork {
         &mut self,
         tables: &T,
         observation: &Observation,
+        has_rebooted: bool,
         at: Timestamp,
     ) -> Result<(), TablesError> {
         let number = chunk_of(observation.target);
@@ -140,7 +142,10 @@ impl AtWork {
             && chunk.targets.sets.disturbed.contains(observation.target)
             && observation.report.progress == Observed::Healthy
             && is_last_step(tables, self.head.id, observation)?;
-        let counted = count(&mut self.head, &mut chunk.targets, observation, is_recovered);
+        let mut counted = count(&mut self.head, &mut chunk.targets, observation, is_recovered);
+        if has_rebooted && chunk.targets.sets.changed.contains(observation.target) {
+            counted.is_changed |= chunk.targets.sets.interrupted.set(observation.target, true);
+        }
         chunk.is_changed |= counted.is_changed;
         self.is_counted |= counted.is_changed;
         if let Some(failure) = observation.report.failure.clone().filter(|_| counted.is_failed) {

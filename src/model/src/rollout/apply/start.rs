@@ -18,7 +18,7 @@ use crate::{
         Rollout, RolloutState,
         apply::{
             create::quarantine,
-            hold, restart,
+            restart,
             steps::{end, illegal, move_to, open, save, save_head},
             traffic,
         },
@@ -124,10 +124,6 @@ pub(super) fn start<T: Tables>(
     }
     restart::supersede(context, &mut deployment)?;
     traffic::start(context, &mut deployment, &rollout, &release, secret)?;
-    // A manual deploy lifts the hold, unless it only delivers a rotated secret.
-    if rollout.purpose == Purpose::Deploy && !rollout.clearance.is_unchanged {
-        hold::lift(context, &mut deployment);
-    }
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
     deployment.rollout = Some(id);

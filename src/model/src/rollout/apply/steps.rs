@@ -9,12 +9,12 @@ use crate::{
     apply::context::{Context, Draft},
     event::{DataKey, EventKind, Subject},
     fleet::{ObservedSets, chunk::chunk_numbers, members, members_in_chunks, port_leases},
-    ids::RolloutId,
+    ids::{ReleaseId, RolloutId},
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
         Deployment, EndReason, OpenRollout, PastRollout, Pause, PauseReason, Purpose, Rollout,
         RolloutHead, RolloutState,
-        apply::{catch_up::follow_stable, event_reason::EventReason, traffic},
+        apply::{catch_up::follow_stable, event_reason::EventReason, hold, traffic},
         assignment::assigned_release,
     },
     tables::{Record, Tables},
@@ -191,6 +191,7 @@ pub(super) fn end<T: Tables>(
             let event = context.event(subject, EventKind::EnvironmentRequestsRecovered);
             event.data(DataKey::Pipeline, &deployment.pipeline);
         }
+        hold::lift_after(context, &mut deployment, &rollout);
         traffic::complete(context, &mut deployment, &rollout)?;
         task::lifecycle::adopt_schedules(
             context,
@@ -205,8 +206,12 @@ pub(super) fn end<T: Tables>(
     let was_started = rollout.started_at.is_some();
     let was_aborted = (was_back && end != RolloutState::Preempted)
         || (was_started && end == RolloutState::Canceled);
-    if was_aborted && rollout.purpose == Purpose::Rollback {
-        clear_stable(context, &mut deployment);
+    if was_aborted
+        && rollout.purpose == Purpose::Rollback
+        && let Some(stable) = deployment.stable.clone()
+    {
+        // The rollback had quarantined the stable release, which now keeps running.
+        clear_quarantine(context, &mut deployment, &stable);
     }
     deployment.rollout = deployment.rollout.filter(|id| *id != rollout.id);
     deployment.next = deployment.next.filter(|id| *id != rollout.id);
@@ -219,17 +224,19 @@ pub(super) fn end<T: Tables>(
     save(context, rollout)
 }
 
-/// Lifts the quarantine that a rollback put on the stable release. The rollback was aborted, so the
-/// stable release keeps running.
-fn clear_stable<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
-    let Some(stable) = deployment.stable.clone() else { return };
+/// Lifts the quarantine of `release`, if there is one.
+pub(super) fn clear_quarantine<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    release: &ReleaseId,
+) {
     let before = deployment.quarantined.len();
-    deployment.quarantined.retain(|kept| kept.release != stable);
+    deployment.quarantined.retain(|kept| kept.release != *release);
     if deployment.quarantined.len() < before {
         let environment = Subject::Environment(deployment.environment.clone());
         context
             .event(environment, EventKind::EnvironmentQuarantineCleared)
-            .data(DataKey::Release, &stable);
+            .data(DataKey::Release, release);
     }
 }
 

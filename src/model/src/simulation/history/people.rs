@@ -72,6 +72,10 @@ impl History {
             (23..=25, Some(rollout), _) => {
                 self.note("rollout promoted");
                 let force = self.random.chance(75);
+                if !force && rollout.0.is_multiple_of(2) {
+                    let action = RolloutAction::SkipBakes { rollout, force, why: Some(why) };
+                    return self.person(action).map(drop);
+                }
                 self.person(RolloutAction::Promote { rollout, force, why: Some(why) }).map(drop)
             }
             (26, ..) => {

@@ -310,6 +310,12 @@ impl Checks {
             }
             _ => {}
         }
+        // Invariant 8 does not cover a release whose machines were at fault.
+        if let Some(reason) = &rollout.rollback_reason
+            && !rollout.targets_to_blame(reason).is_empty()
+        {
+            self.bad.remove(&(rollout.environment.clone(), release.clone()));
+        }
         Ok(())
     }
 

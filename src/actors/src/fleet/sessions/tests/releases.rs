@@ -71,6 +71,7 @@ impl Server {
             why: None,
             if_plan: None,
             force: false,
+            options: Default::default(),
         })
         .await
         .unwrap();
