@@ -1,5 +1,5 @@
 //! Tracks sessions, streams and transfers by token, and cuts their connections when the token is
-//! revoked or expires.
+//! revoked or expires. A machine's token that is in use is renewed before that.
 //!
 //! Sessions and streams are also cut when this server loses contact with the majority, because it
 //! would then learn of neither updates nor revocations.
@@ -17,10 +17,11 @@ use crate::auth::peer::Peer;
 use swell_model::{
     event::Subject,
     ids::TokenId,
-    interfaces::SessionSink,
+    interfaces::{Proposal, Proposer as _, SessionSink},
+    principal::Principal,
     tables::{ReadTables, key},
-    token::Token,
-    units::Timestamp,
+    token::{Token, TokenAction},
+    units::{Millis, Timestamp},
 };
 use swell_raft::{FeedItem, Node};
 
@@ -31,6 +32,9 @@ const FEED_ITEMS_MAX: usize = 4096;
 
 /// Interval at which expiries are checked while nothing is applied.
 const EXPIRY_EVERY: Duration = Duration::from_secs(1);
+
+/// Delay after which a renewal that failed is repeated.
+const RENEW_AGAIN_AFTER: Millis = Millis::from_secs(600);
 
 /// The long-running requests in progress. The limits on requests also bound this set.
 pub struct TokenUses {
@@ -129,13 +133,20 @@ fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
         tracing::error!(token = %id, %error, "failed to read a token, taking it for invalid");
         None
     });
-    let valid_until = token.and_then(|token| token.sessions_end(now));
+    let valid_until = token.as_ref().and_then(|token| token.sessions_end(now));
+    let renewal = token.and_then(|token| token.renewal_due());
+    let is_renewal_due = renewal.is_some_and(|due| due <= now);
+    let renew_next = if is_renewal_due { Some(now.plus(RENEW_AGAIN_AFTER)) } else { renewal };
+    let check_next = valid_until.map(|end| renew_next.unwrap_or(end).min(end));
+
+    let mut is_in_use = false;
     let mut cut = Vec::new();
     {
         let Uses { by_token, by_due, .. } = &mut *lock(uses);
         for (&(_, number), (due, peer)) in by_token.range_mut((id, 0)..=(id, u64::MAX)) {
             by_due.remove(&(*due, id, number));
-            if let Some(until) = valid_until {
+            if let Some(until) = check_next {
+                is_in_use = true;
                 *due = until;
                 by_due.insert((until, id, number));
             } else {
@@ -147,6 +158,18 @@ fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
     for peer in cut.iter().filter_map(Weak::upgrade) {
         tracing::warn!(token = %id, address = %peer.address, "token was revoked or has expired, closing its connection");
         peer.cut();
+    }
+
+    if is_in_use && is_renewal_due {
+        tokio::spawn(renew(node.clone(), id));
+    }
+}
+
+async fn renew(node: Node, token: TokenId) {
+    let why = Some("its machine is connected".to_owned());
+    let action = TokenAction::Renew { token, lifetime: None, why };
+    if let Err(error) = node.propose(Proposal::new(action, Principal::system("server"))).await {
+        tracing::warn!(%token, %error, "failed to renew the token of a machine, trying again later");
     }
 }
 

@@ -113,6 +113,16 @@ impl Token {
         (now < end && !self.is_revoked).then_some(end)
     }
 
+    /// The time from which a server renews this token while its machine is connected. None for the
+    /// tokens of people, and for one that was given less than the default lifetime in order to end.
+    pub fn renewal_due(&self) -> Option<Timestamp> {
+        let role = self.grant.role;
+        let is_renewed = self.credential == Credential::Secret
+            && !role.is_person()
+            && self.lifetime >= super::grant::default_lifetime(role);
+        is_renewed.then(|| Timestamp(self.expires_at.0.saturating_sub(self.lifetime.0 / 2)))
+    }
+
     /// Whether the token's lifetime is over, measured in the cluster's uptime.
     pub(crate) fn is_outlived(&self, uptime: Millis) -> bool {
         uptime >= self.expires_at_uptime
