@@ -2,6 +2,7 @@
 //! automatically, and good ones proceed.
 
 mod full;
+mod incidents;
 mod shop;
 
 use self::shop::{CANARY, FAILS_HALF, Shop, assert_all_get, instances, users};

@@ -56,6 +56,7 @@ suite("actions by keyboard", async ({ cluster, check }) => {
     await act(page, "Abort", { command: `swell abort ${id}`, reason: "Wrong branch" });
     await shows(title(page), /Rolled back|Aborted/);
     assert.deepEqual([(await cluster.get(`/v1/rollouts/${id}`)).ended, (await deployment()).stable], [true, "shop@2"]);
+    assert.equal((await deployment()).hold.why, "Wrong branch");
   });
 
   await check("freeze, and roll back in spite of it", async (open) => {

@@ -42,6 +42,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("pipelines", "secret" | "flag")
         | ("environments", "window")
         | ("rollouts", "from")
+        | ("rotations", "secret")
         | (
             _,
             "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted"

@@ -120,6 +120,7 @@ fn blue_green_switches_back_by_itself_on_abort_and_on_rollback() {
     let rollout = shop.on_trial(&dev);
     assert_all_get(&dev, &users, "shop 3");
     dev.ok(&["abort", id(&rollout), "--why", "a test"]);
+    dev.ok(&["hold", "lift", "shop"]);
     assert_all_get(&dev, &users, "shop 1");
     assert_eq!(shop.ended(&dev)["state"], "rolled-back");
 

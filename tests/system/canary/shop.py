@@ -2,6 +2,7 @@
 
 import os
 import random
+import signal
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -22,6 +23,8 @@ class Handler(BaseHTTPRequestHandler):
             body = f"queue_depth {QUEUE + random.random()}\n"
         elif self.path == "/break":
             failing = 1.0
+        elif self.path == "/hang":
+            os.kill(os.getpid(), signal.SIGSTOP)
         elif self.path != "/healthz":
             time.sleep(DELAY)
             status = 500 if random.random() < failing else 200

@@ -118,6 +118,7 @@ fn http_and_prometheus_gates_fail_and_pass_a_release_without_users() {
         (vec!["prometheus suspect".to_owned()], Some(0.0))
     );
     client.ok(&["abort", id(&rollout), "--why", "a test"]);
+    client.ok(&["hold", "lift", "shop"]);
     client.ended_rollout("shop", 3);
 
     let rollout =

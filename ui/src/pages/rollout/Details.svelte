@@ -24,6 +24,10 @@
       <dt>Paused</dt>
       <dd><Time at={rollout.paused.at} /> by {who(rollout.paused.by)}</dd>
     {/if}
+    {#if rollout.bakes_skipped}
+      <dt>Bakes skipped</dt>
+      <dd><Time at={rollout.bakes_skipped.at} /> by {who(rollout.bakes_skipped.by)}: {rollout.bakes_skipped.why}</dd>
+    {/if}
     {#if rollout.freeze_override}
       <dt>Freeze overridden</dt>
       <dd><Time at={rollout.freeze_override.at} /> by {who(rollout.freeze_override.by)}: {rollout.freeze_override.why}</dd>

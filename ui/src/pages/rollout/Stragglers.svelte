@@ -37,10 +37,13 @@
 {#if rollout.slowest.length > 0}
   <Card title="Slowest targets">
     <ul class="rows">
-      {#each rollout.slowest as { target, progress, since } (target)}
+      {#each rollout.slowest as { target, progress, since, problem } (target)}
         <li class="row">
-          <span class="grow truncate"><a class="link" href={to.target(target)}>{target}</a></span>
-          <Status state={progress ?? "waiting"} />
+          <div class="grow">
+<p class="truncate"><a class="link" href={to.target(target)}>{target}</a></p>
+{#if problem}<p class="muted small">{problem}</p>{/if}
+</div>
+<Status state={progress ?? "waiting"} />
           {#if since}<span class="muted figures nowrap">for {duration(now() - since)}</span>{/if}
         </li>
       {/each}
