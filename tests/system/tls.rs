@@ -144,7 +144,7 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
     assert!(first.ok(&["cluster", "ca", "show"]).contains(&hash.to_string()));
     ada.runs(&format!("login --token-file admin-token --ca-hash {hash}"), 0, "logged in");
     let events = ada.follows("events");
-    let said = ada.runs("repo create shop", 0, "sslCAInfo");
+    let said = ada.runs(&format!("repo create shop --addr https://{}", first.api), 0, "sslCAInfo");
     ada.runs("pipeline create shop --repo shop", 0, "");
     let repo = Repo::of(first.folder.path(), "shop", &example("hello"));
     let counter = "\n[service.counter]\ncommand = ['/bin/sh', '-c', 'while echo $((n += 1)); do sleep 0.1; done']\n";

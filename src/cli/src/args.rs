@@ -5,9 +5,9 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
-        diff, env, events, flag, fleet, forge, git_credential, history, hold, image, init, login,
-        logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, run, secret, status,
-        task, test_results, token, trigger, undeploy, upgrade, validate, why,
+        diff, env, events, flag, fleet, forge, git_credential, git_remote, history, hold, image,
+        init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, run,
+        secret, status, task, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
     help,
@@ -160,6 +160,9 @@ pub enum Command {
     /// Passes your token to git, as a credential helper
     #[command(hide = true)]
     GitCredential(git_credential::GitCredentialArgs),
+    /// Connects git to a server that answers, as a remote helper
+    #[command(hide = true)]
+    GitRemote(git_remote::GitRemoteArgs),
     /// Checks this machine and the server for common problems
     Doctor,
     /// Shows the settings of this program

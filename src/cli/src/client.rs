@@ -33,7 +33,11 @@ use swell_system::sockets::is_loopback;
 /// and long enough for a leader election.
 const TRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST: Duration = Duration::from_millis(150);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A connection that takes this long to fail was not refused: nothing answered it.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
+/// Timeout for asking all servers at once whether they are there.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for each of the other servers when the client asks them to replace a stale answer.
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// After no server had a fresh answer, the client accepts stale answers for this long without
@@ -318,13 +322,15 @@ impl Client {
         loop {
             let index = self.present.load(Ordering::Relaxed);
             let server = &self.servers[index];
+            let began = Instant::now();
             let failure = match self.open_stream(shown(server), || request(server)).await {
                 Err(failure) if failure.exit() == Exit::Unreachable => failure,
                 done => return done,
             };
             self.leave(index);
             untried -= 1;
-            if untried == 0 {
+            let is_silent = began.elapsed() >= SILENT_AFTER;
+            if untried == 0 || is_silent && !Box::pin(self.is_any_server_there()).await {
                 return Err(failure);
             }
         }
@@ -407,6 +413,7 @@ impl Client {
             let index = self.present.load(Ordering::Relaxed);
             let server = &self.servers[index];
             let sent = request(server)?;
+            let began = Instant::now();
             let tried = tokio::select! {
                 tried = once(sent, shown(server)) => tried,
                 error = Box::pin(self.until_frozen(server)), if kind == RequestKind::Upload => Err(error),
@@ -434,6 +441,16 @@ impl Client {
             }
             self.leave(index);
             left -= 1;
+            let silent_after = if error.is_outcome_unknown {
+                self.timeout.max(CONNECT_TIMEOUT)
+            } else {
+                SILENT_AFTER
+            };
+            let is_silent =
+                error.failure.code() == "unreachable" && began.elapsed() >= silent_after;
+            if is_silent && !Box::pin(self.is_any_server_there()).await {
+                break error.failure;
+            }
             // Prefer an earlier server's error response to the less useful "unreachable" of this
             // server.
             let error: RequestError =
@@ -447,6 +464,7 @@ impl Client {
                 answered = Some(error);
             }
         };
+        let failure = self.of_all_servers(failure);
         // If the server refused the change itself, the outcome is known. Had an earlier try
         // succeeded, the idempotency key would have returned that success.
         if is_in_doubt && !matches!(failure.exit(), Exit::Usage | Exit::Conflict) {
@@ -454,6 +472,30 @@ impl Client {
                 .and_detail("the request may have taken effect, so check before you repeat it"));
         }
         Err(failure)
+    }
+
+    /// Asks all servers at once, so that a person does not wait for the timeout of each in turn.
+    async fn is_any_server_there(&self) -> bool {
+        let mut probes = tokio::task::JoinSet::new();
+        for server in self.servers.iter() {
+            let probe = self.request(server, Method::GET, &["livez"], &[]);
+            probes.spawn(probe.timeout(PROBE_TIMEOUT).send());
+        }
+
+        while let Some(probed) = probes.join_next().await {
+            if matches!(probed, Ok(Ok(_))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Adds to the last failure of a request that the other servers were tried too.
+    fn of_all_servers(&self, failure: Failure) -> Failure {
+        if failure.code() != "unreachable" || !self.has_several_servers() {
+            return failure;
+        }
+        failure.and_detail(&format!("none of the {} servers answers", self.servers.len()))
     }
 
     /// Probes `server`, and returns when it no longer answers. A silent upload does not show that

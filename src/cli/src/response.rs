@@ -120,8 +120,7 @@ pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     } else {
         format!("failed to reach {addr}: {cause}")
     };
-    let failure = Failure::new(Exit::Unreachable, "unreachable", detail)
-        .hint("start the server (for a trial, `swell dev`), or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
+    let failure = Failure::new(Exit::Unreachable, "unreachable", detail).hint(advice(addr));
     let is_outcome_unknown = !error.is_builder() && !error.is_connect();
     RequestError {
         failure,
@@ -154,6 +153,17 @@ pub fn no_answer(addr: &str, within: Duration) -> Failure {
         "unreachable",
         format!("{addr} did not answer within {} s", within.as_secs()),
     )
+    .hint(advice(addr))
+}
+
+/// What to do about a server that does not answer. Only a server on this machine has no TLS.
+fn advice(addr: &str) -> &'static str {
+    if addr.starts_with("http://") {
+        return "start this machine's server with `systemctl start swell-server` (for a trial, \
+            `swell dev`), or name your servers with --addr or SWELL_ADDR";
+    }
+    "check your network, and `systemctl status swell-server` on the servers; services and gateways \
+    keep running without them, and `swell agent --status` on a target shows what runs there"
 }
 
 /// The message of the root cause of `error`.

@@ -64,6 +64,7 @@ pub mod config;
 mod distribution;
 pub mod doctor;
 pub mod git_credential;
+pub mod git_remote;
 pub mod login;
 pub mod version;
 pub mod whoami;

@@ -105,19 +105,15 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             context.output.result(&value, || {
                 info([("repository", repository.name), ("address", format!("{addr}{path}"))])
             })?;
-            let helper = format!(
-                "git config credential.{addr}.helper '!swell git-credential --addr {addr}'"
-            );
-            context.output.progress(format!("let git use your token with `{helper}`"));
-            if let Some(file) = crate::trust::file(&context.settings, &context.var)
-                .and_then(|file| file.canonicalize().ok())
-            {
-                let setting = format!("git config http.{addr}.sslCAInfo '{}'", file.display());
-                context.output.progress(format!("let git trust the server with `{setting}`"));
-            }
-            context
-                .output
-                .progress(format!("push to it with `git remote add swell {addr}{path} && git push swell {default_branch}`"));
+            let url = if client.has_several_servers() {
+                explain_remote_helper(context);
+                format!("swell::{name}")
+            } else {
+                explain_git_settings(context, addr);
+                format!("{addr}{path}")
+            };
+            let push = format!("git remote add swell {url} && git push swell {default_branch}");
+            context.output.progress(format!("push to it with `{push}`"));
         }
         RepoCommand::Edit { name, default_branch, flags } => {
             return Change::edit(
@@ -194,4 +190,24 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
         }
     }
     Ok(Exit::Done)
+}
+
+/// Says how git can use whichever server answers.
+fn explain_remote_helper(context: &Context) {
+    let servers = context.settings.value("addr").unwrap_or_default();
+    let alias = format!("git config alias.remote-swell '!swell git-remote --addr {servers}'");
+    context.output.progress(format!("let git use any of the servers with `{alias}`"));
+}
+
+/// Says how git can use the one server at `addr`.
+fn explain_git_settings(context: &Context, addr: &str) {
+    let helper =
+        format!("git config credential.{addr}.helper '!swell git-credential --addr {addr}'");
+    context.output.progress(format!("let git use your token with `{helper}`"));
+
+    let authorities = crate::trust::file(&context.settings, &context.var);
+    if let Some(file) = authorities.and_then(|file| file.canonicalize().ok()) {
+        let setting = format!("git config http.{addr}.sslCAInfo '{}'", file.display());
+        context.output.progress(format!("let git trust the server with `{setting}`"));
+    }
 }

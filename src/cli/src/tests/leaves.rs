@@ -346,9 +346,17 @@ const RUNS: &[&[&str]] = &[
 ];
 
 /// Commands that print no JSON result. Roles have no result, `completion` prints for a shell, and
-/// `git-credential` prints for git.
-const WITHOUT_RESULT: &[&str] =
-    &["dev", "cluster init", "server", "agent", "gateway", "completion", "git-credential"];
+/// `git-credential` and `git-remote` print for git.
+const WITHOUT_RESULT: &[&str] = &[
+    "dev",
+    "cluster init",
+    "server",
+    "agent",
+    "gateway",
+    "completion",
+    "git-credential",
+    "git-remote",
+];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;

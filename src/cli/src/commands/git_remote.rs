@@ -1,0 +1,46 @@
+//! `swell git-remote`: a remote helper (gitremote-helpers(7)) for addresses such as `swell::shop`.
+//! It finds a server that answers, and leaves the transfer to git's own helper for HTTP.
+
+use std::{os::unix::process::CommandExt as _, process::Command};
+
+use clap::Args;
+
+use crate::{
+    context::Context,
+    credentials,
+    failure::{Exit, Failure, Result},
+    trust,
+};
+use swell_model::ids::RepositoryName;
+
+/// The variable that carries the token to git. Other users could read it in an argument.
+const HEADER_VARIABLE: &str = "SWELL_GIT_HEADER";
+
+/// Options of `swell git-remote`
+#[derive(Debug, Args)]
+pub struct GitRemoteArgs {
+    /// Name of the remote in git
+    remote: String,
+    /// Name of the hosted repository
+    repository: RepositoryName,
+}
+
+/// Runs `swell git-remote`. Git's helper replaces this process, so this returns only a failure.
+pub async fn run(context: &Context, args: GitRemoteArgs) -> Result<Exit> {
+    let client = context.client()?;
+    client.get(&["v1", "repositories", args.repository.as_str()], &[]).await?;
+    let url = format!("{}/git/{}", client.addr(), args.repository);
+    let token = credentials::find(&context.settings, &context.var)?.unwrap_or_default();
+
+    let mut git = Command::new("git");
+    git.env(HEADER_VARIABLE, format!("Authorization: Bearer {token}"));
+    git.arg(format!("--config-env=http.extraHeader={HEADER_VARIABLE}"));
+    // A redirect or a proxy would receive the token.
+    git.args(["-c", "http.followRedirects=false"]).env("no_proxy", "*").env("NO_PROXY", "*");
+    if let Some(authorities) = trust::file(&context.settings, &context.var) {
+        git.env("GIT_SSL_CAINFO", authorities);
+    }
+
+    let error = git.arg("remote-http").arg(args.remote).arg(url).exec();
+    Err(Failure::usage(format!("failed to run git: {error}")))
+}
