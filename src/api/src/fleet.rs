@@ -21,6 +21,7 @@ use swell_model::{
         chunk::chunk_of,
         connected, members,
         observation::{InstanceState, Observation, Progress},
+        outdated::OutdatedMachines,
     },
     rollout::{Deployment, RolloutState, default_goal},
     routing::{messages::ServedServices, traffic::RecentTotals},
@@ -251,6 +252,9 @@ pub struct TargetView {
     pub drained: bool,
     /// Version of its agent.
     pub agent_version: String,
+    /// Whether its agent runs version 0.1.0, and so gets nothing new until it is upgraded.
+    #[serde(default)]
+    pub awaits_upgrade: bool,
     /// Time at which the target first joined.
     pub joined_at: u64,
     /// The target's latest report about each pipeline. Empty in lists.
@@ -300,6 +304,7 @@ pub struct InstanceView {
 pub struct ChunkRecords {
     pub observed: Vec<ObservedTargets>,
     lost: Option<LostTargets>,
+    outdated: RoaringBitmap,
 }
 
 impl ChunkRecords {
@@ -308,6 +313,7 @@ impl ChunkRecords {
         let chunk = key(chunk_of(target));
         Ok(Self {
             lost: tables.get(&chunk)?,
+            outdated: OutdatedMachines::load(tables)?.targets,
             observed: tables.scan(&Scan::prefix(chunk), SCAN_RECORDS_MAX)?,
         })
     }
@@ -322,6 +328,7 @@ impl TargetView {
         let running =
             |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
         Self {
+            awaits_upgrade: chunk.outdated.contains(target.index),
             lost_at: lost_at.map(|at| at.0),
             running: chunk.observed.iter().filter_map(running).collect(),
             name: target.info.name.to_string(),

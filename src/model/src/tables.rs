@@ -118,6 +118,8 @@ pub enum Table {
     ObservedTargets,
     Runners,
     Gateways,
+    /// The record of the machines that still run version 0.1.0.
+    OutdatedMachines,
     /// Actors that keep failing, by subject.
     ActorFailures,
     /// Positions of receivers of notifications in the event log.
@@ -167,7 +169,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 77] = [
+    pub const ALL: [Table; 78] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -222,6 +224,7 @@ impl Table {
         Table::ObservedTargets,
         Table::Runners,
         Table::Gateways,
+        Table::OutdatedMachines,
         Table::ActorFailures,
         Table::NotificationCursors,
         Table::IdempotencyKeys,
@@ -304,6 +307,7 @@ impl Table {
             Table::ObservedTargets => "observed_targets",
             Table::Runners => "runners",
             Table::Gateways => "gateways",
+            Table::OutdatedMachines => "outdated_machines",
             Table::ActorFailures => "actor_failures",
             Table::NotificationCursors => "notification_cursors",
             Table::IdempotencyKeys => "idempotency_keys",

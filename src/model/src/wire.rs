@@ -37,7 +37,13 @@ pub const SILENCE_MAX: Millis = Millis::from_secs(30);
 /// Version of the messages that agents, runners and gateways exchange with servers. Raise it with
 /// every change to a message, at most once between two releases. docs/reference/compatibility.md
 /// has the rules for such a change.
-pub const PROTOCOL_VERSION: u16 = 11;
+pub const PROTOCOL_VERSION: u16 = 12;
+
+/// Whether a machine of this protocol version runs version 0.1.0. It keeps its session and its
+/// reports count, but it is sent no desired state, no routes and no new build.
+pub const fn awaits_upgrade(machine: u16) -> bool {
+    machine < 12
+}
 
 /// Whether a server of protocol version `server` accepts a machine of version `machine`. It accepts
 /// its own version and the previous one, so that the fleet stays connected while the servers are

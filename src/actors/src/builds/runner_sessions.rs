@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::{
     builds::runner_liveness::{HEARTBEAT_EVERY, RunnerLiveness},
-    fleet::session_bounds::check_version,
+    fleet::{machine_versions, session_bounds::check_version},
     supervision::supervise::blocking,
 };
 use logs::LogRelay;
@@ -39,10 +39,12 @@ use swell_model::{
     },
     change::Change,
     command::FleetAction,
+    fleet::outdated::Machine,
     ids::{BuildId, RunnerName},
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer as _},
     principal::{Principal, Role},
     tables::{ReadTables as _, TablesError, key},
+    wire::awaits_upgrade,
 };
 use swell_raft::{FeedItem, Node};
 
@@ -85,6 +87,8 @@ struct Connected {
     assignments_changed: Arc<Notify>,
     logs: Arc<LogRelay>,
     is_pooled: bool,
+    /// Whether the runner awaits its upgrade. It then finishes its builds, and gets no others.
+    is_outdated: bool,
 }
 
 /// Holds a runner's name until its session is dropped.
@@ -160,8 +164,12 @@ impl RunnerSessions {
             return refuse(link, RunnerRefusal::Version { server }).await;
         }
         let (logs, mut log_requests) = LogRelay::new();
-        let session =
-            Connected { assignments_changed: Arc::default(), logs, is_pooled: info.is_pooled };
+        let session = Connected {
+            assignments_changed: Arc::default(),
+            logs,
+            is_pooled: info.is_pooled,
+            is_outdated: awaits_upgrade(version),
+        };
         let Some(_registration) = self.register(name, &session) else {
             return refuse(link, RunnerRefusal::NameInUse).await;
         };
@@ -172,6 +180,7 @@ impl RunnerSessions {
         self.node
             .propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str())))
             .await?;
+        machine_versions::record(&self.node, Machine::Runner(name.clone()), version).await?;
         tracing::info!(runner = %name, "runner connected");
         let mut assigned = self.send_assignments(name, link).await?;
         let mut received_at = Instant::now();
@@ -220,7 +229,8 @@ impl RunnerSessions {
                 }
                 // Keep only assigned attempts. Heartbeats are relayed to all servers, so a runner
                 // must not control their size.
-                self.liveness.heartbeat(name, &status.attempts & assigned, status.accepts_work);
+                let accepts_work = status.accepts_work && !session.is_outdated;
+                self.liveness.heartbeat(name, &status.attempts & assigned, accepts_work);
                 if !session.is_pooled {
                     return send(link, ServerToRunner::Heartbeat).await;
                 }

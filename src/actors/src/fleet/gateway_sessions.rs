@@ -29,7 +29,7 @@ use swell_model::{
     },
     tables::TablesError,
     units::Millis,
-    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX},
+    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX, awaits_upgrade},
 };
 use swell_peers::Peers;
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
@@ -330,7 +330,8 @@ impl Session {
             let mut gateways = shared.gateways();
             let number = (gateways.connected() < GATEWAYS_MAX)
                 .then(|| gateways.connect(&hello.gateway, &hello.name, held))?;
-            if hello.state_version > published {
+            // A gateway that awaits its upgrade is sent no routes, so no instance may depart.
+            if hello.state_version > published || awaits_upgrade(hello.version) {
                 gateways.found_ahead(number);
             } else if held.is_none() {
                 // The gateway has no table yet, and its first one may be the current one.
@@ -359,7 +360,7 @@ impl Session {
         let (began, mut reported) = (Instant::now(), None);
         loop {
             tokio::select! {
-                due = pace.due(), if !gateway.is_unacknowledged() => {
+                due = pace.due(), if !gateway.is_unacknowledged() && !awaits_upgrade(hello.version) => {
                     due?;
                     reported = reported.or_else(|| first_routes(&node.view(), hello.state_version, began.elapsed()).ok()?);
                     if reported.is_none() {

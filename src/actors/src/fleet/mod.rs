@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod disconnect_reason;
 pub mod fleet_check;
 pub mod gateway_sessions;
+pub(crate) mod machine_versions;
 pub mod restored_state;
 pub mod session_bounds;
 pub mod sessions;

@@ -26,7 +26,8 @@ use swell_model::{
         BlockReason, Rollout, RolloutHead, Stage, StageClock, WaitReason,
         checks::is_checked,
         decide::{
-            Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject,
+            Conditions, Cooldown, awaits_members, awaits_upgrade, next, next_due, promotion_step,
+            start_or_reject,
         },
     },
     tables::{ReadTables, TablesError, key},
@@ -65,6 +66,17 @@ enum Step {
 impl RolloutReconciler {
     pub fn new(id: RolloutId) -> Self {
         Self { id, clock: StageClock::default(), cooldown: None, checks: None }
+    }
+
+    /// Whether the rollout waits for the upgrade of machines. It then continues later as it does
+    /// under a new leader.
+    fn stands_still<T: ReadTables>(&mut self, tables: &T) -> Result<bool, TablesError> {
+        let Some(head) = tables.get::<RolloutHead>(&key(self.id.0))? else { return Ok(false) };
+        let waits = awaits_upgrade(tables, &head)?;
+        if waits {
+            *self = Self::new(self.id);
+        }
+        Ok(waits)
     }
 
     /// Returns the action that follows from the checks of the current step. `now` is from a
@@ -137,6 +149,9 @@ impl RolloutReconciler {
                 Step::Plan(Box::new(rollout.head.clone()))
             });
         }
+        if decision.waits_for == Some(WaitReason::Upgrade) {
+            return Ok(Step::Wait(Requeue::After(PLAN_AGAIN_AFTER)));
+        }
         if matches!(decision.waits_for, Some(WaitReason::Blocked(BlockReason::Promotion(_)))) {
             return Ok(Step::Promotion(Box::new(rollout.head.clone())));
         }
@@ -159,6 +174,9 @@ impl Reconciler for RolloutReconciler {
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         for _ in 0..STEPS_MAX {
             let now = || Millis(awake_clock::now().as_millis() as u64);
+            if self.stands_still(&context.node.view())? {
+                return Ok(Requeue::After(PLAN_AGAIN_AFTER));
+            }
             if let Some(action) = self.check(context, now()).await? {
                 context.propose(Self::NAME, action).await?;
                 continue;

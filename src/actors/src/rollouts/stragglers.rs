@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::supervision::awake_clock;
 use swell_model::{
     command::EnvironmentAction,
-    fleet::connected_of,
+    fleet::{connected_of, outdated},
     ids::{EnvironmentName, PipelineName},
     rollout::{
         Deployment, DeploymentByPipeline, deployment_key, restart_steps,
@@ -57,6 +57,11 @@ impl Stragglers {
             let deployment: Option<Deployment> =
                 tables.get(&deployment_key(&there.environment, pipeline))?;
             let Some(deployment) = deployment else { continue };
+            let has_steps = deployment.open_restart().is_some() || deployment.is_catching_up();
+            if has_steps && outdated::holds_back(tables, &there.environment)? {
+                next.is_more_expected = true;
+                continue;
+            }
             if let Some(restart) = deployment.open_restart() {
                 let mut clock = self.batches.remove(&there.environment).unwrap_or_default();
                 let step =

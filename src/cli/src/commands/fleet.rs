@@ -127,6 +127,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     let targets: Vec<TargetView> = views::read_all(&items)?;
     let row = |target: TargetView| {
         let state = state(context, &target);
+        let agent = agent(&target);
         let place = format!("{}/{}", target.region, target.zone);
         let runs: Vec<String> =
             target.running.iter().map(|running| runs(context, running)).collect();
@@ -137,7 +138,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
             or_dash(Some(runs.join(", "))),
             labels(&target.labels),
             target.address,
-            target.agent_version,
+            agent,
         ]
     };
     let header = ["TARGET", "REGION/ZONE", "STATE", "RUNS", "LABELS", "ADDRESS", "AGENT"];
@@ -161,6 +162,11 @@ fn runs(context: &Context, running: &RunningView) -> String {
         text += &format!(" ({})", human::count(running.restarts.into(), "restart"));
     }
     text
+}
+
+fn agent(target: &TargetView) -> String {
+    let remark = if target.awaits_upgrade { ", awaits upgrade" } else { "" };
+    format!("{}{remark}", target.agent_version)
 }
 
 fn state(context: &Context, target: &TargetView) -> String {
@@ -190,7 +196,7 @@ fn text(context: &Context, target: &TargetView) -> String {
         ("place", format!("region {}, zone {}", target.region, target.zone)),
         ("labels", labels(&target.labels)),
         ("address", target.address.clone()),
-        ("agent", target.agent_version.clone()),
+        ("agent", agent(target)),
         ("joined", human::ago(target.joined_at, now)),
     ]);
     for seen in &target.observations {

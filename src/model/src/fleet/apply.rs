@@ -70,6 +70,10 @@ pub(crate) fn apply<T: Tables>(
         FleetAction::EditRunner { name, labels, is_drained } => {
             runner_apply::edit(context, name, labels.as_ref(), *is_drained)
         }
+        FleetAction::RecordVersion { machine, is_outdated } => {
+            super::outdated::record(context.tables, machine, *is_outdated)?;
+            Ok(Subject::Cluster)
+        }
         FleetAction::RemoveRunner { name } => runner_apply::remove(context, name),
     }
 }

@@ -13,6 +13,7 @@ pub mod map;
 mod membership;
 pub mod observation;
 pub(crate) mod observed;
+pub mod outdated;
 pub(crate) mod pipeline_reports;
 pub mod port_leases;
 mod returning;

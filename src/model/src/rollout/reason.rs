@@ -264,6 +264,8 @@ pub enum WaitReason {
     Blocked(BlockReason),
     /// Waits for the leader to carry out the next step.
     NextStep,
+    /// Waits for targets or gateways of version 0.1.0 to be upgraded.
+    Upgrade,
     /// Waits for this rollback to start and preempt the rollout.
     Rollback(RolloutId),
     /// Waits for a person to resume the rollout.
@@ -334,6 +336,7 @@ impl WaitReason {
             WaitReason::TaskUnknown { .. } => "task-unknown",
             WaitReason::RegionUnhealthy { .. } => "region-unhealthy",
             WaitReason::NextStep => "next-step",
+            WaitReason::Upgrade => "upgrade",
             WaitReason::Rollback(_) => "rollback",
             WaitReason::Paused { .. } => "paused",
             WaitReason::Convergence { .. } => "convergence",
@@ -355,6 +358,7 @@ impl WaitReason {
         match self {
             WaitReason::Paused { .. }
             | WaitReason::Blocked(BlockReason::Approval { .. })
+            | WaitReason::Upgrade
             | WaitReason::TaskUnknown { .. }
             | WaitReason::RegionUnhealthy { .. }
             | WaitReason::HealthyTargetsLost { .. }

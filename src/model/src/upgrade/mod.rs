@@ -12,6 +12,7 @@
 //!   former fields, so the step must come before all other steps that write this table.
 
 mod deployment_keys;
+mod outdated_machines;
 
 pub mod election;
 
@@ -31,6 +32,7 @@ type Step<T> = fn(&mut T) -> Result<(), TablesError>;
 pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     let steps: &[Step<T>] = &[
         // In the order in which they run.
+        outdated_machines::convert,
         deployment_keys::convert,
     ];
 

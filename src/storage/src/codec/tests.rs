@@ -123,6 +123,9 @@ macro_rules! of_table {
             Table::LostTargets => $function::<LostTargets>($argument),
             Table::Runners => $function::<Runner>($argument),
             Table::Gateways => $function::<RegisteredGateway>($argument),
+            Table::OutdatedMachines => {
+                $function::<swell_model::fleet::outdated::OutdatedMachines>($argument)
+            }
             Table::BackupStatus => $function::<BackupStatus>($argument),
             Table::ActorFailures => $function::<ActorFailure>($argument),
             Table::NotificationCursors => $function::<NotificationCursor>($argument),

@@ -101,7 +101,7 @@
             <dt>Labels</dt>
             <dd><Labels labels={target.labels} /></dd>
             <dt>Agent</dt>
-            <dd>{target.agent_version}</dd>
+            <dd>{target.agent_version}{target.awaits_upgrade ? ", awaits upgrade" : ""}</dd>
             <dt>Joined</dt>
             <dd><Time at={target.joined_at} /></dd>
           </Facts>

@@ -159,6 +159,7 @@ impl AppliedRoutes {
             match applied_routes {
                 Some(applied_routes) if is_awaited => self.advanced(here, applied_routes, now),
                 Some(applied_routes) if is_confirmed => self.confirmed(here, applied_routes),
+                Some(unknown) if unknown == StateVersion::default() => self.found_ahead(here),
                 _ => {}
             }
         }

@@ -1,11 +1,11 @@
 //! Registers gateways in state. Every server waits for all registered gateways, because a gateway
 //! keeps routing by the last table that any server sent it.
 
-use crate::fleet::disconnect_reason::DisconnectReason;
+use crate::fleet::{disconnect_reason::DisconnectReason, machine_versions};
 use swell_model::{
     cluster::Cluster,
     command::FleetAction,
-    fleet::RegisteredGateway,
+    fleet::{RegisteredGateway, outdated::Machine},
     interfaces::{Proposal, Proposer as _},
     principal::{Principal, Role},
     routing::messages::GatewayHello,
@@ -25,11 +25,15 @@ pub fn registered(view: &View) -> Result<Vec<RegisteredGateway>, TablesError> {
 /// so older routes may point to stopped instances.
 pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
     let view = node.linearizable_view().await.map_err(failed)?;
-    if is_registered(&view, hello)? {
-        Ok(Cluster::load(&view).map_err(failed)?.revision)
+    let index = if is_registered(&view, hello)? {
+        Cluster::load(&view).map_err(failed)?.revision
     } else {
-        register(node, hello).await
-    }
+        register(node, hello).await?
+    };
+
+    let machine = Machine::Gateway(hello.gateway.clone());
+    machine_versions::record(node, machine, hello.version).await.map_err(failed)?;
+    Ok(index)
 }
 
 /// Whether the gateway of `hello` is registered in state with the services that it now serves.

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     fleet::{
         disconnect_reason::DisconnectReason,
-        restored_state,
+        machine_versions, restored_state,
         session_bounds::{check_text, check_version},
     },
     supervision::lease::Lease,
@@ -32,6 +32,7 @@ use swell_model::{
     fleet::{
         ReturningAgent, TargetInfo,
         observation::{AssignedBy, ReportsHash},
+        outdated::Machine,
     },
     ids::{AgentId, DeploymentId, TargetName},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
@@ -40,7 +41,7 @@ use swell_model::{
     rollout::assignment::StateVersion,
     task::messages::AssignedTask,
     units::Millis,
-    wire::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
+    wire::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent, awaits_upgrade},
 };
 use swell_projections::flags::SentFlags;
 
@@ -80,6 +81,8 @@ struct Session<'s> {
     /// The task runs that this session last sent.
     tasks: Vec<AssignedTask>,
     flags: SentFlags,
+    /// Whether the agent awaits its upgrade. It is then sent only heartbeats and confirmations.
+    is_outdated: bool,
 }
 
 impl Drop for Session<'_> {
@@ -126,7 +129,8 @@ async fn begin<'s>(
             return None;
         }
     };
-    if !send(outgoing, vec![ServerToAgent::Welcome { reports_known: returning.is_none() }]).await {
+    let reports_known = returning.is_none() && !session.is_outdated;
+    if !send(outgoing, vec![ServerToAgent::Welcome { reports_known }]).await {
         tracing::info!(target = %name, "agent left before it was let in");
         return None;
     }
@@ -180,12 +184,18 @@ async fn open(
     }
     let (name, address) = (info.name.clone(), info.address);
     let target = Box::pin(join(shared, info, &agent)).await?;
+    let recorded = machine_versions::record(&shared.node, Machine::Target(target), version);
+    Box::pin(recorded).await.map_err(|_| busy)?;
+    let is_outdated = awaits_upgrade(version);
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
     let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
-    let returning = (!reports_known).then(|| ReturningAgent::new(awaited));
+    let returning = (!reports_known && !is_outdated).then(|| ReturningAgent::new(awaited));
     if returning.is_some() {
         outbox.await_reports(u64::MAX);
+    } else if is_outdated {
+        // The agent is not told what it should run, so only the reports that it has are awaited.
+        outbox.await_reports(awaited);
     }
     let opened = shared.sessions.open(target, agent.clone(), address, Arc::clone(&outbox));
     let number = opened.map_err(|by| ServerToAgent::Refused(Refusal::NameInUse { by }))?;
@@ -205,6 +215,7 @@ async fn open(
         plan_hash: None,
         tasks: Vec::new(),
         flags: SentFlags::new(),
+        is_outdated,
     };
     Ok((session, returning))
 }
@@ -296,7 +307,7 @@ impl Session<'_> {
         if looks && !self.is_of_target() {
             return Err(DisconnectReason::TargetGone);
         }
-        let changes = if looks { self.changes() } else { Vec::new() };
+        let changes = if looks && !self.is_outdated { self.changes() } else { Vec::new() };
         self.outbox.changes_seen();
         // Check again. When the agent connected, it may have been impossible to tell whether this
         // server merely lags.
@@ -319,6 +330,7 @@ impl Session<'_> {
         let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
         let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
+        let logs = if self.is_outdated { Default::default() } else { logs };
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
         let frames = [acknowledged, routed]
             .into_iter()

@@ -19,7 +19,7 @@ use roaring::RoaringBitmap;
 use crate::{
     command::{Action, RolloutAction},
     digest::Digest,
-    fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost_of, members},
+    fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost_of, members, outdated},
     protection::{
         ProtectionAction,
         rules::{promotion_left, time_for},
@@ -128,6 +128,10 @@ pub fn next<T: ReadTables>(
     rollout: &Rollout,
     seen: &Conditions,
 ) -> Result<Next, TablesError> {
+    if awaits_upgrade(tables, rollout)? {
+        return Ok(Next::wait(WaitReason::Upgrade));
+    }
+
     match rollout.state {
         RolloutState::Blocked => Ok(match &seen.blocked {
             Some(blocked) => Next::wait(WaitReason::Blocked(blocked.clone())),
@@ -145,6 +149,18 @@ pub fn next<T: ReadTables>(
             None => going_forward(tables, rollout, seen),
         },
     }
+}
+
+/// Whether `rollout` stands still until machines are upgraded. Its time does not run meanwhile, and
+/// nothing is judged.
+///
+/// # Errors
+/// [`TablesError`] when state cannot be read.
+pub fn awaits_upgrade<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+) -> Result<bool, TablesError> {
+    Ok(!rollout.state.is_end() && outdated::holds_back(tables, &rollout.environment)?)
 }
 
 fn going_forward<T: ReadTables>(

@@ -285,3 +285,19 @@ fn gateway_that_tries_server_after_server_without_confirming_counts_for_one_grac
         second.mirror(server.into(), Vec::new(), now);
     }
 }
+
+#[test]
+fn gateway_that_gets_no_routes_holds_departures_on_other_servers_as_long_as_it_is_connected() {
+    let gateway = GatewayId("outdated".to_owned());
+    let mut there = AppliedRoutes::new(GATEWAY_GRACE);
+    let session = there.connect(&gateway, "edge", None);
+    there.found_ahead(session);
+
+    let mut here = AppliedRoutes::new(GATEWAY_GRACE);
+    here.remember(&gateway, "edge", Duration::ZERO);
+    here.mirror(2, there.status(), Duration::ZERO);
+    assert_eq!(here.lowest(100 * GATEWAY_GRACE), Some(StateVersion::default()));
+
+    here.mirror(2, Vec::new(), 100 * GATEWAY_GRACE);
+    assert_eq!(here.lowest(101 * GATEWAY_GRACE), None);
+}

@@ -1,0 +1,27 @@
+//! Keeps the record of outdated machines in line with their sessions. The sessions themselves
+//! decide what such a machine is sent.
+
+use swell_model::{
+    command::FleetAction,
+    fleet::outdated::{Machine, OutdatedMachines},
+    interfaces::{Proposal, ProposeError, Proposer as _},
+    principal::Principal,
+    wire::awaits_upgrade,
+};
+use swell_raft::Node;
+
+/// Records that `machine` speaks the protocol `version`, unless state already agrees.
+pub(crate) async fn record(
+    node: &Node,
+    machine: Machine,
+    version: u16,
+) -> Result<(), ProposeError> {
+    let is_outdated = awaits_upgrade(version);
+    let recorded = OutdatedMachines::load(&node.view());
+    if recorded.is_ok_and(|recorded| recorded.contains(&machine) == is_outdated) {
+        return Ok(());
+    }
+
+    let action = FleetAction::RecordVersion { machine, is_outdated };
+    node.propose(Proposal::new(action, Principal::system("server"))).await.map(drop)
+}
