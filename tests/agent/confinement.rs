@@ -39,7 +39,7 @@ fn rights(capabilities: u64) -> String {
 }
 
 /// A release whose service is [`SHELL`], with `more` settings.
-fn shell(
+pub fn shell(
     server: &FakeServer,
     pipeline: &str,
     number: u64,
@@ -58,7 +58,7 @@ fn shell(
     release(pipeline, number, &pack, &[("api", api)])
 }
 
-fn run(port: u16, line: &str) -> String {
+pub fn run(port: u16, line: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     writeln!(stream, "{line}").unwrap();
@@ -68,7 +68,7 @@ fn run(port: u16, line: &str) -> String {
 }
 
 #[track_caller]
-fn assert_says(port: u16, line: &str, expected: &str) {
+pub fn assert_says(port: u16, line: &str, expected: &str) {
     let said = run(port, line);
     assert!(said.contains(expected), "`{line}` must say `{expected}`, and said `{said}`");
 }
@@ -128,10 +128,11 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     assert_eq!(run(evil, RIGHTS), rights(0));
     assert_eq!(run(evil, "ls /proc/self/fd | xargs"), "0 1 2 3", "no descriptor leads out");
     let agent = target.data_dir.display();
-    let of_agent = ["desired", "pipelines/shop", "pipelines/evil/instances", "../agent.toml"]
-        .map(|path| format!("{agent}/{path}"));
+    let of_agent =
+        ["desired", "pipelines/shop~test", "pipelines/evil~test/instances", "../agent.toml"]
+            .map(|path| format!("{agent}/{path}"));
     let others = [
-        "$DATA/../shop",
+        "$DATA/../shop~test",
         "/tmp/secret",
         "/var/tmp/secret",
         "/dev/shm/secret",
@@ -186,8 +187,10 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
     target.start();
     server.until_healthy("shop", 1).await;
     let before = target.running("shop");
-    let (root, next_release) =
-        (target.data_dir.parent().unwrap(), target.data_dir.join("pipelines/blog/releases/0a"));
+    let (root, next_release) = (
+        target.data_dir.parent().unwrap(),
+        target.data_dir.join("pipelines/blog~test/releases/0a"),
+    );
     let drop_in = root.join("etc/systemd/system/cron.service.d");
     let attacks = [
         (json!({ "user": "root" }), "`users = [\"root\"]` under `[policy.grant.\"shop\"]`"),
@@ -268,7 +271,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
         run(shop, &format!("cd {folder}; cat note agent.toml; ls services; touch srv/db/written")),
         "shared"
     );
-    assert_eq!(run(shop, &format!("ls {folder}/data/pipelines")), "shop");
+    assert_eq!(run(shop, &format!("ls {folder}/data/pipelines")), "shop~test");
     assert_eq!(fs::metadata(format!("{folder}/srv/db/written")).unwrap().uid(), 65_534);
     assert_says(shop, &format!("touch {folder}/planted"), "Read-only file system");
     assert_says(plain, &format!("cat {folder}/note"), "No such file");

@@ -36,7 +36,7 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     assert!(report.serving);
     assert_eq!(report.instances[0].ports.values().next(), Some(&ports[0]));
     assert_eq!(get(ports[0]).as_deref(), Some("1"));
-    let link = target.data_dir.join("current/shop");
+    let link = target.data_dir.join("current/shop~test");
     assert_eq!(fs::read_to_string(link.join("version")).unwrap(), "1");
 
     // A client that follows the ports in the agent's reports must always get an answer.
@@ -333,7 +333,8 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     assert_eq!(report.instances.len(), 2);
     server.until_healthy("blog", 7).await;
     let up = fs::read_to_string(kept.join("up")).unwrap();
-    let folder = target.data_dir.join("pipelines/shop/releases").join(pack.manifest.digest.hex());
+    let folder =
+        target.data_dir.join("pipelines/shop~test/releases").join(pack.manifest.digest.hex());
     assert_eq!(up, format!("swell-shop\n{}\n", folder.display()));
     assert_eq!(get(more[0]).as_deref(), Some("7"));
 
@@ -459,7 +460,7 @@ async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
         server.until_healthy("shop", version).await;
     }
     eventually("one shim is left", || {
-        names(&target.data_dir.join("pipelines/shop/instances")).len() == 1
+        names(&target.data_dir.join("pipelines/shop~test/instances")).len() == 1
     })
     .await;
     let filled = fs::write(mount.0.join("filler"), vec![1_u8; 8 << 20]);
@@ -488,7 +489,7 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
     target.start();
     server.until_healthy("shop", 1).await;
     // A directory in place of the journal's temporary file makes every write of the journal fail.
-    let obstacle = target.data_dir.join("pipelines/shop/journal.tmp");
+    let obstacle = target.data_dir.join("pipelines/shop~test/journal.tmp");
     fs::create_dir(&obstacle).unwrap();
     server.want(&target.name, &[shop(2)]);
     let report =

@@ -69,13 +69,13 @@ async fn dies_at(point: &str) {
     }
     if point != "agent::removed" {
         eventually("one instance is left", || target.running("shop").len() == 1).await;
-        let shims = || names(&target.data_dir.join("pipelines/shop/instances"));
+        let shims = || names(&target.data_dir.join("pipelines/shop~test/instances"));
         eventually("one shim is left", || shims().len() == 1).await;
     }
     server.want(&target.name, &[]);
     server.until_progress("shop", Progress::Stopped).await;
     assert_eq!(target.traces(), [] as [&str; 0], "{point}");
-    assert_eq!(names(&target.data_dir.join("pipelines/shop/instances")).len(), 0, "{point}");
+    assert_eq!(names(&target.data_dir.join("pipelines/shop~test/instances")).len(), 0, "{point}");
     assert_eq!(names(&target.data_dir.join("current")).len(), 0, "{point}");
     target.stop();
 }
@@ -244,7 +244,7 @@ async fn instance_with_a_damaged_exit_record_is_started_again() {
     target.start();
     server.until_healthy("shop", 1).await;
     target.stop();
-    let shim = target.data_dir.join("pipelines/shop/instances/api-1");
+    let shim = target.data_dir.join("pipelines/shop~test/instances/api-1");
     swell_sandbox::shim::reap(&shim).unwrap();
     std::fs::write(shim.join("exit.json"), "{").unwrap();
     target.start();

@@ -86,7 +86,7 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let sick = target.data_dir.join("current/shop/sick");
+    let sick = target.data_dir.join("current/shop~test/sick");
     let service = web(1, "", &free_ports());
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
@@ -144,7 +144,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     target.start();
     server.until_healthy("shop", 1).await;
     // The remains of `web` cannot be removed, as when a process hangs in the kernel.
-    let instances = target.data_dir.join("pipelines/shop/instances");
+    let instances = target.data_dir.join("pipelines/shop~test/instances");
     let stuck = instances
         .join(names(&instances).into_iter().find(|name| name.starts_with("web-")).unwrap());
     let broken = Broken::of(stuck.join("spec.json"));
@@ -206,7 +206,7 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
     server.stop();
     target.kill();
     // Simulates a power cut: no process is left, and the shims' records are from an earlier boot.
-    let instances = target.data_dir.join("pipelines/shop/instances");
+    let instances = target.data_dir.join("pipelines/shop~test/instances");
     for name in names(&instances) {
         for file in ["shim.pid", "child.pid"] {
             let path = instances.join(&name).join(file);

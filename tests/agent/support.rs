@@ -375,7 +375,7 @@ impl FakeServer {
         *newest = (agent, incarnation, sequence);
         self.state.history.lock().unwrap().extend(reports.clone());
         self.state.reports.send_modify(|all| {
-            all.extend(reports.into_iter().map(|report| (report.pipeline.to_string(), report)))
+            all.extend(reports.into_iter().map(|report| (name_of(&report), report)))
         });
     }
 
@@ -415,10 +415,8 @@ impl FakeServer {
     }
 
     pub fn want_at(&self, target: &str, releases: &[DesiredRelease], index: u64) {
-        let deployments = releases
-            .iter()
-            .map(|release| (release.release.pipeline.clone(), release.clone()))
-            .collect();
+        let deployments =
+            releases.iter().map(|release| (release.deployment_id(), release.clone())).collect();
         let state_version = StateVersion { cluster: 1, index };
         let (target, assigned_by) = (target.parse().unwrap(), Default::default());
         self.state.desired.send_replace(Some(DesiredTarget {
@@ -432,12 +430,12 @@ impl FakeServer {
     /// Makes `release` the only desired release of `target`, assigned by the step `by`.
     pub fn assign_by(&self, target: &str, release: &DesiredRelease, by: AssignedBy) {
         self.state.at.send_modify(|at| *at += 1);
-        let pipeline = &release.release.pipeline;
+
         self.state.desired.send_replace(Some(DesiredTarget {
             state_version: StateVersion { cluster: 1, index: *self.state.at.borrow() },
             target: target.parse().unwrap(),
-            deployments: [(pipeline.clone(), release.clone())].into_iter().collect(),
-            assigned_by: [(pipeline.clone(), by)].into_iter().collect(),
+            deployments: [(release.deployment_id(), release.clone())].into_iter().collect(),
+            assigned_by: [(release.deployment_id(), by)].into_iter().collect(),
         }));
     }
 
@@ -470,7 +468,7 @@ impl FakeServer {
             .lock()
             .unwrap()
             .iter()
-            .filter(|report| report.pipeline.as_str() == pipeline)
+            .filter(|report| name_of(report) == pipeline)
             .cloned()
             .collect()
     }
@@ -812,7 +810,7 @@ impl Target {
     /// The process ids of a pipeline's running instances, keyed by the names of their shims'
     /// directories.
     pub fn running(&self, pipeline: &str) -> BTreeMap<String, i32> {
-        let folder = self.data_dir.join("pipelines").join(pipeline).join("instances");
+        let folder = self.data_dir.join("pipelines").join(folder_name(pipeline)).join("instances");
         let mut found = BTreeMap::new();
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let Ok(text) = fs::read(entry.path().join("child.pid")) else { continue };
@@ -848,11 +846,24 @@ impl Target {
 
     /// The directory that `${data}` expands to.
     pub fn data_of(&self, pipeline: &str) -> PathBuf {
-        self.config.with_file_name("services").join(pipeline)
+        self.config.with_file_name("services").join(folder_name(pipeline))
     }
 
     pub fn releases(&self, pipeline: &str) -> BTreeSet<String> {
-        names(&self.data_dir.join("pipelines").join(pipeline).join("releases"))
+        names(&self.data_dir.join("pipelines").join(folder_name(pipeline)).join("releases"))
+    }
+}
+
+/// Tests name a deployment `shop/staging`, or only `shop` in the usual environment `test`.
+fn name_of(report: &Report) -> String {
+    report.deployment_id().to_string().trim_end_matches("/test").to_owned()
+}
+
+fn folder_name(deployment: &str) -> String {
+    if deployment.contains('/') {
+        deployment.replace('/', "~")
+    } else {
+        format!("{deployment}~test")
     }
 }
 

@@ -164,7 +164,7 @@ fn restart_fails_no_request(dev: &Dev) {
 }
 
 fn crashes_are_counted_and_stop_a_restart(dev: &Dev) {
-    let crash = dev.data().join("agents/web-1/current/shop/crash");
+    let crash = dev.data().join("agents/web-1/current/shop~production/crash");
     fs::write(&crash, "").unwrap();
     dev.wait_until("it was restarted", |dev| health(dev)["restarts"] != 0);
     assert_says(

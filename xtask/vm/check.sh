@@ -189,7 +189,7 @@ check_upgrade() {
 
 check_removal() {
     step undeploy
-    contains "the service's control group" "$(traces)" '/groundswell/agent/.*/hello/'
+    contains "the service's control group" "$(traces)" '/groundswell/agent/.*/hello~'
     swell undeploy hello -e production --yes
     eventually 'no control group, mount, loop device or process is left' is_empty traces
 

@@ -251,7 +251,11 @@ impl Fleet {
         }
         for machine in machines {
             remove_large(
-                &self.folder.path().join(name_of(machine.address)).join("pipelines/shop/releases"),
+                &self
+                    .folder
+                    .path()
+                    .join(name_of(machine.address))
+                    .join("pipelines/shop~production/releases"),
             )?;
         }
         self.start_agents(setup, machines, "").await
@@ -290,7 +294,7 @@ impl Drop for Fleet {
             std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
         };
         for shim in listed(self.folder.path().to_owned())
-            .flat_map(|agent| listed(agent.join("pipelines/shop/instances")))
+            .flat_map(|agent| listed(agent.join("pipelines/shop~production/instances")))
         {
             if let Err(error) = swell_sandbox::shim::reap(&shim) {
                 eprintln!("failed to end {}: {error}", shim.display());

@@ -2,27 +2,31 @@
 //! sees, and its privileges. The sandbox enforces the result. Blocking.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use nix::unistd::User;
 
 use super::{
-    data_dirs::{self, Owner},
+    bound_data::{BoundData, Wanted},
+    data_dirs::Owner,
     id_claims::IdClaims,
     journal::Instance,
     layers::{self, Layers},
+    layout::Layout,
     options::{AgentError, AgentOptions},
     policy::Policy,
     refusal::Refusal,
+    upgrade,
 };
 use swell_model::{
-    ids::{PipelineName, ServiceName},
+    ids::{DeploymentId, ServiceName, TargetName},
     image::{Image, architecture},
     pipeline_file::Service,
-    rollout::assignment::DesiredRelease,
+    rollout::assignment::{DesiredData, DesiredRelease},
     units::ByteSize,
 };
 use swell_sandbox::shim::{Account, Isolation, ProcessSpec, ServiceImage};
@@ -32,7 +36,9 @@ use swell_system::{files::failed, memory::memory_bytes};
 #[derive(Debug, Clone)]
 pub(super) struct Confinement {
     pub policy: Policy,
-    service_data: PathBuf,
+    pub layout: Layout,
+    data: Arc<BoundData>,
+    target: TargetName,
     /// Paths that are hidden from instances, even if they are inside a visible directory.
     hidden: Vec<PathBuf>,
     /// The user id claims. `None` if instances are not isolated and run as the agent's user.
@@ -40,8 +46,12 @@ pub(super) struct Confinement {
 }
 
 impl Confinement {
-    /// Checks the policy in `options`.
-    pub fn new(options: &AgentOptions, is_isolated: bool) -> Result<Self, AgentError> {
+    /// Checks the policy in `options`, and loads what the locked `data_dir` says about data.
+    pub fn new(
+        options: &AgentOptions,
+        data_dir: &Path,
+        is_isolated: bool,
+    ) -> Result<Self, AgentError> {
         let real = |path: &PathBuf| real_path(path).map_err(failed("resolve", path));
         let private =
             [&options.data_dir, &options.id_claims].into_iter().chain(&options.private_paths);
@@ -59,36 +69,35 @@ impl Confinement {
         hidden.extend(policy.data_roots().chain([&service_data]).cloned());
         let ids =
             is_isolated.then(|| IdClaims { folder: options.id_claims.clone(), range: policy.ids });
-        Ok(Self { policy, service_data, hidden, ids })
+
+        let data = Arc::new(BoundData::load(data_dir)?);
+        let mut layout =
+            Layout { data_dir: data_dir.to_owned(), service_data, heirs: BTreeMap::new() };
+        upgrade::find_heirs(&mut layout, &data)?;
+        Ok(Self { policy, layout, data, target: options.info.name.clone(), hidden, ids })
     }
 
-    /// The directory that `${data}` expands to.
-    pub fn data_of(&self, pipeline: &PipelineName) -> PathBuf {
-        self.service_data.join(pipeline.as_str())
-    }
-
-    /// The first service of `release` that the policy refuses. Does not block.
-    pub fn refusal_of(
-        &self,
-        pipeline: &PipelineName,
-        release: &DesiredRelease,
-    ) -> Option<(ServiceName, Refusal)> {
-        let mut services = release.services.iter();
-        services.find_map(|(name, service)| {
-            Some((name.clone(), self.admit(pipeline, name, &service.settings).err()?))
-        })
+    /// The services of `release` that the policy refuses.
+    pub fn refusals(&self, release: &DesiredRelease) -> BTreeMap<ServiceName, Refusal> {
+        let id = release.deployment_id();
+        let refused = release.services.iter().filter_map(|(name, service)| {
+            Some((name.clone(), self.admit(&id, name, &service.settings).err()?))
+        });
+        refused.collect()
     }
 
     fn admit(
         &self,
-        pipeline: &PipelineName,
+        id: &DeploymentId,
         name: &ServiceName,
         service: &Service,
     ) -> Result<(), Refusal> {
         if let Some(image) = &service.pinned {
             self.admit_image(name, service, image)?;
         }
-        self.policy.admit(pipeline, name, service, &self.data_of(pipeline))
+        // Only a service with data waits for the disk that holds data.
+        let own_data = if service.data.is_empty() { PathBuf::new() } else { self.layout.data(id) };
+        self.policy.admit(&id.pipeline, name, service, &own_data)
     }
 
     fn admit_image(
@@ -113,28 +122,33 @@ impl Confinement {
         Err(Refusal::new(format!("the image of service {name} {why}"), hint))
     }
 
-    /// Claims a user id for `instance` and creates its data directories. `folder` is the agent's
-    /// directory for the pipeline, and `release` is the directory of the unpacked release.
+    /// Claims a user id for `instance` and creates its data directories. `release` is the
+    /// directory of the unpacked release.
     pub fn prepare(
         &self,
-        pipeline: &PipelineName,
-        folder: &Path,
+        deployment: &DeploymentId,
         (release, layers): (PathBuf, &Layers),
         instance: &Instance,
     ) -> Result<Isolation, Refusal> {
         let service = &instance.settings.settings;
         // Check the policy at every start: a grant may have been withdrawn since the release
         // arrived.
-        self.admit(pipeline, &instance.service, service)?;
+        self.admit(deployment, &instance.service, service)?;
+        if !service.data.is_empty() {
+            self.check_former_data(deployment, instance.settings.data.as_ref())?;
+        }
+
+        let pipeline = &deployment.pipeline;
         let Some(ids) = &self.ids else {
-            return self.make_data(pipeline, service, None).map(|_| Isolation::Bare);
+            return self.open_data(deployment, instance, None).map(|_| Isolation::Bare);
         };
         let (account, owner) = match &service.user {
             Some(name) => (Account::Named(name.clone()), named_user(name)?),
             None => {
-                let id = ids.claim(folder, !service.data.is_empty()).map_err(|error| {
+                let folder = self.layout.id_owner(deployment);
+                let id = ids.claim(&folder, !service.data.is_empty()).map_err(|error| {
                     let reason = format!(
-                        "failed to claim a user id for {pipeline} in {}: {error}",
+                        "failed to claim a user id for {deployment} in {}: {error}",
                         ids.folder.display()
                     );
                     Refusal::new(
@@ -162,33 +176,60 @@ impl Confinement {
                 user: image.user.clone(),
             }),
             hidden: self.hidden.clone(),
-            writable: self.make_data(pipeline, service, Some(owner))?,
+            writable: self.open_data(deployment, instance, Some(owner))?,
         }))
     }
 
-    /// Creates the data directories of `service`. Returns the outermost ones, each with its real
-    /// path.
-    fn make_data(
+    /// Version 0.1.0 did not record the environment of the data that an undeployed pipeline left.
+    /// Unless the cluster knows it, a person has to say it before a service with data starts.
+    fn check_former_data(
         &self,
-        pipeline: &PipelineName,
-        service: &Service,
-        owner: Option<Owner>,
-    ) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
-        let own = self.data_of(pipeline);
-        let parents_first: BTreeSet<PathBuf> =
-            service.data.iter().map(|folder| own.join(folder).components().collect()).collect();
-        let mut made = BTreeMap::new();
-        for folder in parents_first {
-            let real = data_dirs::make_folder(&folder, owner)?;
-            // Do not mount a nested directory, because the service could replace it with a symlink.
-            if !made.keys().any(|outer| folder.starts_with(outer)) {
-                made.insert(folder, real);
-            }
+        id: &DeploymentId,
+        data: Option<&DesiredData>,
+    ) -> Result<(), Refusal> {
+        let pipeline = &id.pipeline;
+        let former = self.layout.service_data.join(pipeline.as_str());
+        let former_owner = self.layout.folder_named(pipeline.as_str());
+        let had_data =
+            former.exists() || self.ids.as_ref().is_some_and(|ids| ids.has_data(&former_owner));
+        let has_own = data.is_some_and(|data| data.starts_empty) || self.layout.data(id).exists();
+        if !had_data || has_own || self.layout.is_inherited(pipeline) {
+            return Ok(());
         }
-        Ok(made)
+        if data.is_some_and(|data| data.binding == 0) && self.layout.inherit_data(id).is_ok() {
+            return Ok(());
+        }
+
+        let link = format!("ln -s {pipeline} {}~ENVIRONMENT", former.display());
+        Err(Refusal {
+            reason: format!("version 0.1.0 left data of {pipeline} for an unknown environment"),
+            hint: format!("name the data's environment: run `{link}` on {}", self.target),
+        })
     }
 
-    /// Releases the user id of the pipeline in `folder`, unless the id may own data.
+    /// Finds or creates the data directories of `instance`: see [`BoundData::open`].
+    fn open_data(
+        &self,
+        id: &DeploymentId,
+        instance: &Instance,
+        owner: Option<Owner>,
+    ) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
+        let DeploymentId { pipeline, environment } = id;
+        let service = if instance.is_task() { "SERVICE" } else { instance.service.as_str() };
+        let target = &self.target;
+        let start_empty =
+            format!("swell move {pipeline} {service} --env {environment} --to {target} --empty");
+        self.data.open(&Wanted {
+            deployment: id,
+            root: &self.layout.data(id),
+            entries: &instance.settings.settings.data,
+            data: &instance.settings.data.clone().unwrap_or_default(),
+            owner,
+            start_empty: &start_empty,
+        })
+    }
+
+    /// Releases the user id of the deployment in `folder`, unless the id may own data.
     pub fn release_id(&self, folder: &Path) -> io::Result<()> {
         self.ids.as_ref().map_or(Ok(()), |ids| ids.release(folder))
     }

@@ -1,12 +1,13 @@
-//! The state that an agent shares between its session and all its pipelines.
+//! The state that an agent shares between its session and all its deployments.
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
 
 use tokio::sync::watch;
 
 use super::{
-    data_folder::Identity, deliver::Origin, flags::Flags, launch::HostInfo, layers::Layers,
-    options::Timing, ports_in_use::PortsInUse, reports::Reports, tasks::console::Consoles,
+    data_folder::Identity, deliver::Origin, exclusive::Exclusive, flags::Flags, launch::HostInfo,
+    layers::Layers, layout::Layout, options::Timing, ports_in_use::PortsInUse, reports::Reports,
+    tasks::console::Consoles,
 };
 use swell_distribution::Distributor;
 use swell_model::task::messages::AssignedTask;
@@ -27,6 +28,7 @@ pub(super) struct Context {
     pub server: watch::Sender<Option<String>>,
     pub reports: Reports,
     pub ports: PortsInUse,
+    pub exclusive: Exclusive,
     pub flags: Arc<Flags>,
     /// The task runs that the current session lists for this target.
     pub assigned_tasks: watch::Sender<Vec<AssignedTask>>,
@@ -36,6 +38,10 @@ pub(super) struct Context {
 }
 
 impl Context {
+    pub fn layout(&self) -> &Layout {
+        &self.host.confinement.layout
+    }
+
     /// Returns the milliseconds since `clock`; they never run backwards.
     pub fn now(&self) -> u64 {
         self.clock.elapsed().as_millis() as u64

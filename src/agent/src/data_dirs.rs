@@ -36,6 +36,15 @@ pub(super) struct Owner {
     pub gid: Gid,
 }
 
+impl Owner {
+    /// Tells a person how to give `folder` to this owner, whose name only its instances may know.
+    pub fn chown_hint(self, folder: &Path) -> String {
+        let Self { uid, gid } = self;
+        let folder = folder.display().to_string().replace('\'', r"'\''");
+        format!("if it is this service's data, run `chown -R {uid}:{gid} '{folder}/'` there")
+    }
+}
+
 /// Creates the absolute path `folder` if it is missing, and makes `user` the owner of the new
 /// directory. Without a `user`, the agent stays the owner. Returns the path with symlinks resolved.
 ///
@@ -43,7 +52,9 @@ pub(super) struct Owner {
 /// When the path contains a symlink that belongs to neither root nor the agent, when the directory
 /// exists with another owner, or when a file system call fails.
 pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf, Refusal> {
-    let (found, folder) = (find_or_make(folder, user), folder.display());
+    let found = find_or_make(folder, user);
+    let chown_hint = user.map(|user| user.chown_hint(folder)).unwrap_or_default();
+    let folder = folder.display();
     let hint = "check the directory named in the service's `data`";
     let failed = |reason: String| Refusal {
         reason: format!("failed to prepare the data directory {folder}: {reason}"),
@@ -54,7 +65,7 @@ pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
             .map_err(|error| failed(error.to_string())),
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
             reason: format!("the data directory {folder} belongs to {owner}, not to {user}"),
-            hint: format!("chown it to {user}, or name another directory in the service's `data`"),
+            hint: chown_hint,
         }),
         Err(error) => Err(failed(error.to_string())),
     }
@@ -272,10 +283,8 @@ mod tests {
             refusal.reason,
             format!("the data directory {} belongs to root, not to nobody", folder.display())
         );
-        assert_eq!(
-            refusal.hint,
-            "chown it to nobody, or name another directory in the service's `data`"
-        );
+        let command = format!("`chown -R {nobody}:{nobody} '{}/'`", folder.display());
+        assert!(refusal.hint.contains(&command), "{}", refusal.hint);
         assert_eq!(owner(&folder), 0);
         fs::write(root.path().join("file"), "").unwrap();
         let refusal = make_folder(&root.path().join("file/x"), Some(user(nobody))).unwrap_err();

@@ -2,7 +2,6 @@
 //! server sent. Blocking.
 
 use std::{
-    collections::BTreeSet,
     fs::{self, File, OpenOptions},
     io,
     os::unix::{
@@ -19,11 +18,7 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use super::options::AgentError;
-use swell_model::{
-    digest::Digest,
-    ids::{AgentId, PipelineName},
-    rollout::assignment::DesiredTarget,
-};
+use swell_model::{digest::Digest, ids::AgentId, rollout::assignment::DesiredTarget};
 use swell_system::{
     checksummed_file::{self, Error, Magic},
     clock::unix_ms,
@@ -33,8 +28,8 @@ use swell_system::{
 /// The magic bytes at the start of the agent's own files.
 pub(super) const MAGIC: &Magic = b"SWELLAG1";
 
-/// The directory with an empty marker file for each pipeline that has left this target. A marker
-/// stays until the servers have acknowledged the report that the pipeline stopped.
+/// The directory with an empty marker file for each deployment that has left this target. A marker
+/// stays until the servers have acknowledged the report that the deployment stopped.
 pub(super) const STOPPED: &str = "stopped";
 
 /// The identity that an agent presents to its servers.
@@ -129,20 +124,6 @@ impl DataFolder {
             }
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// The pipelines that have a directory or a stop marker.
-    ///
-    /// # Errors
-    /// When the data directory cannot be read.
-    pub fn pipelines(&self) -> Result<BTreeSet<PipelineName>, AgentError> {
-        let mut pipelines = BTreeSet::new();
-        for folder in ["pipelines", STOPPED] {
-            pipelines.extend(
-                names_in(&self.path.join(folder))?.iter().filter_map(|name| name.parse().ok()),
-            );
-        }
-        Ok(pipelines)
     }
 }
 

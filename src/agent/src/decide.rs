@@ -1,5 +1,5 @@
 //! The convergence rules. From the desired, recorded and observed state they derive the next step
-//! and the pipeline's progress. Pure: no clock, no I/O.
+//! and the deployment's progress. Pure: no clock, no I/O.
 //!
 //! The rules return one step at a time, and the caller asks again after taking it. Rules that come
 //! earlier in the code have priority.
@@ -13,47 +13,48 @@
 //! release is desired again, they count as its new instances, with three differences: they are
 //! already proven, they take traffic at once, and they stay when a sibling fails.
 //!
+//! Once the target has switched, services and counts change one instance at a time, without a
+//! switch that one of them could hold up.
+//!
 //! - `view`: the inputs of a decision
 //! - `step`: the possible decisions
 //! - `departure`: how instances leave
+//! - `scale`: changes of services and counts within a release
+//! - `room`: the ports of a new instance, and the instances that must be gone first
 //! - `warm`: the rules for instances that run beside their successors
 //! - `status`: whether instances are proven, and which state is reported for them
 
 mod departure;
+mod room;
+mod scale;
 mod status;
 mod step;
 mod view;
 mod warm;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 pub use self::view::UNHEALTHY_AFTER_FAILURES;
 pub(super) use self::{
     departure::{departure_of, is_confirmed, unconfirmed},
+    room::STUCK_AFTER_FAILED_STEPS,
     status::{instance_state, is_serving, progress},
     step::{Fault, Next, Step},
     view::{Desired, Observed, Process, View},
 };
 use self::{
     departure::{departures, must_run, returns},
+    room::{blocked, free_ports, give_way, is_in_the_way},
+    scale::{scale, surplus},
     status::{fault, is_ready},
     view::{Alarm, starts_beside},
-    warm::{give_way, kept_instances},
+    warm::kept_instances,
 };
 use super::{
     journal::{Instance, Role},
     options::{Timing, backoff_ms},
 };
-use swell_model::{
-    digest::Digest,
-    fleet::port_leases::free_port,
-    ids::{PortName, ServiceName},
-    rollout::assignment::{DesiredRelease, DesiredService},
-};
-
-/// Consecutive failures after which a step is reported as stuck. From then on, other services no
-/// longer expect the step's instance to exit.
-pub(super) const STUCK_AFTER_FAILED_STEPS: u32 = 3;
+use swell_model::{digest::Digest, ids::ServiceName, rollout::assignment::DesiredRelease};
 
 /// Decides what to do next.
 pub(super) fn next(view: &View<'_>) -> Next {
@@ -77,7 +78,7 @@ pub(super) fn next(view: &View<'_>) -> Next {
 }
 
 /// Whether `step` may use the ballast's space on a full disk. That is allowed when the target
-/// returns to a release that has served here, or stops the pipeline. It is not allowed for a new
+/// returns to a release that has served here, or stops the deployment. It is not allowed for a new
 /// release or a restart, which may be the cause of the full disk.
 pub(super) fn may_use_ballast(view: &View<'_>, step: &Step) -> bool {
     let has_served = |release: &DesiredRelease| view.journal.activated.contains(&release.artifact);
@@ -89,22 +90,25 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         instance.is_of(release) && release.services.contains_key(&instance.service)
     };
     if let Some(instance) = view.leaving().find(|instance| returns(view, instance)) {
-        return Some(Step::Return(instance.id));
+        let step = if view.is_switched_to(release) { Step::Admit } else { Step::Return };
+        return Some(step(instance.id));
     }
-    if let Some(step) = kept_instances(view, release, alarm) {
+    if let Some(step) = kept_instances(view, release, alarm).or_else(|| surplus(view, release)) {
         return Some(step);
     }
     // New instances of a release that is no longer desired leave. Those that started in place stay
     // until their successor replaces them.
     let stale = |instance: &&Instance| {
-        instance.role == Role::New && !is_desired(instance) && starts_beside(&instance.settings)
+        let is_idle = instance.role == Role::Joining
+            || (instance.role == Role::New && starts_beside(&instance.settings));
+        is_idle && !is_desired(instance)
     };
     if let Some(instance) = view.staying().find(stale) {
         return Some(Step::Leave(instance.id));
     }
-    for instance in
-        view.staying().filter(|instance| instance.role == Role::New && is_desired(instance))
-    {
+    for instance in view.staying().filter(|instance| {
+        matches!(instance.role, Role::New | Role::Joining) && is_desired(instance)
+    }) {
         if let Some(fault) = fault(view, instance, alarm) {
             if view
                 .journal
@@ -122,14 +126,23 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         }
     }
     // Fetch secrets even if the instances exist, because a restart needs them.
-    if view.lacks_secrets && !view.is_refused && !view.fetching && alarm.is_due(view.hold_until) {
+    if view.lacks_secrets && !view.is_refused() && !view.fetching && alarm.is_due(view.hold_until) {
         return Some(Step::Fetch);
     }
-    let candidate = |service: &ServiceName| {
-        view.staying().find(|instance| instance.service == *service && is_desired(instance))
-    };
+    if view.is_switched_to(release) {
+        scale(view, release, alarm)
+    } else {
+        replace(view, release, alarm)
+    }
+}
+
+/// Starts `release` as a whole, and switches to it.
+fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Option<Step> {
+    let is_desired = |instance: &Instance| instance.is_of(release);
     let mut ready = |service: &ServiceName| {
-        candidate(service).is_some_and(|instance| is_ready(view, instance, alarm))
+        let instances = view.instances_of(release, service);
+        !view.is_short(release, service)
+            && instances.into_iter().all(|instance| is_ready(view, instance, alarm))
     };
     let ready: BTreeSet<&ServiceName> =
         release.services.keys().filter(|service| ready(service)).collect();
@@ -137,30 +150,21 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if ready.len() == release.services.len() && is_complete {
         // Wait for the secrets: they may show that an instance which was taken back is outdated.
         if view.lacks_secrets
-            && !view.is_refused
+            && !view.is_refused()
             && view.staying().any(|instance| instance.is_kept() && is_desired(instance))
         {
             return None;
         }
-        let is_switched =
-            view.assigned().all(|instance| instance.role == Role::Current && is_desired(instance));
-        let is_recorded = view.journal.active.as_ref().is_some_and(|active| {
-            active.is_of(release) && active.services.iter().eq(release.services.keys())
-        });
-        return (!is_switched || !is_recorded).then_some(Step::Switch);
+        return Some(Step::Switch);
     }
-    let missing = || release.services.iter().filter(|(service, _)| candidate(service).is_none());
+    let missing = || release.services.iter().filter(|(service, _)| view.is_short(release, service));
     let beside_is_ready = release
         .services
         .iter()
         .all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
     // When an in-place instance fails, the instances that started beside leave, although they were
     // already proven.
-    let has_failed_in_place = view
-        .journal
-        .attempt
-        .as_ref()
-        .is_some_and(|attempt| attempt.failed && attempt.is_of(release))
+    let has_failed_in_place = view.has_failed(release)
         && view.staying().any(|instance| {
             instance.role == Role::New && is_desired(instance) && !starts_beside(&instance.settings)
         });
@@ -173,7 +177,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         return None;
     }
     // Check the policy before anything is fetched, or stopped to make room.
-    if view.is_refused {
+    if view.is_refused() {
         return Some(Step::Refuse);
     }
     if view.lacks_secrets || !view.has_files(release) {
@@ -185,13 +189,13 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             return Some(Step::Leave(old.id));
         }
         let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
-        match free_ports(view, service, settings) {
+        match free_ports(view, release, service, settings) {
             Ok(Some(ports)) if !must_wait => {
                 return Some(Step::Start { service: service.clone(), ports });
             }
             // The ports are held by leaving instances or by a warm one.
             Ok(ports) => {
-                if let Some(leave) = give_way(view, service).filter(|_| ports.is_none()) {
+                if let Some(leave) = give_way(view, release, service).filter(|_| ports.is_none()) {
                     return Some(leave);
                 }
                 let waits_for = |instance: &Instance| {
@@ -216,7 +220,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         {
             return Some(blocked);
         }
-        if let Err(port) = free_ports(view, service, settings) {
+        if let Err(port) = free_ports(view, release, service, settings) {
             return Some(Step::NoPort { service: service.clone(), port });
         }
     }
@@ -227,11 +231,12 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
 /// delay this, because nothing serves in the meantime. It happens only once: a failed instance
 /// stays in the journal, and `restarts` paces its restarts.
 fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
-    if view.is_refused || view.lacks_secrets || !view.has_files(release) {
+    if view.is_refused() || view.lacks_secrets || !view.has_files(release) {
         return None;
     }
     release.services.iter().find_map(|(service, settings)| {
         if starts_beside(settings)
+            || !view.is_short(release, service)
             || view
                 .journal
                 .instances
@@ -240,75 +245,9 @@ fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
         {
             return None;
         }
-        let ports = free_ports(view, service, settings).ok().flatten()?;
+        let ports = free_ports(view, release, service, settings).ok().flatten()?;
         Some(Step::Start { service: service.clone(), ports })
     })
-}
-
-/// Whether `instance` must be gone before `service` of `release` starts.
-///
-/// An in-place service waits for all its own instances, and for instances of other releases that
-/// hold one of its fixed ports. A service that starts beside waits only for the second kind, and
-/// only if that instance belongs to a different service that starts in place. Other instances may
-/// share the port.
-fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &ServiceName) -> bool {
-    let Some(settings) = release.services.get(service) else { return false };
-    let has_fixed_port = settings
-        .ports
-        .values()
-        .any(|numbers| instance.ports.values().any(|port| numbers[..] == [*port]));
-    let (is_same_service, keeps_port) =
-        (instance.service == *service, has_fixed_port && !instance.is_of(release));
-    if starts_beside(settings) {
-        keeps_port && !is_same_service && !starts_beside(&instance.settings)
-    } else {
-        keeps_port || is_same_service
-    }
-}
-
-/// Reports the service as blocked if all leaving instances that it waits for are stuck. Returns
-/// `None` otherwise, because the wait will be short.
-fn blocked(
-    view: &View<'_>,
-    service: &ServiceName,
-    waits_for: impl Fn(&Instance) -> bool,
-) -> Option<Step> {
-    let mut leaving = view.leaving().filter(|instance| waits_for(instance));
-    let by = leaving.clone().next()?.id;
-    let is_blocked =
-        leaving.all(|instance| view.observed(instance).failed_steps >= STUCK_AFTER_FAILED_STEPS);
-    is_blocked.then(|| Step::Blocked { service: service.clone(), by })
-}
-
-/// Picks a free number for each port of the service. Returns `None` while the service's instances
-/// hold all numbers of some port. See [`free_port`].
-///
-/// # Errors
-/// The name of a port that has no number at all on this target.
-fn free_ports(
-    view: &View<'_>,
-    service: &ServiceName,
-    settings: &DesiredService,
-) -> Result<Option<BTreeMap<PortName, u16>>, PortName> {
-    let mut taken = view.ports_elsewhere.clone();
-    taken.extend(view.journal.instances.iter().flat_map(|instance| instance.ports.values()));
-    let mut ports = BTreeMap::new();
-    for (port, numbers) in &settings.ports {
-        let instances =
-            view.journal.instances.iter().filter(|instance| instance.service == *service);
-        let own: BTreeSet<u16> =
-            instances.filter_map(|instance| instance.ports.get(port)).copied().collect();
-        let free = match numbers[..] {
-            [] => return Err(port.clone()),
-            // A fixed port. A service that starts beside its old instance shares the port with it.
-            [number] => (starts_beside(settings) || !own.contains(&number)).then_some(number),
-            _ => free_port(numbers, &own, &taken, view.port_range),
-        };
-        let Some(number) = free else { return Ok(None) };
-        taken.insert(number);
-        ports.insert(port.clone(), number);
-    }
-    Ok(Some(ports))
 }
 
 /// Restarts an instance that should be running but is down.

@@ -13,10 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::layers::{self, Layers};
 use swell_artifacts::unpack::{Limits, UnpackError, unpack};
 use swell_distribution::{Distributor, FetchError, Obtained, SourceError};
-use swell_model::{
-    digest::Digest, distribution::ArtifactRef, ids::PipelineName,
-    rollout::assignment::DesiredRelease,
-};
+use swell_model::{digest::Digest, distribution::ArtifactRef, rollout::assignment::DesiredRelease};
 use swell_system::error_chain::chain;
 
 /// How long an upload of output may take.
@@ -53,11 +50,6 @@ const DAMAGED: &str =
     "build the commit again, which stores its artifact once more; see the servers' disks";
 const DISK_FULL: &str = "free some space on this target, or give it a larger disk";
 const DISK_BROKEN: &str = "check the disk of this target";
-
-/// The directory into which `pipeline` unpacks `artifact`.
-pub(super) fn release_dir(data_dir: &Path, pipeline: &PipelineName, artifact: Digest) -> PathBuf {
-    data_dir.join("pipelines").join(pipeline.as_str()).join("releases").join(artifact.hex())
-}
 
 /// Fetches and unpacks the missing parts of `release`: the layers of its images, and its artifact,
 /// which goes into `folder`. `stop` cancels the fetch.

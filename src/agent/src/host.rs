@@ -1,5 +1,5 @@
 //! The agent's top level. There is one agent for each data directory, with one session and a task
-//! for each pipeline.
+//! for each deployment.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,10 +22,11 @@ use super::{
     context::Context,
     data_folder::{self, DataFolder},
     decide::Desired,
-    deliver::release_dir,
+    exclusive::Exclusive,
     flags::Flags,
     launch::HostInfo,
     layers::Layers,
+    layout::Layout,
     ofrep,
     options::{AgentError, AgentOptions},
     pipeline::{self, Assignment},
@@ -38,7 +39,7 @@ use swell_distribution::Distributor;
 use swell_model::{
     distribution::{CACHE_UPLOAD_RATE, UPLOAD_RATE},
     fleet::PeerInfo,
-    ids::PipelineName,
+    ids::DeploymentId,
     rollout::assignment::DesiredTarget,
 };
 use swell_sandbox::{isolation, runtime::ShimRuntime};
@@ -46,7 +47,7 @@ use swell_security::PeerKey;
 use swell_session::Servers;
 use swell_system::files::failed;
 
-/// The pause before the task of a pipeline that panicked is started again.
+/// The pause before the task of a deployment that panicked is started again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
 /// The isolation checks that must pass to run instances, by their names in `sandbox::isolation`.
 const NEEDED: [&str; 5] =
@@ -76,10 +77,12 @@ impl Agent {
     pub fn open(mut options: AgentOptions, servers: Servers) -> Result<Self, AgentError> {
         options.info.agent_version = env!("CARGO_PKG_VERSION").to_owned();
         let folder = DataFolder::open(&options.data_dir)?;
-        let confinement = Confinement::new(&options, is_isolated(options.allow_unisolated)?)?;
+        let confinement =
+            Confinement::new(&options, &folder.path, is_isolated(options.allow_unisolated)?)?;
         let desired = folder.load_desired()?;
         let layers = Layers::new(&folder.path);
-        let distributor = open_distributor(&mut options, &folder, &servers, layers.clone())?;
+        let distributor =
+            open_distributor(&mut options, confinement.layout.clone(), &servers, layers.clone())?;
         let (flags, flag_port) = Flags::open(&folder.path)?;
         let context = Context {
             identity: folder.begin_incarnation()?,
@@ -99,10 +102,12 @@ impl Agent {
             servers,
             server: watch::Sender::new(None),
             reports: Reports::default(),
-            ports: recorded_ports(&folder, &layers)?,
+            ports: PortsInUse::default(),
+            exclusive: Exclusive::default(),
             layers,
             clock: Instant::now(),
         };
+        load_holdings(&context)?;
         Ok(Self { context: Arc::new(context), folder, desired, flag_port })
     }
 
@@ -112,7 +117,7 @@ impl Agent {
     /// When the data directory cannot be read.
     pub async fn run(mut self, stop: CancellationToken) -> Result<(), AgentError> {
         let mut tasks = BTreeMap::new();
-        let recorded = self.folder.pipelines()?;
+        let recorded = self.context.layout().deployments()?;
         self.spread(recorded, &mut tasks, &stop);
         let context = Arc::clone(&self.context);
         let _distribution =
@@ -215,28 +220,26 @@ impl Agent {
         true
     }
 
-    /// Sends each pipeline's task its assignment. `known` lists pipelines that need a task even if
+    /// Sends each deployment's task its assignment. `known` lists deployments that need a task even if
     /// nothing is desired for them.
     fn spread(
         &self,
-        known: BTreeSet<PipelineName>,
-        tasks: &mut BTreeMap<PipelineName, Task>,
+        known: BTreeSet<DeploymentId>,
+        tasks: &mut BTreeMap<DeploymentId, Task>,
         stop: &CancellationToken,
     ) {
         let releases = self.desired.iter().flat_map(|desired| &desired.deployments);
-        let own: BTreeMap<_, _> = releases
-            .map(|(name, release)| (name, release.for_target(&self.context.host.info)))
-            .collect();
+        let own: BTreeMap<_, _> = releases.collect();
         let archives = own.iter().flat_map(|(name, release)| {
             let layers = release.images().flat_map(|image| &image.layers).map(|layer| layer.digest);
-            layers.chain([release.artifact]).map(|digest| ((*name).clone(), digest))
+            layers.chain([release.artifact]).map(|digest| (name.pipeline.clone(), digest))
         });
         self.context.distributor.set_desired(archives.collect());
-        let assignment = |name: &PipelineName| match &self.desired {
+        let assignment = |name: &DeploymentId| match &self.desired {
             None => Assignment { desired: Desired::Unknown, by: None, is_healing: false },
             Some(desired) => {
                 let release =
-                    own.get(name).map(|release| Desired::Release(Box::new(release.clone())));
+                    own.get(name).map(|release| Desired::Release(Box::new((*release).clone())));
                 Assignment {
                     desired: release.unwrap_or(Desired::Nothing),
                     by: desired.assigned_by.get(name).copied(),
@@ -275,21 +278,22 @@ impl Agent {
     }
 }
 
-/// Runs the task of a pipeline and restarts it after a panic, so that the agent keeps working.
+/// Runs the task of a deployment and restarts it after a panic, so that the agent keeps working.
 async fn keep_running(
     context: Arc<Context>,
-    name: PipelineName,
+    name: DeploymentId,
     wants: watch::Receiver<Assignment>,
     stop: CancellationToken,
 ) {
-    let span = tracing::info_span!("pipeline", pipeline = %name, target = %context.host.info.name);
+    let span =
+        tracing::info_span!("deployment", deployment = %name, target = %context.host.info.name);
     loop {
         let task = pipeline::run(context.clone(), name.clone(), wants.clone(), stop.clone());
         match tokio::spawn(task.instrument(span.clone())).await {
             Ok(()) => return,
             Err(error) => {
                 let restart_in_ms = PANIC_PAUSE.as_millis() as u64;
-                tracing::error!(pipeline = %name, %error, restart_in_ms, "pipeline task panicked");
+                tracing::error!(deployment = %name, %error, restart_in_ms, "deployment task panicked");
             }
         }
         tokio::select! {
@@ -302,12 +306,12 @@ async fn keep_running(
 /// Prepares the agent's part in distribution, and notes its peer key in `options.info`.
 fn open_distributor(
     options: &mut AgentOptions,
-    folder: &DataFolder,
+    layout: Layout,
     servers: &Servers,
     layers: Layers,
 ) -> Result<Distributor, AgentError> {
     let (key, port) =
-        (PeerKey::open(&folder.path)?, Some(options.peer_port).filter(|port| *port != 0));
+        (PeerKey::open(&layout.data_dir)?, Some(options.peer_port).filter(|port| *port != 0));
     options.info.peer = Some(PeerInfo { key: key.hash(), port });
     // Behind NAT, the address that others use belongs to no interface of this machine.
     let interface: IpAddr = match options.info.address {
@@ -315,12 +319,12 @@ fn open_distributor(
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let data_dir = folder.path.clone();
+
     Ok(Distributor::open(swell_distribution::Options {
         name: options.info.name.clone(),
         key,
         servers: servers.clone(),
-        data_dir: data_dir.clone(),
+        data_dir: layout.data_dir.clone(),
         reserve: options.reserve,
         listen: port.map(|port| (interface, port).into()),
         upload_rate: options.upload_rate.unwrap_or(if options.cache.is_some() {
@@ -330,23 +334,23 @@ fn open_distributor(
         }),
         cache: options.cache,
         is_unpacked: Box::new(move |pipeline, artifact| {
-            release_dir(&data_dir, pipeline, artifact).is_dir() || layers.has_content(artifact)
+            layout.has_release(pipeline, artifact) || layers.has_content(artifact)
         }),
     }))
 }
 
-/// Loads the ports that instances held when the previous agent exited, so that they are known
-/// before any pipeline starts an instance. Also marks those instances' layers as kept in `layers`.
-fn recorded_ports(folder: &DataFolder, layers: &Layers) -> Result<PortsInUse, AgentError> {
-    let ports = PortsInUse::default();
-    for name in folder.pipelines()? {
-        // If the journal is unreadable, the pipeline's task logs the error and retries.
-        if let Ok(journal) = load_journal(&folder.path.join("pipelines").join(name.as_str())) {
-            ports.record(&name, &journal);
-            layers.keep(&name, journal.layers());
+/// Loads the ports, users and layers that instances held when the previous agent exited, so that
+/// they are known before any deployment starts an instance.
+fn load_holdings(context: &Context) -> Result<(), AgentError> {
+    for id in context.layout().deployments()? {
+        // If the journal is unreadable, the deployment's task logs the error and retries.
+        if let Ok(journal) = load_journal(&context.layout().folder(&id)) {
+            context.ports.record(&id, &journal);
+            context.exclusive.hold(&id, None, &journal.instances, None);
+            context.layers.keep(&id, journal.layers());
         }
     }
-    Ok(ports)
+    Ok(())
 }
 
 fn is_isolated(allow_unisolated: bool) -> Result<bool, AgentError> {

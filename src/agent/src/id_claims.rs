@@ -1,7 +1,7 @@
-//! Allocates the user ids under which the services of each pipeline run. Blocking.
+//! Allocates the user ids under which the services of each deployment run. Blocking.
 //!
 //! All agents on a machine share one directory of claims. A claim is a symlink that is named after
-//! the id and points to the agent's directory for the pipeline. Only one agent can succeed in
+//! the id and points to the agent's directory for the deployment. Only one agent can succeed in
 //! creating the symlink, so no lock is needed. A file `ID.data` next to the claim marks an id that
 //! may own data.
 
@@ -28,8 +28,8 @@ pub(super) struct IdClaims {
 }
 
 impl IdClaims {
-    /// Returns the id of the pipeline in the directory `owner`, and claims one if it has none. With
-    /// `has_data`, the id is never given to another pipeline.
+    /// Returns the id of the deployment in the directory `owner`, and claims one if it has none. With
+    /// `has_data`, the id is never given to another deployment.
     pub fn claim(&self, owner: &Path, has_data: bool) -> io::Result<u32> {
         let id = self.find(owner)?.map_or_else(|| self.claim_free(owner), Ok)?;
         // A claim without data need not survive a power loss, because nothing else with that id
@@ -41,7 +41,7 @@ impl IdClaims {
         Ok(id)
     }
 
-    /// Releases the id of a pipeline that no longer runs anything, unless the id may own data.
+    /// Releases the id of a deployment that no longer runs anything, unless the id may own data.
     pub fn release(&self, owner: &Path) -> io::Result<()> {
         match self.find(owner)? {
             Some(id) if !self.data_mark(id).try_exists()? => {
@@ -49,6 +49,11 @@ impl IdClaims {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether `owner` has an id that may own data.
+    pub fn has_data(&self, owner: &Path) -> bool {
+        self.find(owner).ok().flatten().is_some_and(|id| self.data_mark(id).exists())
     }
 
     fn data_mark(&self, id: u32) -> PathBuf {

@@ -1,4 +1,4 @@
-//! The journal: the durable state of one pipeline on this target. It holds enough to continue after
+//! The journal: the durable state of one deployment on this target. It holds enough to continue after
 //! a crash at any point. Plain data.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use swell_model::{
 /// Number of activated releases that stay on disk. A rollback to one of them needs no download.
 pub(super) const RELEASES_KEPT: usize = 3;
 
-/// The record of one pipeline on this target.
+/// The record of one deployment on this target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Journal {
     /// The highest number assigned so far as an instance id or a run number.
@@ -91,13 +91,18 @@ pub(super) struct Instance {
     /// Whether the instance must be replaced as if it belonged to another release. This is set when
     /// a restart is requested, or when the instance is taken back and its secrets have changed.
     pub is_outdated: bool,
+    /// Whether a process was ever started for the instance.
+    #[serde(default)]
+    pub has_run: bool,
 }
 
-/// The role of an instance in its pipeline.
+/// The role of an instance in its deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Role {
     /// Belongs to the desired release and waits for the switch.
     New,
+    /// Was added to the active release, and becomes current by itself once it is proven.
+    Joining,
     /// Belongs to the active release.
     Current,
     /// Belongs to an earlier release, and keeps running beside the current instance.
@@ -146,6 +151,16 @@ impl Attempt {
 }
 
 impl Instance {
+    /// Whether this stands for the command of a task, which no journal records.
+    pub fn is_task(&self) -> bool {
+        self.id == 0
+    }
+
+    /// Whether the instance has had data directories. One that never started may have none yet.
+    pub fn has_data(&self) -> bool {
+        !self.settings.settings.data.is_empty() && (self.has_run || self.served)
+    }
+
     pub fn is_of(&self, release: &DesiredRelease) -> bool {
         !self.is_outdated && self.was_started_for(release)
     }
@@ -183,7 +198,7 @@ impl Instance {
         self.settings.settings.start == Start::Beside
     }
 
-    /// The name of the instance's current process, unique within its pipeline on this target.
+    /// The name of the instance's current process, unique within its deployment on this target.
     pub fn name(&self) -> String {
         format!("{}-{}", self.service, self.run)
     }
@@ -240,6 +255,7 @@ impl Journal {
             served: false,
             restarts: 0,
             is_outdated: false,
+            has_run: false,
         });
         self.last_number
     }
@@ -252,6 +268,14 @@ impl Journal {
             is_new_attempt || !desired.is_some_and(|release| attempt.is_of(release))
         });
         self.assigned_by = by;
+
+        // The next start of an instance follows the newest binding of its data.
+        for instance in &mut self.instances {
+            let service = desired.and_then(|release| release.services.get(&instance.service));
+            if let Some(data) = service.and_then(|service| service.data.as_ref()) {
+                instance.settings.data = Some(data.clone());
+            }
+        }
     }
 
     /// Begins the restart `number`, and marks the instances that `replaces` selects as outdated.
@@ -318,17 +342,44 @@ impl Journal {
         }
     }
 
-    /// Makes a kept instance current again. The current instance of its service leaves, after the
-    /// confirmation that `departure_of` returns.
+    /// Makes one instance of the active release current.
+    pub fn admit(&mut self, id: u64) {
+        let Some(instance) = self.instances.iter_mut().find(|one| one.id == id) else { return };
+        instance.role = Role::Current;
+        instance.served = true;
+        if let Some(active) = &mut self.active {
+            active.services.insert(instance.service.clone());
+        }
+    }
+
+    /// Lets an instance leave without a successor. With its last instance, a service is no longer
+    /// part of the active release on this target.
+    pub fn dismiss(&mut self, id: u64, departure: Departure) {
+        self.leave(id, departure);
+        let Some(service) = self.instance(id).map(|one| one.service.clone()) else { return };
+        let stays = |other: &Instance| other.service == service && other.role != Role::Leaving;
+        if let Some(active) = &mut self.active
+            && !self.instances.iter().any(stays)
+        {
+            active.services.remove(&service);
+        }
+    }
+
+    /// Makes a kept instance current again, with the others that were kept with it. The current
+    /// instances of its service leave, after the confirmation that `departure_of` returns.
     pub fn reinstate(&mut self, id: u64, departure_of: impl Fn(&Instance) -> Departure) {
-        let Some(kept) = self.instance(id) else { return };
+        let Some(kept) = self.instance(id).cloned() else { return };
         let current = self
             .instances
             .iter()
             .filter(|other| other.role == Role::Current && other.service == kept.service);
         let leaving: Vec<_> = current.map(|other| (other.id, departure_of(other))).collect();
         leaving.into_iter().for_each(|(id, departure)| self.leave(id, departure));
-        self.set_role(id, Role::Current);
+        for other in self.instances.iter_mut().filter(|other| other.is_kept()) {
+            if other.service == kept.service && other.release == kept.release {
+                other.role = Role::Current;
+            }
+        }
     }
 
     /// Makes the instances of `release` current. The instances that `release` keeps beside it

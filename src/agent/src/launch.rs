@@ -8,7 +8,7 @@ use std::{
 use super::{confinement::Confinement, flags::FlagAddress, journal::Instance, refusal::Refusal};
 use swell_model::{
     fleet::TargetInfo,
-    ids::PipelineName,
+    ids::{DeploymentId, PipelineName},
     image::IMAGES_ONLY_FILE,
     pipeline_file::{InterpolationError, SecretUse, Variable, expand},
 };
@@ -49,14 +49,15 @@ impl Launch {
     /// Builds the parameters for the current run of `instance`, whose release is unpacked in
     /// `folder`.
     pub fn of(
-        pipeline: &PipelineName,
+        deployment: &DeploymentId,
         instance: &Instance,
         folder: &Path,
         host: &HostInfo,
     ) -> Result<Self, Refusal> {
+        let pipeline = &deployment.pipeline;
         let service = &instance.settings.settings;
         let id = format!("{pipeline}-{}", instance.name());
-        let lookup = |variable: &Variable| variable_of(variable, pipeline, instance, &id, host);
+        let lookup = |variable: &Variable| variable_of(variable, deployment, instance, &id, host);
         let fill = |text: &String| {
             expand(text, lookup).map_err(|error| not_filled(instance, text, &error))
         };
@@ -98,9 +99,10 @@ impl Launch {
                 timeout: service.stop.timeout,
             },
             cgroup: format!(
-                "/groundswell/agent/{}-{}/{pipeline}/{}",
+                "/groundswell/agent/{}-{}/{}/{}",
                 host.info.name,
                 host.tag,
+                host.confinement.layout.name(deployment),
                 instance.name()
             ),
         })
@@ -132,7 +134,7 @@ fn not_filled(instance: &Instance, text: &str, error: &InterpolationError) -> Re
 
 fn variable_of(
     variable: &Variable,
-    pipeline: &PipelineName,
+    deployment: &DeploymentId,
     instance: &Instance,
     id: &str,
     host: &HostInfo,
@@ -140,7 +142,7 @@ fn variable_of(
     let info = &host.info;
     Some(match variable {
         Variable::Port(port) => instance.ports.get(port)?.to_string(),
-        Variable::Pipeline => pipeline.to_string(),
+        Variable::Pipeline => deployment.pipeline.to_string(),
         Variable::Service => instance.service.to_string(),
         Variable::Release => instance.release.number.to_string(),
         Variable::Environment => instance.environment.to_string(),
@@ -149,7 +151,7 @@ fn variable_of(
         Variable::Region => info.region.clone(),
         Variable::Zone => info.zone.clone(),
         Variable::Instance => id.to_owned(),
-        Variable::Data => host.confinement.data_of(pipeline).to_str()?.to_owned(),
+        Variable::Data => host.confinement.layout.data(deployment).to_str()?.to_owned(),
     })
 }
 

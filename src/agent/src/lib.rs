@@ -3,15 +3,15 @@
 //! state is computed.
 //!
 //! - `options`: options of an agent
-//! - `host`: the top level, with one session and a task for each pipeline
+//! - `host`: the top level, with one session and a task for each deployment
 //! - `drain`: lets an agent drain its own target
-//! - `context`: the state that the session and the pipelines share
+//! - `context`: the state that the session and the deployments share
 //! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
 //! - `session`, `session_error`: the connection to one server, and failover to another
-//! - `reports`: the newest report on each pipeline, and its confirmations
-//! - `journal`: the durable state of one pipeline
+//! - `reports`: the newest report on each deployment, and its confirmations
+//! - `journal`: the durable state of one deployment
 //! - `decide`: pure rules that derive the next step from desired, recorded and observed state
-//! - `pipeline`: takes the steps of one pipeline, one after the other
+//! - `pipeline`: takes the steps of one deployment, one after the other
 //! - `steps`, `start`, `recover`, `disk`: the effects of each step on the disk and on processes
 //! - `failed_steps`: retries and reports failed steps
 //! - `ballast`: reserved space that is freed when the disk is full
@@ -21,8 +21,11 @@
 //! - `launch`: the command, environment and limits of an instance
 //! - `policy`: what the operator allows services to do
 //! - `confinement`: the user, directories and privileges of one instance
-//! - `id_claims`: allocates user ids to pipelines, across all agents of a machine
+//! - `id_claims`: allocates user ids to deployments, across all agents of a machine
 //! - `data_dirs`: the directories that a service keeps across releases
+//! - `bound_data`: remembers those directories, and refuses to replace them with empty ones
+//! - `layout`, `upgrade`: the paths of each deployment, and those that version 0.1.0 left
+//! - `exclusive`: named users and fixed ports, which two environments cannot share
 //! - `ports_in_use`: the ports of all instances on this target
 //! - `port_conflicts`: finds the other program that holds a port
 //! - `refusal`: the reason why an instance is not started
@@ -34,7 +37,7 @@
 //! - `flags`, `ofrep`: feature flags, and the port on which services read them
 //! - `failure_details`: the details that are kept of a failure
 //!
-//! The data directory:
+//! The data directory, where `NAME` is `PIPELINE~ENVIRONMENT`:
 //!
 //! | path | meaning |
 //! |---|---|
@@ -42,19 +45,21 @@
 //! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, the key that seals its secrets, and its peer key |
 //! | `incarnation` | the agent's id and the number of its latest start |
 //! | `desired` | the last desired state, with its state version |
+//! | `bound-data` | the data directories that each deployment has had |
+//! | `heirs` | the deployments whose `NAME` is only `PIPELINE`, because version 0.1.0 ran them |
 //! | `flags` | the feature flags, and the port and the key with which services read them |
 //! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its result |
 //! | `ballast` | 1 MiB that is removed for a rollback on a full disk, and recreated before the next step once there is space |
 //! | `archives/HEX` | compressed artifacts, from their first piece until they are unpacked and their rollout has ended |
 //! | `cache/HEX` | the store of a regional cache |
 //! | `layers/HEX-HEX` | layers of images, by their digest and their chain id |
-//! | `current/PIPELINE` | symlink to the directory of the active release |
-//! | `pipelines/PIPELINE/journal` | the pipeline's instances and their roles |
-//! | `pipelines/PIPELINE/secrets` | sealed secrets of the releases that are running or desired |
-//! | `pipelines/PIPELINE/releases/HEX` | releases by the digest of their artifact |
-//! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that exited |
-//! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the directories of the shims |
-//! | `stopped/PIPELINE` | an empty marker for a pipeline that has left, until the servers acknowledge that |
+//! | `current/NAME` | symlink to the directory of the active release |
+//! | `pipelines/NAME/journal` | the deployment's instances and their roles |
+//! | `pipelines/NAME/secrets` | sealed secrets of the releases that are running or desired |
+//! | `pipelines/NAME/releases/HEX` | releases by the digest of their artifact |
+//! | `pipelines/NAME/logs/SERVICE-RUN` | output of the last processes that exited |
+//! | `pipelines/NAME/instances/SERVICE-RUN` | the directories of the shims |
+//! | `stopped/NAME` | an empty marker for a deployment that has left, until the servers acknowledge that |
 //!
 //! Crash points, each placed just after the event that it names: `agent::desired_saved`,
 //! `agent::fetched`, `agent::unpacked`, `agent::start_recorded`, `agent::started`,
@@ -64,6 +69,7 @@
 //! `agent::task_started`, `agent::task_ended`.
 
 mod ballast;
+mod bound_data;
 mod confinement;
 mod context;
 mod data_dirs;
@@ -72,6 +78,7 @@ mod decide;
 mod deliver;
 mod disk;
 mod drain;
+mod exclusive;
 mod failed_steps;
 mod failure_details;
 mod flags;
@@ -80,6 +87,7 @@ mod id_claims;
 mod journal;
 mod launch;
 mod layers;
+mod layout;
 mod log_answers;
 mod logs;
 mod ofrep;
@@ -98,6 +106,7 @@ mod session_error;
 mod start;
 mod steps;
 mod tasks;
+mod upgrade;
 mod watch;
 
 pub use self::{

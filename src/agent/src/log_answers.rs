@@ -57,9 +57,9 @@ impl LogAnswers {
 async fn answer(
     context: &Context,
     server: &str,
-    LogRequest { ticket, pipeline, service, start }: LogRequest,
+    LogRequest { ticket, deployment, service, start }: LogRequest,
 ) {
-    let folder = context.data_dir.join("pipelines").join(pipeline.as_str());
+    let folder = context.layout().folder(&deployment);
     let page = match start {
         LogStart::Task(exchange) => {
             Ok(LogPage { task: context.consoles.exchange(exchange).await, ..LogPage::default() })
@@ -82,6 +82,6 @@ async fn answer(
         .await
         .and_then(reqwest::Response::error_for_status)
     {
-        tracing::debug!(%server, %pipeline, error = %error.without_url(), "failed to send logs");
+        tracing::debug!(%server, %deployment, error = %error.without_url(), "failed to send logs");
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the output of a pipeline's processes on this target as one sequence of lines. The last
+//! Reads the output of a deployment's processes on this target as one sequence of lines. The last
 //! processes that exited are included, because their output shows why. Functions that read files
 //! block.
 
@@ -19,10 +19,10 @@ use swell_model::{
 };
 use swell_sandbox::spool::{Frame, ROTATED_FILE, SPOOL_FILE, SpoolReader, Stream};
 
-/// The subdirectory of a pipeline's directory that holds the output of exited processes.
+/// The subdirectory of a deployment's directory that holds the output of exited processes.
 const ENDED_FOLDER: &str = "logs";
 
-/// Number of ended processes of a pipeline whose output is kept, up to 8 MiB each.
+/// Number of ended processes of a deployment whose output is kept, up to 8 MiB each.
 const ENDED_MAX: usize = 4;
 
 /// Delay after which an unterminated line is shown as it is.
@@ -34,12 +34,12 @@ const SCANNED_LINES_MAX: usize = 4 << 20;
 
 /// Preserves the output of the process `name`, whose shim is about to be removed. If that fails,
 /// the output is lost and the caller continues.
-pub(super) async fn keep(pipeline: &Path, name: String) {
-    let (shim, ended) = (pipeline.join("instances").join(&name), pipeline.join(ENDED_FOLDER));
+pub(super) async fn keep(deployment: &Path, name: String) {
+    let (shim, ended) = (deployment.join("instances").join(&name), deployment.join(ENDED_FOLDER));
     if let Ok(Err(error)) =
         tokio::task::spawn_blocking(move || link_output(&shim, &ended, &name)).await
     {
-        tracing::warn!(dir = %pipeline.display(), %error, "failed to keep the output of an instance");
+        tracing::warn!(dir = %deployment.display(), %error, "failed to keep the output of an instance");
     }
 }
 
@@ -69,16 +69,16 @@ fn runs_in(folder: &Path) -> BTreeMap<u64, (ServiceName, PathBuf)> {
     fs::read_dir(folder).into_iter().flatten().flatten().filter_map(run).collect()
 }
 
-/// Reads a page of output from the directory of a pipeline.
+/// Reads a page of output from the directory of a deployment.
 pub(super) fn read_page(
-    pipeline: &Path,
+    deployment: &Path,
     service: Option<&ServiceName>,
     start: LogStart,
     now: Timestamp,
 ) -> LogPage {
     // List the running processes first, so that one that exits in between is not missed.
-    let mut runs = runs_in(&pipeline.join("instances"));
-    runs.extend(runs_in(&pipeline.join(ENDED_FOLDER)));
+    let mut runs = runs_in(&deployment.join("instances"));
+    runs.extend(runs_in(&deployment.join(ENDED_FOLDER)));
     runs.retain(|_, (of, _)| service.is_none_or(|service| service == of));
     let lines_after = |cursor: &LogCursor| {
         let newest = runs.iter().skip(runs.len().saturating_sub(LOG_RUNS_MAX));
@@ -245,18 +245,18 @@ mod tests {
 
     const ALL: LogStart = LogStart::Tail { lines: u32::MAX, age_max: None };
 
-    fn spool(pipeline: &Path, name: &str, file_bytes: u64) -> impl FnMut(u64, &[u8]) + use<> {
-        let dir = pipeline.join("instances").join(name);
+    fn spool(deployment: &Path, name: &str, file_bytes: u64) -> impl FnMut(u64, &[u8]) + use<> {
+        let dir = deployment.join("instances").join(name);
         fs::create_dir_all(&dir).unwrap();
         let mut writer = SpoolWriter::create(&dir, OutputPolicy::Rotate { file_bytes }).unwrap();
         move |at, bytes| writer.append(Timestamp(at), Stream::Stdout, bytes)
     }
 
     /// Reads the lines of all pages from `start` on, and advances `start` past them.
-    fn read(pipeline: &Path, start: &mut LogStart, now: u64) -> Vec<String> {
+    fn read(deployment: &Path, start: &mut LogStart, now: u64) -> Vec<String> {
         let mut texts = Vec::new();
         loop {
-            let page = read_page(pipeline, None, start.clone(), Timestamp(now));
+            let page = read_page(deployment, None, start.clone(), Timestamp(now));
             assert!(page.is_bounded());
             texts.extend(page.lines.into_iter().map(|line| line.text));
             *start = LogStart::After(page.next);

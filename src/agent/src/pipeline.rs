@@ -1,4 +1,4 @@
-//! The task of one pipeline on this target. It asks the rules for the next step and takes it, or
+//! The task of one deployment on this target. It asks the rules for the next step and takes it, or
 //! sleeps until something happens.
 
 use std::{
@@ -20,9 +20,10 @@ use super::{
     decide::{self, Desired, Next, Observed, Process, View},
     deliver::DeliverError,
     failure_details::{self, LastSeen, UploadedOutput},
-    journal::{Journal, Role},
+    journal::{Instance, Journal, Role},
     layers,
     options::backoff_ms,
+    refusal::Refusal,
     reports::Confirmed,
     secrets::{Delivery, Secrets},
     watch::{ProbeEvent, Watcher},
@@ -30,7 +31,7 @@ use super::{
 use swell_model::{
     digest::Digest,
     fleet::observation::{AssignedBy, InstanceObserved, InstanceState, Report, TargetFailure},
-    ids::{PipelineName, ReleaseId},
+    ids::{DeploymentId, ReleaseId, ServiceName},
     rollout::assignment::DesiredRelease,
 };
 use swell_sandbox::{
@@ -45,7 +46,7 @@ const EVENTS_MAX: usize = 64;
 pub(super) const FAILED_STEP_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum steps without a pause. More would indicate a bug in the rules, so the task slows down
 /// instead of spinning.
-const STEPS_MAX: u32 = 200;
+const STEPS_MAX: u32 = 1000;
 
 /// An error of a step; the step is repeated after a pause.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +61,7 @@ pub(super) enum StepError {
     Stopping,
 }
 
-/// The results that background tasks send to the pipeline's task.
+/// The results that background tasks send to the deployment's task.
 #[derive(Debug)]
 pub(super) enum Event {
     Fetched(Digest, Result<(), DeliverError>),
@@ -70,7 +71,7 @@ pub(super) enum Event {
     Uploaded(ReleaseId, Option<Digest>),
 }
 
-/// Assignment that the task of a pipeline converges on.
+/// Assignment that the task of a deployment converges on.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Assignment {
     pub desired: Desired,
@@ -83,7 +84,7 @@ pub(super) struct Assignment {
 /// The state of the task.
 pub(super) struct Pipeline {
     pub(super) context: Arc<Context>,
-    pub(super) name: PipelineName,
+    pub(super) name: DeploymentId,
     pub(super) folder: PathBuf,
     /// Whether `folder` was removed because nothing is desired.
     pub(super) has_left: bool,
@@ -97,6 +98,8 @@ pub(super) struct Pipeline {
     pub(super) on_disk: BTreeSet<Digest>,
     /// Whether a layer of the desired release was missing when the present step was decided.
     lacks_layers: bool,
+    /// The desired services that could not run here when the present step was decided.
+    pub(super) refused: BTreeMap<ServiceName, Refusal>,
     pub(super) observed: BTreeMap<u64, Observed>,
     /// Details of failures, by the ids of instances.
     pub(super) last: BTreeMap<u64, LastSeen>,
@@ -107,7 +110,7 @@ pub(super) struct Pipeline {
     /// For each instance that waits for confirmation, the first report version that shows its
     /// departure.
     pub(super) departures: BTreeMap<u64, u64>,
-    /// The confirmations of this pipeline's reports. `None` before the first report.
+    /// The confirmations of this deployment's reports. `None` before the first report.
     confirmed: Option<watch::Receiver<Confirmed>>,
     /// The artifact that is being fetched, and the token that cancels the fetch.
     pub(super) fetching: Option<(Digest, CancellationToken)>,
@@ -116,7 +119,7 @@ pub(super) struct Pipeline {
     /// Consecutive failed steps that no single instance is to blame for.
     pub(super) failed_steps: u32,
     pub(super) last_step_error: String,
-    /// Ports of the instances of other pipelines when the present step was decided.
+    /// Ports of the instances of other deployments when the present step was decided.
     pub(super) ports_elsewhere: BTreeSet<u16>,
     /// Whether output is being sent to the content store.
     pub(super) uploads_output: bool,
@@ -126,19 +129,19 @@ pub(super) struct Pipeline {
     pub(super) events: mpsc::Sender<Event>,
 }
 
-/// Converges the pipeline `name` on the assignment in `wants`, until `stop` is canceled. Instances
+/// Converges the deployment `name` on the assignment in `wants`, until `stop` is canceled. Instances
 /// keep running afterward.
 pub(super) async fn run(
     context: Arc<Context>,
-    name: PipelineName,
+    name: DeploymentId,
     mut wants: watch::Receiver<Assignment>,
     stop: CancellationToken,
 ) {
     let (probe_events, mut probed) = mpsc::channel(EVENTS_MAX);
     let (events, mut happened) = mpsc::channel(EVENTS_MAX);
-    let folder = context.data_dir.join("pipelines").join(name.as_str());
+    let folder = context.layout().folder(&name);
     let Assignment { desired, by: assigned_by, is_healing } = wants.borrow_and_update().clone();
-    let mut pipeline = Pipeline {
+    let mut deployment = Pipeline {
         context,
         name,
         folder,
@@ -151,6 +154,7 @@ pub(super) async fn run(
         journal: Journal::default(),
         on_disk: BTreeSet::new(),
         lacks_layers: false,
+        refused: BTreeMap::new(),
         observed: BTreeMap::new(),
         last: BTreeMap::new(),
         watchers: BTreeMap::new(),
@@ -168,16 +172,16 @@ pub(super) async fn run(
         probe_events,
         events,
     };
-    while let Err(error) = pipeline.recover().await {
-        pipeline.log_failed_step(&error);
+    while let Err(error) = deployment.recover().await {
+        deployment.log_failed_step(&error);
         tokio::select! {
             () = stop.cancelled() => return,
             () = sleep(FAILED_STEP_PAUSE) => {}
         }
     }
     loop {
-        let wake_at = pipeline.reconcile(&stop).await;
-        let now = pipeline.context.now();
+        let wake_at = deployment.reconcile(&stop).await;
+        let now = deployment.context.now();
         let pause = wake_at.map(|at| Duration::from_millis(at.saturating_sub(now)));
         tokio::select! {
             () = stop.cancelled() => return,
@@ -186,11 +190,11 @@ pub(super) async fn run(
                     return;
                 }
                 let assignment = wants.borrow_and_update().clone();
-                pipeline.assign(assignment);
+                deployment.assign(assignment);
             }
-            Some((key, event)) = probed.recv() => pipeline.on_probe_event(key, event).await,
-            Some(event) = happened.recv() => pipeline.on_event(event).await,
-            () = changed(&mut pipeline.confirmed) => pipeline.confirm_departures(),
+            Some((key, event)) = probed.recv() => deployment.on_probe_event(key, event).await,
+            Some(event) = happened.recv() => deployment.on_event(event).await,
+            () = changed(&mut deployment.confirmed) => deployment.confirm_departures(),
             () = sleep(pause.unwrap_or(Duration::MAX)), if pause.is_some() => {}
         }
     }
@@ -216,7 +220,7 @@ impl Pipeline {
             observed: &self.observed,
             on_disk: &self.on_disk,
             lacks_layers: self.lacks_layers,
-            is_refused: self.refusal().is_some(),
+            refused: &self.refused,
             lacks_secrets: self
                 .desired
                 .release()
@@ -230,8 +234,9 @@ impl Pipeline {
 
     /// Takes steps until none is due. Returns the time at which the next one may be due.
     async fn reconcile(&mut self, stop: &CancellationToken) -> Option<u64> {
-        let soon =
-            |pipeline: &Self| Some(pipeline.context.now() + FAILED_STEP_PAUSE.as_millis() as u64);
+        let soon = |deployment: &Self| {
+            Some(deployment.context.now() + FAILED_STEP_PAUSE.as_millis() as u64)
+        };
         // Begin the restart before any report refers to it, so that the existing instances are not
         // mistaken for restarted ones.
         if let Some(AssignedBy::Restart(number)) = self.assigned_by
@@ -247,8 +252,9 @@ impl Pipeline {
         }
         for _ in 0..STEPS_MAX {
             self.keep_layers();
+            self.find_refused();
             self.save_secrets().await;
-            // Clean up before reporting, so that nothing of a pipeline is left once it is reported
+            // Clean up before reporting, so that nothing of a deployment is left once it is reported
             // as stopped.
             let folder = self.reconcile_folder().await;
             let wake_at = self.report();
@@ -265,7 +271,7 @@ impl Pipeline {
                 Next::Wait(_) if self.failed_steps > 0 => self.failed_steps = 0,
                 Next::Wait(at) => return [at, wake_at].into_iter().flatten().min(),
                 Next::Do(step) => {
-                    tracing::debug!(pipeline = %self.name, ?step, "next step");
+                    tracing::debug!(deployment = %self.name, ?step, "next step");
                     let of_one = step.of_one();
                     match self.take(step).await {
                         Ok(()) => self.failed_steps = 0,
@@ -279,11 +285,11 @@ impl Pipeline {
                 }
             }
         }
-        tracing::error!(pipeline = %self.name, steps = STEPS_MAX, "steps without a pause, slowing down; please report this defect");
+        tracing::error!(deployment = %self.name, steps = STEPS_MAX, "steps without a pause, slowing down; please report this defect");
         soon(self)
     }
 
-    /// Marks the layers that this pipeline needs as kept, starts removing those that it gave up,
+    /// Marks the layers that this deployment needs as kept, starts removing those that it gave up,
     /// and notes whether any is missing.
     fn keep_layers(&mut self) {
         let desired: Vec<String> = self
@@ -324,7 +330,7 @@ impl Pipeline {
             stop.cancel();
         }
         let name = desired.release().map(|release| release.release.to_string());
-        tracing::info!(pipeline = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
+        tracing::info!(deployment = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
         // Reset the backoff, because earlier failures belong to another assignment.
         (self.hold_until, self.fetch_failures, self.desired) = (0, 0, desired);
     }
@@ -387,7 +393,7 @@ impl Pipeline {
             observed.died = decide::is_own_fault(last.was_killed(), deaths);
         }
         let failure = failure_details::failure_of(&instance, decide::Fault::Died, last);
-        tracing::warn!(pipeline = %self.name, release = %instance.release, instance = instance.name(), exit = failure.exit, "instance died");
+        tracing::warn!(deployment = %self.name, release = %instance.release, instance = instance.name(), exit = failure.exit, "instance died");
         if instance.role == Role::Current
             && self.desired.release().is_some_and(|release| instance.is_of(release))
         {
@@ -458,7 +464,7 @@ impl Pipeline {
         };
         // Randomize half of the delay, so that targets that failed together do not retry together.
         let wait_ms = wait_ms / 2 + (fastrand::f64() * wait_ms as f64 / 2.0) as u64;
-        tracing::warn!(pipeline = %self.name, %error, retry_in_ms = wait_ms, "failed to fetch the release");
+        tracing::warn!(deployment = %self.name, %error, retry_in_ms = wait_ms, "failed to fetch the release");
         self.hold_until = self.context.now() + wait_ms;
         let failed = !error.retryable;
         self.record_failure(
@@ -484,7 +490,7 @@ impl Pipeline {
     }
 
     /// Commits the journal, or keeps it in memory if the write fails. A change that only matters
-    /// for reports must not block the pipeline.
+    /// for reports must not block the deployment.
     pub(super) async fn commit_best_effort(&mut self, journal: Journal) {
         if let Err(error) = self.commit(journal.clone()).await {
             self.log_failed_step(&error);
@@ -504,10 +510,10 @@ impl Pipeline {
     }
 
     pub(super) fn log_failed_step(&self, error: &StepError) {
-        tracing::error!(pipeline = %self.name, error = chain(error), "step failed, trying again");
+        tracing::error!(deployment = %self.name, error = chain(error), "step failed, trying again");
     }
 
-    /// Publishes the pipeline's report. Returns the time at which it changes without any other
+    /// Publishes the deployment's report. Returns the time at which it changes without any other
     /// event.
     fn report(&mut self) -> Option<u64> {
         // An adopted instance may be hung, so the previous report stays valid until it has been
@@ -517,7 +523,9 @@ impl Pipeline {
         }
         let view = self.view();
         let (progress, wake_at) = decide::progress(&view);
-        let instances = self.journal.instances.iter().filter_map(|instance| {
+        // A journal of version 0.1.0 may hold instances of another environment until they stop.
+        let is_own = |instance: &&Instance| instance.environment == self.name.environment;
+        let instances = self.journal.instances.iter().filter(is_own).filter_map(|instance| {
             Some(InstanceObserved {
                 service: instance.service.clone(),
                 release: instance.release.clone(),
@@ -525,7 +533,7 @@ impl Pipeline {
                 ports: instance.ports.clone(),
                 state: decide::instance_state(&view, instance)?,
                 restarts: instance.restarts,
-                has_data: false,
+                has_data: instance.has_data(),
             })
         });
         let desired = self.desired.release();
@@ -535,7 +543,8 @@ impl Pipeline {
             .as_ref()
             .filter(|attempt| desired.is_some_and(|release| attempt.is_of(release)));
         let report = Report {
-            pipeline: self.name.clone(),
+            pipeline: self.name.pipeline.clone(),
+            environment: self.name.environment.clone(),
             progress,
             serving: decide::is_serving(&view),
             instances: instances.collect(),

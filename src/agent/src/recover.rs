@@ -1,4 +1,4 @@
-//! Recovers a pipeline after an agent restart or a crash, and cleans up after a pipeline that has
+//! Recovers a deployment after an agent restart or a crash, and cleans up after a deployment that has
 //! left this target.
 
 use std::{
@@ -92,8 +92,8 @@ impl Pipeline {
         self.link(active).await
     }
 
-    /// Removes the directory and releases the user id of a pipeline that has left this target.
-    /// Recreates the directory when the pipeline returns.
+    /// Removes the directory and releases the user id of a deployment that has left this target.
+    /// Recreates the directory when the deployment returns.
     pub(super) async fn reconcile_folder(&mut self) -> Result<(), StepError> {
         let Journal { instances, active, attempt, .. } = &self.journal;
         let is_idle = instances.is_empty()
@@ -111,7 +111,7 @@ impl Pipeline {
             for digest in self.on_disk.clone() {
                 self.take(Step::Remove(digest)).await?;
             }
-            // Processes that are not in the journal may still run under the pipeline's user id.
+            // Processes that are not in the journal may still run under the deployment's user id.
             let shims = folder.join("instances");
             for name in blocking(move || names_in(&shims)).await? {
                 remove_shim(&folder.join("instances").join(name)).await?;
@@ -123,7 +123,7 @@ impl Pipeline {
                 remove_tree(&folder).map_err(failed("remove", &folder))?;
                 // A disk that was full may have space now.
                 if let Err(error) = marked.or_else(|_| write_marker(&marker)) {
-                    tracing::warn!(path = %marker.display(), %error, "failed to note that a pipeline has stopped");
+                    tracing::warn!(path = %marker.display(), %error, "failed to note that a deployment has stopped");
                 }
                 Ok::<_, StepError>(())
             })
@@ -136,8 +136,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Removes the stop marker of a pipeline that has left, once the servers have acknowledged that
-    /// it stopped. Until then, the marker makes a restarted agent report on the pipeline.
+    /// Removes the stop marker of a deployment that has left, once the servers have acknowledged that
+    /// it stopped. Until then, the marker makes a restarted agent report on the deployment.
     pub(super) async fn remove_stop_marker(&mut self) -> Result<(), StepError> {
         if !self.has_stop_marker || !self.context.reports.is_stopped(&self.name) {
             return Ok(());
@@ -152,12 +152,12 @@ impl Pipeline {
     }
 
     fn stop_marker(&self) -> PathBuf {
-        self.context.data_dir.join(STOPPED).join(self.name.as_str())
+        self.context.data_dir.join(STOPPED).join(self.context.layout().name(&self.name))
     }
 
     fn adopt(&mut self, instance: &Instance, handle: ShimHandle) {
         let now = self.context.now();
-        tracing::info!(pipeline = %self.name, instance = instance.name(), "adopted a running instance");
+        tracing::info!(deployment = %self.name, instance = instance.name(), "adopted a running instance");
         // An instance that was current is already proven, and an agent restart does not change
         // that. Only a probe can show whether it still answers, so its first failed probe makes it
         // unhealthy.
@@ -183,7 +183,7 @@ impl Pipeline {
                 self.watch(instance, handle, question, probe_state);
             }
             Err(refusal) => {
-                tracing::error!(pipeline = %self.name, instance = instance.name(), error = %refusal, "failed to probe a running instance")
+                tracing::error!(deployment = %self.name, instance = instance.name(), error = %refusal, "failed to probe a running instance")
             }
         }
     }
@@ -218,7 +218,7 @@ fn make_folders(folder: &Path) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Loads the journal of the pipeline in `folder`. A damaged journal is renamed, and an empty one is
+/// Loads the journal of the deployment in `folder`. A damaged journal is renamed, and an empty one is
 /// returned.
 pub(super) fn load_journal(folder: &Path) -> Result<Journal, StepError> {
     let path = folder.join("journal");

@@ -1,5 +1,5 @@
-//! Holds the newest report on each pipeline, and tracks which reports servers and gateways have
-//! confirmed. Memory is bounded to one report for each pipeline and a few messages in flight.
+//! Holds the newest report on each deployment, and tracks which reports servers and gateways have
+//! confirmed. Memory is bounded to one report for each deployment and a few messages in flight.
 //!
 //! A report has a version, which grows with every change on the target. A message carries reports,
 //! and has a sequence number within the agent's incarnation. An unacknowledged message is resent in
@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 
 use swell_model::{
     fleet::observation::{Progress, Report, ReportsHash},
-    ids::PipelineName,
+    ids::DeploymentId,
 };
 
 /// Maximum reports in one message. With their texts, they stay well below the frame size limit.
@@ -24,7 +24,7 @@ const REPORTS_MAX: usize = 200;
 /// acknowledged.
 const IN_FLIGHT_MAX: usize = 32;
 
-/// The highest confirmed versions of a pipeline's report.
+/// The highest confirmed versions of a deployment's report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Confirmed {
     /// The highest version that is applied to the replicated state.
@@ -33,7 +33,7 @@ pub(super) struct Confirmed {
     pub routed: u64,
 }
 
-/// The reports, which the pipelines write and the session reads.
+/// The reports, which the deployments write and the session reads.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     state: Mutex<State>,
@@ -42,18 +42,18 @@ pub(super) struct Reports {
 
 #[derive(Debug, Default)]
 struct State {
-    pipelines: BTreeMap<PipelineName, Entry>,
+    deployments: BTreeMap<DeploymentId, Entry>,
     /// The combined hash of the newest reports.
     hash: ReportsHash,
     /// The last report version that was assigned.
     version: u64,
     /// The last sequence number that was assigned.
     sequence: u64,
-    /// Pipelines whose newest report has not been sent in this session.
-    unsent: BTreeSet<PipelineName>,
+    /// Deployments whose newest report has not been sent in this session.
+    unsent: BTreeSet<DeploymentId>,
     /// The unacknowledged messages by sequence number, each with the report versions that it
     /// carries.
-    in_flight: BTreeMap<u64, BTreeMap<PipelineName, u64>>,
+    in_flight: BTreeMap<u64, BTreeMap<DeploymentId, u64>>,
     /// The unacknowledged messages that must be resent.
     again: VecDeque<u64>,
     /// The last version that the current session's hello covers.
@@ -72,12 +72,12 @@ struct Entry {
 }
 
 impl Reports {
-    /// Replaces the pipeline's report and wakes the session, unless the report is unchanged.
+    /// Replaces the deployment's report and wakes the session, unless the report is unchanged.
     /// Returns the report's version.
     pub fn put(&self, report: Report) -> u64 {
         let mut state = self.lock();
-        let name = report.pipeline.clone();
-        if let Some(entry) = state.pipelines.get(&name)
+        let name = report.deployment_id();
+        if let Some(entry) = state.deployments.get(&name)
             && entry.report == report
         {
             return entry.version;
@@ -85,7 +85,7 @@ impl Reports {
         state.version += 1;
         let version = state.version;
         state.hash.add(&report);
-        match state.pipelines.get_mut(&name) {
+        match state.deployments.get_mut(&name) {
             Some(entry) => {
                 entry.version = version;
                 let before = std::mem::replace(&mut entry.report, report);
@@ -93,7 +93,7 @@ impl Reports {
             }
             None => {
                 let confirmed = watch::Sender::default();
-                state.pipelines.insert(
+                state.deployments.insert(
                     name.clone(),
                     Entry { report, version, earliest: None, latest: None, confirmed },
                 );
@@ -104,19 +104,19 @@ impl Reports {
         version
     }
 
-    /// Subscribes to the confirmations for `pipeline`. `None` before its first report.
-    pub fn confirmed(&self, pipeline: &PipelineName) -> Option<watch::Receiver<Confirmed>> {
-        self.lock().pipelines.get(pipeline).map(|entry| entry.confirmed.subscribe())
+    /// Subscribes to the confirmations for `deployment`. `None` before its first report.
+    pub fn confirmed(&self, deployment: &DeploymentId) -> Option<watch::Receiver<Confirmed>> {
+        self.lock().deployments.get(deployment).map(|entry| entry.confirmed.subscribe())
     }
 
-    /// Whether every pipeline is stopped, and the servers have acknowledged that.
+    /// Whether every deployment is stopped, and the servers have acknowledged that.
     pub fn are_stopped(&self) -> bool {
-        self.lock().pipelines.values().all(Entry::is_stopped)
+        self.lock().deployments.values().all(Entry::is_stopped)
     }
 
-    /// Whether `pipeline` is stopped, and the servers have acknowledged that.
-    pub fn is_stopped(&self, pipeline: &PipelineName) -> bool {
-        self.lock().pipelines.get(pipeline).is_some_and(Entry::is_stopped)
+    /// Whether `deployment` is stopped, and the servers have acknowledged that.
+    pub fn is_stopped(&self, deployment: &DeploymentId) -> bool {
+        self.lock().deployments.get(deployment).is_some_and(Entry::is_stopped)
     }
 
     /// Begins a session. Nothing is to be sent before [`Reports::welcomed`].
@@ -143,7 +143,7 @@ impl Reports {
         }
         state.again = state.in_flight.keys().copied().collect();
         state.unsent.clear();
-        for (name, entry) in &mut state.pipelines {
+        for (name, entry) in &mut state.deployments {
             let is_known = reports_known && entry.version <= state.said_hello_at;
             if is_known {
                 entry.confirm(|confirmed| confirmed.acknowledged = entry.version);
@@ -175,9 +175,10 @@ impl Reports {
             // Skip a message that was acknowledged in the meantime.
             let Some(carried) = state.in_flight.get_mut(&sequence) else { continue };
             carried.retain(|name, version| {
-                state.pipelines.get(name).is_some_and(|entry| entry.version == *version)
+                state.deployments.get(name).is_some_and(|entry| entry.version == *version)
             });
-            let entries = state.pipelines.iter_mut().filter(|(name, _)| carried.contains_key(name));
+            let entries =
+                state.deployments.iter_mut().filter(|(name, _)| carried.contains_key(name));
             return Some((sequence, entries.map(|(_, entry)| entry.sent_in(sequence)).collect()));
         }
         if state.unsent.is_empty() || state.in_flight.len() >= IN_FLIGHT_MAX {
@@ -188,7 +189,7 @@ impl Reports {
         while reports.len() < REPORTS_MAX
             && let Some(name) = state.unsent.pop_first()
         {
-            let Some(entry) = state.pipelines.get_mut(&name) else { continue };
+            let Some(entry) = state.deployments.get_mut(&name) else { continue };
             reports.push(entry.sent_in(state.sequence));
             carried.insert(name, entry.version);
         }
@@ -204,7 +205,7 @@ impl Reports {
         for (name, version) in
             std::mem::replace(&mut state.in_flight, later).into_values().flatten()
         {
-            if let Some(entry) = state.pipelines.get_mut(&name) {
+            if let Some(entry) = state.deployments.get_mut(&name) {
                 entry.confirm(|confirmed| {
                     confirmed.acknowledged = confirmed.acknowledged.max(version)
                 });
@@ -215,7 +216,7 @@ impl Reports {
 
     /// Notes that every connected gateway has applied the routes for all messages up to `sequence`.
     pub fn routed(&self, sequence: u64) {
-        for entry in self.lock().pipelines.values_mut() {
+        for entry in self.lock().deployments.values_mut() {
             let covered = |sent: Option<(u64, u64)>| sent.filter(|(number, _)| *number <= sequence);
             let version = match (covered(entry.latest), covered(entry.earliest)) {
                 (Some((_, version)), _) => {
@@ -250,7 +251,7 @@ impl Entry {
         self.report.clone()
     }
 
-    /// Applies `change`, and wakes the pipeline only if the confirmed versions changed.
+    /// Applies `change`, and wakes the deployment only if the confirmed versions changed.
     fn confirm(&self, change: impl FnOnce(&mut Confirmed)) {
         self.confirmed.send_if_modified(|confirmed| {
             let before = *confirmed;
@@ -286,7 +287,7 @@ mod tests {
     }
 
     fn confirmed(reports: &Reports, pipeline: &str) -> Confirmed {
-        *reports.confirmed(&pipeline.parse().unwrap()).unwrap().borrow()
+        *reports.confirmed(&report(pipeline, Healthy).deployment_id()).unwrap().borrow()
     }
 
     #[test]

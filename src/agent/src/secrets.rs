@@ -1,7 +1,7 @@
-//! The secrets of one pipeline on this target. They are fetched for each assignment and stored
+//! The secrets of one deployment on this target. They are fetched for each assignment and stored
 //! sealed, so that instances can start without servers.
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ use swell_model::{
     fleet::observation::AssignedBy,
     ids::{EnvironmentName, ReleaseId},
     pipeline_file::SecretUse,
-    rollout::assignment::DesiredRelease,
+    rollout::assignment::{DesiredRelease, DesiredService},
     scrub::Scrubber,
     secret::{AttemptSecrets, VALUE_BYTES_MAX},
 };
@@ -26,7 +26,7 @@ use swell_system::{
     files::{self, Survives, failed},
 };
 
-/// The name of the file in the pipeline's directory. It also serves as the seal's purpose label.
+/// The name of the file in the deployment's directory. It also serves as the seal's purpose label.
 const FILE: &str = "secrets";
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 /// Maximum response size for each secret, in bytes. MessagePack needs up to two bytes to encode
@@ -66,7 +66,7 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Loads the secrets file from a pipeline's `folder`. Unreadable secrets are fetched again
+    /// Loads the secrets file from a deployment's `folder`. Unreadable secrets are fetched again
     /// later. Blocking.
     pub fn load(data: &Path, folder: &Path) -> Self {
         let path = folder.join(FILE);
@@ -83,7 +83,7 @@ impl Secrets {
         Self { deliveries: deliveries.unwrap_or_default(), is_unsaved: false }
     }
 
-    /// Replaces the file in a pipeline's `folder`. Blocking.
+    /// Replaces the file in a deployment's `folder`. Blocking.
     pub fn save(&self, data: &Path, folder: &Path) -> Result<(), IdentityError> {
         // Plain fields always serialize.
         let (path, bytes) =
@@ -98,7 +98,9 @@ impl Secrets {
             !assigned_by.is_some_and(|step| step.is_new_attempt(delivery.assigned_by))
         };
         count(desired) > 0
-            && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
+            && !self.deliveries.iter().any(|delivery| {
+                delivery.is_of(desired) && is_fresh(delivery) && has_all(&delivery.values, desired)
+            })
     }
 
     /// Whether `delivery` changes a value that `instance` was started with, which means that a
@@ -112,20 +114,31 @@ impl Secrets {
         delivery.is_for(instance) && instance.settings.settings.secrets.values().any(differs)
     }
 
-    pub fn insert(&mut self, desired: &DesiredRelease, delivery: Delivery) {
+    pub fn insert(&mut self, desired: &DesiredRelease, mut delivery: Delivery) {
+        // An instance that is leaving may still need values that the servers no longer deliver.
+        for older in self.deliveries.iter().filter(|older| older.is_of(desired)) {
+            for (name, value) in &older.values {
+                delivery.values.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
         self.deliveries.retain(|older| !older.is_of(desired));
         self.deliveries.push(delivery);
         self.is_unsaved = true;
     }
 
-    /// Forgets the values of releases that are not desired and have no instances.
+    /// Forgets the values that neither a desired service nor an instance uses.
     pub fn retain(&mut self, desired: Option<&DesiredRelease>, instances: &[Instance]) {
-        let before = self.deliveries.len();
-        self.deliveries.retain(|delivery| {
-            desired.is_some_and(|desired| delivery.is_of(desired))
-                || instances.iter().any(|instance| delivery.is_for(instance))
-        });
-        self.is_unsaved |= self.deliveries.len() != before;
+        for delivery in &mut self.deliveries {
+            let desired = desired.filter(|desired| delivery.is_of(desired));
+            let placed = desired.into_iter().flat_map(|desired| desired.services.values());
+            let running = instances.iter().filter(|instance| delivery.is_for(instance));
+            let used = names(placed.chain(running.map(|instance| &instance.settings)));
+
+            let before = delivery.values.len();
+            delivery.values.retain(|name, _| used.contains(name.as_str()));
+            self.is_unsaved |= delivery.values.len() != before;
+        }
+        self.deliveries.retain(|delivery| !delivery.values.is_empty());
     }
 
     /// The values that the service of `instance` names.
@@ -190,6 +203,14 @@ pub(super) fn for_shim(
         }
     }
     Ok(secrets)
+}
+
+fn names<'s>(services: impl Iterator<Item = &'s DesiredService>) -> BTreeSet<&'s str> {
+    services.flat_map(|service| service.settings.secrets.values()).map(SecretUse::name).collect()
+}
+
+fn has_all(values: &AttemptSecrets, desired: &DesiredRelease) -> bool {
+    names(desired.services.values()).into_iter().all(|name| values.contains_key(name))
 }
 
 fn count(desired: &DesiredRelease) -> usize {
@@ -260,8 +281,12 @@ async fn ask(
         });
     }
     // Drop the parser's message, because it may quote a secret.
-    rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
-        .map_err(|_| away("its answer is damaged".to_owned()))
+    let values = rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
+        .map_err(|_| away("its answer is damaged".to_owned()))?;
+    if !has_all(&values, desired) {
+        return Err(away("it places other services on this target".to_owned()));
+    }
+    Ok(values)
 }
 
 #[cfg(test)]
@@ -272,7 +297,6 @@ mod tests {
         apply::testing::name,
         ids::RolloutId,
         pipeline_file::{SecretUse, Service},
-        rollout::assignment::DesiredService,
         secret::SecretValue,
         units::ByteSize,
     };
@@ -333,6 +357,20 @@ mod tests {
             secrets().is_changed_by(&delivery, &journal.instances[0])
         };
         assert_eq!(["db", "mail"].map(is_changed), [true, false]);
+    }
+
+    #[test]
+    fn values_follow_the_services_that_are_placed_here() {
+        let mut desired = desired();
+        let used = [("KEY".to_owned(), SecretUse::Value("mail".to_owned()))].into();
+        let mailer = Service { secrets: used, ..Service::default() };
+        desired.services.insert(name("mailer"), DesiredService::new(mailer, [].into()));
+        let mut secrets = secrets();
+        assert!(secrets.lacks(&desired, None));
+
+        desired.services.remove(&name("api"));
+        secrets.retain(Some(&desired), &[]);
+        assert!(secrets.deliveries.is_empty() && secrets.is_unsaved);
     }
 
     #[test]

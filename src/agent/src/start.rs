@@ -7,7 +7,7 @@ use super::{
     decide::{Observed, Process},
     disk::{blocking, remove_shim},
     failure_details::{self, LastSeen},
-    journal::{Instance, Journal},
+    journal::{Instance, Journal, Role},
     launch::Launch,
     logs,
     pipeline::{Pipeline, StepError},
@@ -28,6 +28,7 @@ impl Pipeline {
         &mut self,
         service: &ServiceName,
         ports: BTreeMap<PortName, u16>,
+        role: Role,
     ) -> Result<(), StepError> {
         let Some(release) = self.desired.release() else { return Ok(()) };
         let Some(settings) = release.services.get(service) else { return Ok(()) };
@@ -40,6 +41,7 @@ impl Pipeline {
         }
         let mut journal = self.journal.clone();
         let id = journal.add(release, service, settings, ports);
+        journal.set_role(id, role);
         let journal = self.avoid_taken_ports(journal, id).await?;
         self.commit(journal).await?;
         swell_system::crash::point("agent::start_recorded");
@@ -77,16 +79,17 @@ impl Pipeline {
     }
 
     async fn try_launch(&mut self, instance: &Instance) -> Result<(), Refusal> {
+        let secrets = self.secrets.of(instance)?;
+        self.check_ports(instance).await?;
+        let dir = self.dir_of(instance);
+        let isolation = self.prepare(instance).await?;
         let launch = Launch::of(
             &self.name,
             instance,
             &self.release_dir(instance.artifact),
             &self.context.host,
         )?;
-        let secrets = self.secrets.of(instance)?;
-        self.check_ports(instance).await?;
-        let dir = self.dir_of(instance);
-        let spec = launch.spec(self.prepare(instance).await?);
+        let spec = launch.spec(isolation);
         let started = self.context.runtime.start_with_secrets(&dir, &spec, &secrets).await;
         let handle = match started {
             Ok(handle) => handle,
@@ -107,7 +110,7 @@ impl Pipeline {
                 });
             }
         };
-        tracing::info!(pipeline = %self.name, release = %instance.release, instance = instance.name(), "instance started");
+        tracing::info!(deployment = %self.name, release = %instance.release, instance = instance.name(), "instance started");
         let question = Question::of(
             instance,
             self.context.host.info.address,
@@ -121,11 +124,11 @@ impl Pipeline {
     }
 
     async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
-        let (context, name, folder) =
-            (self.context.clone(), self.name.clone(), self.folder.clone());
+        let context = self.context.clone();
+        let name = self.name.clone();
         let (release, instance) = (self.release_dir(instance.artifact), instance.clone());
         let prepared = tokio::task::spawn_blocking(move || {
-            context.host.confinement.prepare(&name, &folder, (release, &context.layers), &instance)
+            context.host.confinement.prepare(&name, (release, &context.layers), &instance)
         });
         prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
     }
@@ -135,7 +138,7 @@ impl Pipeline {
     /// the new port from the report. If no number is free, the port stays, and the start fails with
     /// an error that names the holder.
     async fn avoid_taken_ports(&self, mut journal: Journal, id: u64) -> Result<Journal, StepError> {
-        let (context, pipeline) = (self.context.clone(), self.name.clone());
+        let (context, deployment) = (self.context.clone(), self.name.clone());
         blocking(move || {
             let own: BTreeSet<u16> = journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
             let range = context.host.info.ports;
@@ -145,9 +148,9 @@ impl Pipeline {
                 let is_leased = instance.settings.ports.get(name).is_some_and(|numbers| numbers.len() > 1);
                 if is_leased
                     && is_taken(*port)
-                    && let Some(free) = spare.find(|free| context.ports.claim(&pipeline, [*free].into(), &BTreeSet::new()))
+                    && let Some(free) = spare.find(|free| context.ports.claim(&deployment, [*free].into(), &BTreeSet::new()))
                 {
-                    tracing::warn!(%pipeline, taken = *port, port = free, "another program has a leased port, using a spare one");
+                    tracing::warn!(%deployment, taken = *port, port = free, "another program has a leased port, using a spare one");
                     *port = free;
                 }
             }
@@ -199,6 +202,9 @@ impl Pipeline {
             observed.process =
                 Process::Up { since: now, passing_since, failures, passed, stopping: false };
         }
+        if let Some(recorded) = self.journal.instance_mut(instance.id) {
+            recorded.has_run = true;
+        }
         let watch = Watch {
             key: (instance.id, instance.run),
             handle,
@@ -213,16 +219,22 @@ impl Pipeline {
     }
 
     pub(super) async fn refuse(&mut self) {
-        let Some((service, refusal)) = self.refusal() else { return };
-        tracing::warn!(pipeline = %self.name, reason = refusal.reason, "release refused");
+        let Some((service, refusal)) = self.refused.clone().pop_first() else { return };
+        tracing::warn!(deployment = %self.name, reason = refusal.reason, "release refused");
         let mut failure = failure_details::failure_without_instance(refusal.reason, refusal.hint);
         failure.service = Some(service);
         self.failed(None, failure, |_| ()).await;
     }
 
-    /// The first service of the desired release that the policy refuses.
-    pub(super) fn refusal(&self) -> Option<(ServiceName, Refusal)> {
-        self.context.host.confinement.refusal_of(&self.name, self.desired.release()?)
+    /// Reserves the named users and fixed ports of the desired services. Notes the services that
+    /// cannot have theirs, or that the policy refuses.
+    pub(super) fn find_refused(&mut self) {
+        let desired = self.desired.release();
+        self.refused =
+            self.context.exclusive.hold(&self.name, None, &self.journal.instances, desired);
+        if let Some(release) = desired {
+            self.refused.extend(self.context.host.confinement.refusals(release));
+        }
     }
 
     pub(super) async fn no_port(&mut self, service: &ServiceName, port: &PortName) {

@@ -34,19 +34,26 @@ impl Pipeline {
         if let Ok(Err(error)) =
             tokio::task::spawn_blocking(move || ballast::adjust(&data, may_remove)).await
         {
-            tracing::warn!(pipeline = %self.name, %error, "failed to make or remove the ballast");
+            tracing::warn!(deployment = %self.name, %error, "failed to make or remove the ballast");
         }
         match step {
             Step::Refuse => self.refuse().await,
             Step::Fetch => self.fetch(),
-            Step::Start { service, ports } => return self.start(&service, ports).await,
+            Step::Start { service, ports } => return self.start(&service, ports, Role::New).await,
+            Step::Add { service, ports } => {
+                return self.start(&service, ports, Role::Joining).await;
+            }
+            Step::Admit(id) => return self.take_in(id, Journal::admit).await,
+            Step::Dismiss(id) => return self.leave(id, true).await,
             Step::NoPort { service, port } => self.no_port(&service, &port).await,
             Step::Blocked { service, by } => self.blocked(&service, by).await,
             Step::Restart(id) => return self.restart(id).await,
             Step::Fail { id, fault } => self.fail(id, fault).await,
             Step::Switch => return self.switch().await,
-            Step::Leave(id) => return self.leave(id).await,
-            Step::Return(id) => return self.take_back(id).await,
+            Step::Leave(id) => return self.leave(id, false).await,
+            Step::Return(id) => {
+                return self.take_in(id, |journal, id| journal.set_role(id, Role::New)).await;
+            }
             Step::KeepWarm(id) => {
                 let mut journal = self.journal.clone();
                 journal.set_role(id, Role::Warm);
@@ -92,7 +99,7 @@ impl Pipeline {
             let result =
                 deliver::deliver(&context.distributor, &context.layers, &release, folder, &stop)
                     .await;
-            // Sending fails if the pipeline's task has ended. The next task resumes the fetch.
+            // Sending fails if the deployment's task has ended. The next task resumes the fetch.
             events.send(Event::Fetched(release.artifact, result)).await.ok();
         });
     }
@@ -139,7 +146,7 @@ impl Pipeline {
             (self.secrets.clone(), self.context.data_dir.clone(), self.folder.clone());
         match tokio::task::spawn_blocking(move || secrets.save(&data, &folder)).await {
             Ok(Err(error)) => {
-                tracing::error!(pipeline = %self.name, %error, "failed to save secrets, keeping them in memory")
+                tracing::error!(deployment = %self.name, %error, "failed to save secrets, keeping them in memory")
             }
             _ => self.secrets.is_unsaved = false,
         }
@@ -158,7 +165,12 @@ impl Pipeline {
             last
         };
         let failure = failure_details::failure_of(&instance, fault, &last);
-        tracing::warn!(pipeline = %self.name, release = %instance.release, reason = failure.reason, "release failed");
+        tracing::warn!(deployment = %self.name, release = %instance.release, reason = failure.reason, "release failed");
+        if instance.role == Role::Joining {
+            // Its own restarts pace it. Nothing else waits or leaves because of it.
+            self.record_failure(Some(instance.run), true, failure).await;
+            return self.upload_output(instance.release, last.output);
+        }
         let (release, desired) = (instance.release.clone(), self.desired.clone());
         let departure_of = move |other: &Instance| decide::departure_of(other, &desired);
         self.failed(Some(instance.run), failure, move |journal| {
@@ -217,7 +229,7 @@ impl Pipeline {
         let (origin, events) = (self.context.origin(), self.events.clone());
         tokio::spawn(async move {
             let digest = deliver::upload(&origin, output).await;
-            // Sending fails if the pipeline's task has ended.
+            // Sending fails if the deployment's task has ended.
             events.send(Event::Uploaded(release, digest)).await.ok();
         });
     }
@@ -244,7 +256,7 @@ impl Pipeline {
 
     async fn switch(&mut self) -> Result<(), StepError> {
         let Some(release) = self.desired.release() else { return Ok(()) };
-        tracing::info!(pipeline = %self.name, release = %release.release, "switching");
+        tracing::info!(deployment = %self.name, release = %release.release, "switching");
         let mut journal = self.journal.clone();
         let artifact = release.artifact;
         journal.switch(release, |instance| decide::departure_of(instance, &self.desired));
@@ -255,7 +267,7 @@ impl Pipeline {
         Ok(())
     }
 
-    async fn leave(&mut self, id: u64) -> Result<(), StepError> {
+    async fn leave(&mut self, id: u64, is_surplus: bool) -> Result<(), StepError> {
         let answered = matches!(
             self.observed.get(&id),
             Some(Observed { process: Process::Up { passed: true, .. }, .. })
@@ -265,17 +277,23 @@ impl Pipeline {
             // An in-place instance is reported as serving as soon as it answers, even before the
             // switch.
             instance.served |= answered && instance.settings.settings.start == Start::InPlace;
-            let departure = decide::departure_of(instance, &self.desired);
-            journal.leave(id, departure);
+            if is_surplus {
+                let departure = decide::departure_of(instance, &decide::Desired::Nothing);
+                journal.dismiss(id, departure);
+            } else {
+                let departure = decide::departure_of(instance, &self.desired);
+                journal.leave(id, departure);
+            }
         }
         self.commit(journal).await?;
         swell_system::crash::point("agent::leave_recorded");
         Ok(())
     }
 
-    async fn take_back(&mut self, id: u64) -> Result<(), StepError> {
+    /// Gives an instance a role in the desired release, which cancels its departure.
+    async fn take_in(&mut self, id: u64, change: fn(&mut Journal, u64)) -> Result<(), StepError> {
         let mut journal = self.journal.clone();
-        journal.set_role(id, Role::New);
+        change(&mut journal, id);
         self.commit(journal).await?;
         self.departures.remove(&id);
         if let Some(observed) = self.observed.get_mut(&id) {
@@ -288,7 +306,7 @@ impl Pipeline {
         let mut journal = self.journal.clone();
         if let Some(instance) = journal.instance_mut(id) {
             instance.departure = Departure::Confirmed;
-            tracing::info!(pipeline = %self.name, instance = instance.name(), "departure confirmed, draining");
+            tracing::info!(deployment = %self.name, instance = instance.name(), "departure confirmed, draining");
         }
         self.commit_best_effort(journal).await;
         swell_system::crash::point("agent::drain_recorded");
@@ -332,11 +350,11 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Atomically points the symlink `current/PIPELINE` at the release. Does nothing if it already
+    /// Atomically points the symlink `current/NAME` at the release. Does nothing if it already
     /// points there.
     pub(super) async fn link(&self, artifact: Option<Digest>) -> Result<(), StepError> {
         let folder = self.context.data_dir.join("current");
-        let link = folder.join(self.name.as_str());
+        let link = folder.join(self.context.layout().name(&self.name));
         let target = artifact.map(|artifact| self.release_dir(artifact));
         blocking(move || {
             let Some(target) = target else {
@@ -363,7 +381,7 @@ impl Pipeline {
     }
 
     pub(super) fn release_dir(&self, artifact: Digest) -> PathBuf {
-        deliver::release_dir(&self.context.data_dir, &self.name, artifact)
+        self.context.layout().release_dir(&self.name, artifact)
     }
 }
 

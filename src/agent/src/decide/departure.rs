@@ -28,7 +28,7 @@ pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> 
     }
 }
 
-/// Whether a leaving instance may drain. `version` is the first version of the pipeline's report
+/// Whether a leaving instance may drain. `version` is the first version of the deployment's report
 /// that shows its departure.
 pub(in super::super) fn is_confirmed(
     departure: Departure,
@@ -96,11 +96,8 @@ pub(super) fn returns(view: &View<'_>, instance: &Instance) -> bool {
         view.process(instance),
         Process::Up { stopping: false, passing_since: Some(_), .. }
     );
-    let is_alone =
-        !view.staying().any(|other| other.service == instance.service && other.is_of(release));
     is_good
-        && is_alone
         && instance.served
         && instance.is_of(release)
-        && release.services.contains_key(&instance.service)
+        && view.is_short(release, &instance.service)
 }

@@ -79,6 +79,7 @@ pub(in super::super) fn instance_state(
         Role::New if starts_beside(&instance.settings) && !instance.is_kept() => {
             InstanceState::Starting
         }
+        Role::Joining => InstanceState::Starting,
         Role::Warm if answers => InstanceState::Warm,
         _ if answers => InstanceState::Serving,
         _ if failures >= UNHEALTHY_AFTER_FAILURES && passed => InstanceState::Unhealthy,
@@ -134,7 +135,7 @@ fn is_resuming(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool 
         }
 }
 
-/// The pipeline's progress toward the desired state, and the time at which it changes without any
+/// The deployment's progress toward the desired state, and the time at which it changes without any
 /// other event.
 pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
     let Some(release) = view.desired.release() else {
@@ -148,32 +149,24 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
     for warm in view.staying().filter(|instance| instance.role == Role::Warm) {
         is_proven(view, warm, &mut alarm);
     }
-    let is_switched = view.journal.active.as_ref().is_some_and(|active| active.is_of(release))
-        && view
-            .assigned()
-            .all(|instance| instance.role == Role::Current && instance.is_of(release))
-        && release
-            .services
-            .keys()
-            .all(|service| view.assigned().any(|instance| instance.service == *service));
-    if is_switched {
+    if view.is_switched_to(release) {
+        let current = view.assigned().filter(|instance| instance.role == Role::Current);
         let unhealthy: Vec<&Instance> =
-            view.assigned().filter(|instance| !is_healthy(view, instance, &mut alarm)).collect();
-        let progress = if unhealthy.is_empty() {
+            current.filter(|instance| !is_healthy(view, instance, &mut alarm)).collect();
+        let is_complete = view.is_complete(release);
+        let progress = if unhealthy.is_empty() && is_complete {
             Progress::Healthy
-        } else if unhealthy.into_iter().all(|instance| is_resuming(view, instance, &mut alarm)) {
+        } else if (is_complete || !view.has_failed(release))
+            && unhealthy.into_iter().all(|instance| is_resuming(view, instance, &mut alarm))
+        {
             Progress::Starting
         } else {
             Progress::Unhealthy
         };
         return (progress, alarm.at);
     }
-    let failed = view
-        .journal
-        .attempt
-        .as_ref()
-        .is_some_and(|attempt| attempt.failed && attempt.is_of(release));
-    let progress = match (failed, view.has_files(release) && !view.lacks_secrets) {
+    let progress = match (view.has_failed(release), view.has_files(release) && !view.lacks_secrets)
+    {
         (true, _) => Progress::Failed,
         (false, false) => Progress::Fetching,
         (false, true) => Progress::Starting,

@@ -29,6 +29,13 @@ pub(in super::super) enum Step {
     Fetch,
     /// Records and starts a new instance of the desired release.
     Start { service: ServiceName, ports: BTreeMap<PortName, u16> },
+    /// Records and starts a further instance of the active release.
+    Add { service: ServiceName, ports: BTreeMap<PortName, u16> },
+    /// Makes one instance of the active release current: one that was added, or one that was
+    /// leaving and is needed again.
+    Admit(u64),
+    /// Lets an instance of the desired release leave, because the target should run fewer.
+    Dismiss(u64),
     /// The service cannot be started, because it has no port.
     NoPort { service: ServiceName, port: PortName },
     /// The service cannot be started, because a leaving instance holds its ports and does not exit.

@@ -4,11 +4,15 @@ mod departures;
 mod failures;
 mod histories;
 mod releases;
+mod scaling;
 mod warm;
+
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::{
     journal::{Departure, Journal},
+    refusal::Refusal,
     reports::Confirmed,
 };
 use swell_model::{
@@ -18,7 +22,7 @@ use swell_model::{
     },
     ids::EnvironmentName,
     pipeline_file::{Health, Service, Start, Stop},
-    rollout::assignment::Beside,
+    rollout::assignment::{Beside, DesiredService},
     units::{ByteSize, Millis},
 };
 
@@ -116,6 +120,7 @@ struct World {
     fetching: Option<Digest>,
     hold_until: u64,
     lacks_secrets: bool,
+    refused: BTreeMap<ServiceName, Refusal>,
     /// Releases whose instances never answer.
     broken: BTreeSet<u64>,
     /// Instances whose processes hang in the kernel.
@@ -140,6 +145,7 @@ impl World {
             fetching: None,
             hold_until: 0,
             lacks_secrets: false,
+            refused: BTreeMap::new(),
             broken: BTreeSet::new(),
             undead: BTreeSet::new(),
             has_server: true,
@@ -158,12 +164,12 @@ impl World {
             observed: &self.observed,
             lacks_layers: false,
             on_disk: &self.on_disk,
-            is_refused: false,
+            refused: &self.refused,
             lacks_secrets: self.lacks_secrets,
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
-            port_range: PortRange { first: 1, last: 9 },
+            port_range: PortRange { first: 1, last: 99 },
         }
     }
 
@@ -181,6 +187,18 @@ impl World {
         {
             self.journal.attempt = None;
         }
+    }
+
+    /// Changes the services of the desired release.
+    fn place(&mut self, change: impl FnOnce(&mut BTreeMap<ServiceName, DesiredService>)) {
+        let Some(mut release) = self.desired.release().cloned() else { return };
+        change(&mut release.services);
+        self.desire(Desired::Release(Box::new(release)));
+    }
+
+    /// Changes the number of instances of `api`.
+    fn scale(&mut self, count: u32) {
+        self.place(|services| services.get_mut(&"api".parse().unwrap()).unwrap().count = count);
     }
 
     fn serving_api(&self) -> bool {
@@ -266,20 +284,30 @@ impl World {
                 self.fetching = self.desired.release().map(|release| release.artifact);
                 self.fetches += 1;
             }
-            Step::Start { service, ports } => {
+            Step::Start { service, ports } | Step::Add { service, ports } => {
                 let release = self.desired.release().unwrap().clone();
                 assert!(self.on_disk.contains(&release.artifact), "started before it was there");
                 let id = self.journal.add(&release, &service, &release.services[&service], ports);
+                if matches!(step, Step::Add { .. }) {
+                    self.journal.set_role(id, Role::Joining);
+                }
                 self.observed.insert(id, Observed::down(self.now));
                 self.up(id);
             }
-            Step::Refuse => unreachable!("no policy refuses anything here"),
+            Step::Admit(id) => {
+                self.journal.admit(id);
+                self.observed.get_mut(&id).unwrap().take_back(self.now);
+            }
+            Step::Dismiss(id) => {
+                let departure = departure_of(self.journal.instance(id).unwrap(), &Desired::Nothing);
+                self.journal.dismiss(id, departure);
+            }
             Step::NoPort { .. } => unreachable!("every service has ports here"),
             Step::Restart(id) => {
                 self.journal.rerun(id);
                 self.up(id);
             }
-            Step::Blocked { .. } => {
+            Step::Refuse | Step::Blocked { .. } => {
                 self.journal.failed(self.desired.release().unwrap(), None, true, failure());
                 self.hold_until = self.now + 30_000;
             }
@@ -348,7 +376,7 @@ impl World {
         // A serving api may be lost only by stopping something that is no longer wanted.
         let may_stop = self.desired == Desired::Nothing || matches!(step, Step::Stop(_)) || yields;
         assert!(
-            needed.is_subset(&self.needed_apis()),
+            needed.difference(&self.needed_apis()).all(|id| step == Step::Dismiss(*id)),
             "{step:?} took an instance out of the routes that may have traffic"
         );
         assert!(!was_serving || self.serving_api() || may_stop, "{step:?} stopped what serves");

@@ -2,18 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::journal::{Instance, Journal, Role};
+use crate::{
+    journal::{Instance, Journal, Role},
+    refusal::Refusal,
+};
 use swell_model::{
     digest::Digest,
     fleet::PortRange,
+    ids::ServiceName,
     pipeline_file::Start,
-    rollout::assignment::{DesiredRelease, DesiredService},
+    rollout::assignment::{DesiredRelease, DesiredService, INSTANCES_PER_TARGET_MAX},
 };
 
 /// Consecutive failed probes after which an instance that used to answer counts as unhealthy.
 pub const UNHEALTHY_AFTER_FAILURES: u32 = 3;
 
-/// The desired state of one pipeline on a target.
+/// The desired state of one deployment on a target.
 #[derive(Debug, Clone, PartialEq)]
 pub(in super::super) enum Desired {
     /// No server has sent a desired state yet, so instances keep running.
@@ -121,8 +125,8 @@ pub(in super::super) struct View<'a> {
     /// The time of the decision, in monotonic milliseconds.
     pub now: u64,
     pub desired: &'a Desired,
-    /// Whether the policy refuses a service of the desired release.
-    pub is_refused: bool,
+    /// The services of the desired release that may not run on this target.
+    pub refused: &'a BTreeMap<ServiceName, Refusal>,
     /// Whether the secrets of the desired release are still to be fetched.
     pub lacks_secrets: bool,
     pub journal: &'a Journal,
@@ -137,13 +141,61 @@ pub(in super::super) struct View<'a> {
     /// The end of the backoff after a failure. Until then nothing is fetched, started beside an old
     /// instance, or stopped for an in-place successor.
     pub hold_until: u64,
-    /// Ports of the instances of other pipelines.
+    /// Ports of the instances of other deployments.
     pub ports_elsewhere: &'a BTreeSet<u16>,
     /// The ports that this target gives to services.
     pub port_range: PortRange,
 }
 
 impl<'a> View<'a> {
+    /// Whether a service of the desired release may not run on this target.
+    pub fn is_refused(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
+    /// The instances of `service` in `release` that are not leaving.
+    pub fn instances_of(
+        &self,
+        release: &DesiredRelease,
+        service: &ServiceName,
+    ) -> Vec<&'a Instance> {
+        self.staying().filter(|one| one.service == *service && one.is_of(release)).collect()
+    }
+
+    /// Whether `service` has fewer instances than `release` asks for.
+    pub fn is_short(&self, release: &DesiredRelease, service: &ServiceName) -> bool {
+        self.instances_of(release, service).len() < count_of(release, service)
+    }
+
+    /// Whether the target has switched to `release`, and no instance is being replaced. Only the
+    /// set of services and their counts may differ.
+    pub fn is_switched_to(&self, release: &DesiredRelease) -> bool {
+        let Some(active) = self.journal.active.as_ref().filter(|active| active.is_of(release))
+        else {
+            return false;
+        };
+        let is_present = |service: &ServiceName| {
+            !release.services.contains_key(service)
+                || self.assigned().any(|instance| instance.service == *service)
+        };
+        self.assigned().all(|instance| instance.role != Role::New && instance.is_of(release))
+            && active.services.iter().all(is_present)
+    }
+
+    /// Whether every service of `release` has all its instances, and they are current.
+    pub fn is_complete(&self, release: &DesiredRelease) -> bool {
+        self.assigned().all(|instance| instance.role == Role::Current)
+            && !release.services.keys().any(|service| self.is_short(release, service))
+    }
+
+    /// Whether `release` has failed here since it was assigned or last switched to.
+    pub fn has_failed(&self, release: &DesiredRelease) -> bool {
+        self.journal
+            .attempt
+            .as_ref()
+            .is_some_and(|attempt| attempt.failed && attempt.is_of(release))
+    }
+
     /// Whether all files of `release`, the desired one, are on the disk.
     pub fn has_files(&self, release: &DesiredRelease) -> bool {
         self.on_disk.contains(&release.artifact) && !self.lacks_layers
@@ -199,4 +251,10 @@ impl Alarm {
 
 pub(in super::super) fn starts_beside(settings: &DesiredService) -> bool {
     settings.settings.start == Start::Beside
+}
+
+/// The number of instances of `service` that `release` asks for on this target.
+pub(super) fn count_of(release: &DesiredRelease, service: &ServiceName) -> usize {
+    let desired = release.services.get(service);
+    desired.map_or(0, |desired| desired.count.clamp(1, INSTANCES_PER_TARGET_MAX) as usize)
 }

@@ -1,8 +1,8 @@
 //! Decides when instances of an earlier release that run beside their successors stay warm, return,
 //! or leave. Pure.
 //!
-//! A service has two numbers for each port, so a kept instance and a current one leave no room for
-//! a third. The instance that has the traffic stays.
+//! A service has room for two sets of instances, so kept ones and current ones leave no room for a
+//! third. The instances that have the traffic stay.
 
 use super::{
     status::{fault, instance_state},
@@ -10,9 +10,7 @@ use super::{
     view::{Alarm, Process, View},
 };
 use crate::journal::{Instance, Role};
-use swell_model::{
-    fleet::observation::InstanceState, ids::ServiceName, rollout::assignment::DesiredRelease,
-};
+use swell_model::{fleet::observation::InstanceState, rollout::assignment::DesiredRelease};
 
 /// The next step of the instances that are [kept](Instance::is_kept).
 pub(super) fn kept_instances(
@@ -60,13 +58,4 @@ fn displaces_current(view: &View<'_>, kept: &Instance, release: &DesiredRelease)
         || kept.is_kept_by(release)
         || (kept.role == Role::New && !current().any(|other| other.is_kept_by(release)));
     answers && has_traffic && !current().any(|other| other.release == release.release)
-}
-
-/// Makes the warm instance of a service leave when the service needs a port, unless another
-/// instance is about to free one.
-pub(super) fn give_way(view: &View<'_>, service: &ServiceName) -> Option<Step> {
-    let warm = view
-        .staying()
-        .find(|instance| instance.role == Role::Warm && instance.service == *service)?;
-    view.leaving().all(|instance| instance.service != *service).then_some(Step::Leave(warm.id))
 }

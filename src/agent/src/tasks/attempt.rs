@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::{client::call, console::Console};
 use crate::{
     context::Context,
-    deliver::{deliver, release_dir},
+    deliver::deliver,
     journal::{Departure, Instance, Role},
     launch::Launch,
     layers,
@@ -81,6 +81,7 @@ impl Attempt {
             tracing::warn!(task = %key.0, %error, "failed to remove the directory of a task");
         }
         context.layers.keep(&format!("task/{}-{}", key.0, key.1), BTreeSet::new());
+        context.exclusive.release(key);
     }
 
     /// Runs or adopts the command and returns its result. `None` if there is nothing to report.
@@ -88,6 +89,9 @@ impl Attempt {
         let spec = self.spec().await?;
         let images = spec.release.images().flat_map(layers::names).collect();
         self.context.layers.keep(&format!("task/{}-{}", self.key.0, self.key.1), images);
+        let id = spec.release.deployment_id();
+        let mut refused =
+            self.context.exclusive.hold(&id, Some(self.key), &[], Some(&spec.release));
         let shim = self.folder.join("shim");
         if spec.is_started && spec.input.is_some() {
             // The command's input was cut off when the previous agent exited, so even a successful
@@ -97,6 +101,9 @@ impl Attempt {
         }
         if spec.is_started {
             return Some(self.watch(runtime::adopt(&shim).await.ok().flatten()).await);
+        }
+        if let Some((_, Refusal { reason, hint })) = refused.pop_first() {
+            return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
         }
         let prepared = tokio::select! {
             prepared = self.prepare(&spec) => prepared,
@@ -170,10 +177,12 @@ impl Attempt {
             served: false,
             restarts: 0,
             is_outdated: false,
+            has_run: false,
         };
-        let (pipeline, files) = (release.release.pipeline.clone(), self.folder.join("release"));
-        let (unpacked, folder) =
-            (release_dir(&context.data_dir, &pipeline, release.artifact), self.folder.clone());
+        let id = release.deployment_id();
+        let files = self.folder.join("release");
+        let unpacked = context.layout().release_dir(&id, release.artifact);
+        let folder = self.folder.clone();
         run_blocking(move || {
             make_folder(&folder, &unpacked).map_err(|error| {
                 Refusal::new(
@@ -202,21 +211,18 @@ impl Attempt {
         let values = values.map_err(|refused| {
             Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
         })?;
-        let (secrets, launch) = (
-            for_shim(&instance, Some(&values))?,
-            Launch::of(&pipeline, &instance, &files, &context.host)?,
-        );
-        let (context, owner) =
-            (Arc::clone(context), context.data_dir.join("pipelines").join(pipeline.as_str()));
-        let isolation = run_blocking(move || {
-            context.host.confinement.prepare(&pipeline, &owner, (files, &context.layers), &instance)
+        let secrets = for_shim(&instance, Some(&values))?;
+        let context = Arc::clone(context);
+        let shim = run_blocking(move || {
+            let isolation = context.host.confinement.prepare(
+                &id,
+                (files.clone(), &context.layers),
+                &instance,
+            )?;
+            Ok(Launch::of(&id, &instance, &files, &context.host)?.spec(isolation))
         })
         .await?;
-        let mut shim = ShimSpec {
-            time_limit: Some(spec.timeout),
-            input: spec.input,
-            ..launch.spec(isolation)
-        };
+        let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..shim };
         shim.cgroup += &format!("-task-{}", self.key.1);
         if matches!(spec.input, Some(Input::Terminal { .. })) {
             shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
@@ -300,13 +306,13 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 /// Creates the directory of an attempt that has not started, including the named pipe for its
-/// input. If the pipeline has the release in `unpacked`, the attempt gets hard links to its files,
-/// which survive if the pipeline removes the release. Blocking.
+/// input. If the deployment has the release in `unpacked`, the attempt gets hard links to its files,
+/// which survive if the deployment removes the release. Blocking.
 fn make_folder(folder: &Path, unpacked: &Path) -> io::Result<()> {
     remove_tree(folder)?;
     let (shim, linked) = (folder.join("shim"), folder.join("linked"));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&shim)?;
-    // The pipeline renames a release before deleting its files. If the release still exists after
+    // The deployment renames a release before deleting its files. If the release still exists after
     // linking, the copy is complete.
     if link_tree(unpacked, &linked).is_ok() && unpacked.is_dir() {
         fs::rename(&linked, folder.join("release"))?;

@@ -102,7 +102,7 @@ pub struct InstanceObserved {
     pub state: InstanceState,
     /// Number of restarts after a failure.
     pub restarts: u32,
-    /// Whether the instance's service has `data`.
+    /// Whether the instance has had data directories on its target. False until it first starts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_data: bool,
 }

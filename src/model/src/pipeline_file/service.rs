@@ -1,6 +1,10 @@
 //! The section `[service.NAME]`, which defines a long-running process of a release.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -119,6 +123,19 @@ impl Service {
     pub fn speaks_http(&self) -> bool {
         matches!(self.health.probe(), Probe::Http { .. })
             || self.ports.keys().any(|port| port.as_str() == "http")
+    }
+
+    /// Whether a data directory of this service is, contains or is inside one of `other`.
+    pub fn shares_data(&self, other: &Self) -> bool {
+        let path = |entry: &String| Path::new("data").join(entry);
+        let overlaps = |own: PathBuf| {
+            other
+                .data
+                .iter()
+                .map(path)
+                .any(|theirs| own.starts_with(&theirs) || theirs.starts_with(&own))
+        };
+        self.data.iter().map(path).any(overlaps)
     }
 
     /// Whether a gateway can split the service's traffic. The service must speak HTTP, and two of

@@ -21,6 +21,8 @@ enum Happens {
     /// The secrets of kept instances have changed.
     SecretRevoked,
     RestartAsked,
+    /// Changes the number of instances of `api`.
+    Scaled(u32),
     Broken(u64),
     Mended,
     Dies(usize),
@@ -53,7 +55,13 @@ fn desire(world: &mut World, number: u64, earlier: Earlier) {
         .and_then(|index| world.journal.instances.get(index))
         .map(|instance| instance.release.number);
     let release = earlier.filter(|earlier| *earlier != number).into_iter().fold(release, beside);
+    let count = world.desired.release().map_or(1, apis);
     world.desire(Desired::Release(Box::new(release)));
+    world.scale(count);
+}
+
+fn apis(release: &DesiredRelease) -> u32 {
+    release.services[&"api".parse().unwrap()].count
 }
 
 fn happens() -> impl Strategy<Value = Happens> {
@@ -62,6 +70,7 @@ fn happens() -> impl Strategy<Value = Happens> {
         1 => earlier().prop_map(Happens::Beside),
         2 => earlier().prop_map(Happens::GoesBack),
         1 => prop_oneof![Just(Happens::SecretRevoked), Just(Happens::RestartAsked)],
+        3 => (1..4_u32).prop_map(Happens::Scaled),
         2 => Just(Happens::MuchTimePasses),
         1 => (2..10_u64).prop_map(Happens::Broken),
         1 => Just(Happens::Mended),
@@ -96,6 +105,7 @@ proptest! {
                     let warm = world.journal.instances.iter().find(|instance| instance.role == Role::Warm);
                     if let Some(number) = warm.map(|warm| warm.release.number) { desire(&mut world, number, earlier) }
                 }
+                Happens::Scaled(count) => world.scale(count),
                 Happens::SecretRevoked => {
                     world.journal.instances.iter_mut().for_each(|instance| instance.is_outdated |= instance.is_kept());
                 }
@@ -139,8 +149,8 @@ proptest! {
                 prop_assert_eq!(progress(&world.view()).0, Progress::Healthy, "{:#?}", world.journal);
                 prop_assert!(is_serving(&world.view()));
                 let (warm, running): (Vec<_>, Vec<_>) = world.journal.instances.iter().partition(|instance| instance.role == Role::Warm);
-                prop_assert!(warm.len() <= 1 && warm.iter().all(|warm| warm.is_kept_by(&release) && world.is_routable(warm)));
-                prop_assert_eq!(running.len(), release.services.len());
+                prop_assert!(warm.len() <= 2 * 3 && warm.iter().all(|warm| warm.is_kept_by(&release) && world.is_routable(warm)));
+                prop_assert_eq!(running.len() + 1, release.services.len() + apis(&release) as usize);
                 prop_assert!(running.iter().all(|instance| instance.is_of(&release)));
                 prop_assert!(world.on_disk.len() <= 3 + 1);
             }

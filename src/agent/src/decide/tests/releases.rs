@@ -77,7 +77,7 @@ fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_targ
         .collect();
     assert_eq!(
         ports,
-        [9],
+        [99],
         "the other pipeline still has one of its ports, and its old instance had the other"
     );
 }
