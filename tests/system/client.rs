@@ -36,6 +36,8 @@ pub struct Client {
     /// The first of 1,400 ports that no other test uses.
     pub first_port: u16,
     pub admin_token_file: PathBuf,
+    /// The `swell` that this user runs.
+    pub program: PathBuf,
     shared: Arc<Shared>,
 }
 
@@ -77,6 +79,7 @@ impl Client {
             api,
             gateway,
             first_port,
+            program: SWELL.into(),
             shared,
         }
     }
@@ -122,7 +125,7 @@ impl Client {
 
     /// A `swell` command that runs as an admin, with an empty home directory.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(SWELL);
+        let mut command = Command::new(&self.program);
         command
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap())

@@ -18,6 +18,7 @@ mod content;
 mod crash_points;
 mod dashboard;
 mod distribution;
+mod downtime;
 mod egress;
 mod failover;
 mod fault_table;

@@ -110,8 +110,14 @@ impl Servers {
     /// Creates a cluster and waits until all its parts have joined. A cluster with agents gets the
     /// environment `production`.
     pub fn start(setup: Setup) -> Self {
+        Self::start_program(setup, SWELL.into())
+    }
+
+    /// Like `start`, with another `swell` for all processes and clients.
+    pub fn start_program(setup: Setup, program: PathBuf) -> Self {
         let (client, links) = (Client::new(free_port(), free_port()), setup.links.then(Links::new));
         let mut servers = Self { client, setup: setup.clone(), processes: Mutex::default(), links };
+        servers.install(program);
         servers.client.gateway = servers.address(0);
         servers.client.admin_token_file = servers.client.folder.path().join("admin-token");
         fs::create_dir(servers.client.data()).unwrap();
@@ -244,7 +250,9 @@ impl Servers {
     /// The command `swell ARGUMENTS --data DIR` on the machine of `process`. Set `CLUSTER_SWELL` to
     /// run another binary, such as a release build.
     pub fn command(&self, process: impl Named, arguments: &[&str]) -> Command {
-        let mut command = Command::new(std::env::var_os("CLUSTER_SWELL").unwrap_or(SWELL.into()));
+        let mut command = Command::new(
+            std::env::var_os("CLUSTER_SWELL").unwrap_or(self.client.program.clone().into()),
+        );
         command
             .args(arguments)
             .arg("--data")
@@ -302,6 +310,23 @@ impl Servers {
         self.kill(process);
         let command = self
             .with(process, |process| std::mem::replace(&mut process.command, Command::new(SWELL)));
+        self.spawn(process, command);
+    }
+
+    /// Uses `program` for new commands and clients. Restarted processes keep their own.
+    pub fn install(&mut self, program: PathBuf) {
+        self.client.program = program;
+    }
+
+    /// Like `restart`, but with the program under test in place of the one that `process` had.
+    pub fn upgrade(&self, process: impl Named) {
+        let mut command = Command::new(SWELL);
+        command.current_dir(self.client.folder.path()).stdin(Stdio::null());
+        self.with(process, |former| {
+            command.args(former.command.get_args());
+            command
+                .envs(former.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        });
         self.spawn(process, command);
     }
 

@@ -1,6 +1,8 @@
 //! Tests `swell upgrade` with small scripts that stand in for the installed and the new program.
 //! OpenSSL signs the bundles, as it does for `cargo xtask dist`.
 
+mod full;
+
 use std::process::Command;
 
 use crate::harness::{SWELL, text};

@@ -20,6 +20,7 @@ mod test;
 mod tools;
 mod torture;
 mod ui;
+mod upgrade;
 mod vm;
 
 use std::process::ExitCode;
@@ -45,6 +46,7 @@ Test:
                               Kill processes during rollouts, and check that no request of a user fails
   torture [--seed 1] [--minutes 20]
                               Deploy on three servers during crashes, partitions, slow disks and wrong clocks
+  upgrade                     Build version 0.1.0 once, and upgrade running clusters of it to this checkout
   fuzz-api [--cases 10000]    Send generated requests to the API, and check the responses (uses schemathesis)
   mutants [ARGS]              List code changes that no test notices; ARGS go to cargo-mutants,
                               for example --in-diff FILE or --shard 0/8
@@ -88,6 +90,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["bench", name] => bench::run(name),
         ["history", arguments @ ..] if !arguments.is_empty() => bench::make_history(arguments),
         ["simulate", options @ ..] => simulate::run(&simulate::Options::parse(options)?),
+        ["upgrade"] => test::set_up(test::Tier::Quick).and_then(|()| upgrade::run()),
         ["judge"] => judge::run(),
         ["chaos", options @ ..] => chaos::run(&chaos::Options::parse(options)?),
         ["torture", options @ ..] => torture::run(options),

@@ -8,7 +8,7 @@ use crate::{
     product::{self, RocksDbBuilds, SELECTION},
     setup,
     steps::{self, Steps},
-    tools, ui, vm,
+    tools, ui, upgrade, vm,
 };
 
 /// How much is tested. `.config/nextest.toml` says which tests belong to each tier.
@@ -37,6 +37,9 @@ pub fn run(tier: Tier) -> Result<()> {
     steps.step("dependencies", deny)?;
     steps.step("types and format of the dashboard", ui::check)?;
     steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
+    if tier == Tier::Full {
+        steps.step("version 0.1.0", || upgrade::first_program().map(drop))?;
+    }
     steps.step("build", || product::build_for_tests().map(drop))?;
     match tier {
         Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
@@ -52,7 +55,12 @@ pub fn run(tier: Tier) -> Result<()> {
     let profile = if tier == Tier::Full { "full" } else { "default" };
     // The tests run last, so that the test runner's summary is near the end of the output.
     steps.step("tests", || {
-        run_tests(&format!("nextest run {SELECTION} --profile {profile} --no-fail-fast"))
+        let line = format!("nextest run {SELECTION} --profile {profile} --no-fail-fast");
+        let mut tests = steps::cargo_without_ccache(&line)?;
+        if tier == Tier::Full {
+            tests.env(upgrade::VARIABLE, upgrade::first_program()?);
+        }
+        steps::run(&mut tests)
     })?;
     println!("\nall passed: {}", steps.summary());
     if tier == Tier::Quick {

@@ -1,0 +1,40 @@
+//! Upgrades running clusters of version 0.1.0 to the program under test. `cargo xtask upgrade`
+//! builds that version, and names it in the variable `FIRST_SWELL`.
+
+mod fleet;
+mod servers;
+
+use std::{path::PathBuf, process::Command};
+
+use crate::{
+    harness::{Client, text},
+    servers::Servers,
+};
+
+/// The program of version 0.1.0.
+fn first_program() -> PathBuf {
+    std::env::var_os("FIRST_SWELL").expect("run this test with `cargo xtask upgrade`").into()
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[track_caller]
+fn run(client: &Client, line: &str) -> String {
+    client.ok(&words(line))
+}
+
+/// A command that works on the data directory of `server`.
+fn offline(servers: &Servers, server: u64, line: &str) -> Command {
+    let mut command = servers.command(server, &words(line));
+    command.args(["--config", "/dev/null"]).args(servers.advertised(server));
+    command
+}
+
+#[track_caller]
+fn assert_ends(mut command: Command, code: i32, expected: &str) {
+    let output = command.output().unwrap();
+    let said = text(&output.stdout) + &text(&output.stderr);
+    assert!(output.status.code() == Some(code) && said.contains(expected), "{command:?}: {said}");
+}

@@ -1,0 +1,272 @@
+//! Tests that users notice nothing while a whole cluster is upgraded, and that it works afterward.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use swell_model::fleet::TARGET_GRACE;
+
+use super::{assert_ends, first_program, offline, run, words};
+use crate::{
+    harness::{Client, Repo, SWELL, isolation_is_here, text},
+    pusher::QUICK_BAKE,
+    servers::{Servers, Setup},
+    traffic::{Traffic, ask},
+};
+
+const TARGETS: [&str; 3] = ["web-1", "web-2", "web-3"];
+const GATEWAYS: [&str; 2] = ["gateway", "gateway-2"];
+
+const WEB: &str = "web.shop.production";
+const STORE: &str = "store.shop.production";
+const BLOG: &str = "web.blog.production";
+const SECRET: &str = "the-key-of-the-shop";
+
+/// A cluster with the pipelines `shop` and `blog`, and users at each of its gateways.
+struct Site {
+    servers: Servers,
+    users: BTreeMap<&'static str, Traffic>,
+}
+
+impl Site {
+    fn client(&self) -> Client {
+        self.servers.at(1)
+    }
+
+    fn address(&self, gateway: &str) -> SocketAddr {
+        let mut address = self.client().gateway;
+        address.set_port(address.port() + u16::from(gateway == GATEWAYS[1]));
+        address
+    }
+
+    /// The argument by which the processes of `pipeline` are found.
+    fn marker(&self, pipeline: &str) -> String {
+        format!("{pipeline}-of-{}", self.client().folder.path().display())
+    }
+
+    fn shop_processes(&self) -> Vec<i32> {
+        let mut found = self.client().processes(&["app.py", &self.marker("shop")]);
+        found.sort_unstable();
+        found
+    }
+
+    fn service(&self, pipeline: &str, name: &str, settings: &str) -> String {
+        format!(
+            "[service.{name}]\ncommand = ['/usr/bin/python3', 'app.py', '{}']\n\
+            ports.http = 'auto'\nstop.drain = '1s'\n{settings}\n\
+            health = {{ http = '/', interval = '1s', timeout = '10s', min_healthy = '1s' }}\n",
+            self.marker(pipeline)
+        )
+    }
+
+    /// Creates a pipeline with these services, and waits until its first push is deployed.
+    fn create(&self, pipeline: &str, services: &str) -> Repo {
+        let client = self.client();
+        let source = client.folder.path().join("source");
+        let file = format!(
+            "[build]\nrun = 'true'\ncpu = 0.5\nmemory = '256MiB'\n\
+            [package]\nrun = 'cp app.py VERSION $OUT'\n{services}\
+            [deploy.production]\nauto = ['main']\nwaves = [1, '100%']\n{QUICK_BAKE}\n"
+        );
+        fs::create_dir_all(&source).unwrap();
+        fs::write(source.join("swell.toml"), file).unwrap();
+        fs::write(source.join("app.py"), include_str!("../app.py")).unwrap();
+        fs::write(source.join("VERSION"), pipeline).unwrap();
+
+        let repo = Repo::of(client.folder.path(), pipeline, &source);
+        repo.push_until_taken(&client, pipeline);
+        self.assert_deployed(pipeline, 0);
+        repo
+    }
+
+    #[track_caller]
+    fn assert_deployed(&self, pipeline: &str, rollouts_before: usize) {
+        let rollout = self.client().ended_rollout(pipeline, rollouts_before);
+        assert_eq!(rollout["state"], "deployed", "{rollout:#}");
+    }
+
+    #[track_caller]
+    fn get(&self, host: &str, path: &str) -> String {
+        let (status, body) = ask(self.client().gateway, host, path).unwrap();
+        assert_eq!(status, 200, "{body}");
+        body
+    }
+
+    fn status(&self) -> String {
+        text(&self.client().swell(&["status"]).stdout)
+    }
+
+    fn send_users(&mut self, gateway: &'static str) {
+        let address = self.address(gateway);
+        let hosts = [WEB, STORE, BLOG].map(str::to_owned);
+        self.servers.wait_until("the gateway serves", |_| {
+            hosts.iter().all(|host| ask(address, host, "/").is_ok_and(|answer| answer.0 == 200))
+        });
+        self.users.insert(gateway, Traffic::start_on_all(address, &hosts, 1));
+    }
+
+    #[track_caller]
+    fn withdraw_users(&mut self, gateway: &str) {
+        let met = self.users.remove(gateway).unwrap().stop();
+        assert_eq!(met.failures.first(), None, "{} at {gateway}", met.failures.len());
+        assert!(met.requests() > 0);
+    }
+
+    /// Upgrades a gateway behind a load balancer, which sends it nobody while its port is closed.
+    fn upgrade_gateway(&mut self, gateway: &'static str) {
+        self.withdraw_users(gateway);
+        self.servers.stop(gateway);
+        self.servers.upgrade(gateway);
+        self.send_users(gateway);
+    }
+
+    fn upgrade_agent(&self, target: &str) {
+        self.servers.stop(target);
+        self.servers.upgrade(target);
+        self.client().wait_until("the new agent is connected", |client| {
+            let shown = client.get(&format!("/v1/targets/{target}"));
+            shown["state"] == "connected" && shown["awaits_upgrade"] == false
+        });
+    }
+
+    fn upgrade_servers(&mut self) {
+        for server in 1..=3 {
+            assert!(self.servers.stop(server).success());
+        }
+
+        self.servers.install(SWELL.into());
+        (1..=3).for_each(|server| self.servers.upgrade(server));
+        (1..=3).for_each(|server| self.servers.wait_ready(server));
+    }
+
+    #[track_caller]
+    fn assert_keeps_data_and_secret(&self, holder: &str) {
+        assert_eq!(self.get(STORE, "/rows"), "/1/2");
+        assert!(self.get(STORE, "/").ends_with(holder));
+        assert_eq!(self.get(WEB, "/secret"), SECRET);
+
+        let drain = self.client().swell(&words(&format!("fleet drain {holder} --yes")));
+        let said = text(&drain.stderr);
+        assert!(!drain.status.success() && said.contains("--allow-outage"), "{said}");
+    }
+}
+
+/// Starts version 0.1.0 and backs it up. Returns while a rollout of `blog` bakes, with the
+/// repository of `shop`.
+fn first_version() -> (Site, Repo) {
+    let servers = Servers::start_program(Setup::fleet(), first_program());
+    let mut site = Site { servers, users: BTreeMap::new() };
+    site.servers.add_gateway_at(GATEWAYS[1], site.address(GATEWAYS[1]), None);
+
+    let client = site.client();
+    for pipeline in ["shop", "blog"] {
+        run(&client, &format!("repo create {pipeline}"));
+        run(&client, &format!("pipeline create {pipeline} --repo {pipeline}"));
+    }
+    fs::write(client.folder.path().join("secret"), SECRET).unwrap();
+    run(&client, "secret set key --pipeline shop --services --file secret");
+
+    let web = site.service("shop", "web", "secrets.KEY = 'key'");
+    let with_data = "instances = 1\ndata = ['db']\nstart = 'beside'\nenv.ROWS = '${data}/db/rows'";
+    let shop = site.create("shop", &(web + &site.service("shop", "store", with_data)));
+    let blog = site.create("blog", &site.service("blog", "web", ""));
+    GATEWAYS.into_iter().for_each(|gateway| site.send_users(gateway));
+    site.get(STORE, "/rows/1");
+
+    run(&client, "backup keygen key");
+    run(&client, "backup create backup --to key.pub");
+
+    let file = fs::read_to_string(blog.path.join("swell.toml")).unwrap();
+    blog.write("swell.toml", &file.replace("bake = \"1s\"", "bake = \"20s\"")).commit("slower");
+    blog.push_until_taken(&client, "blog");
+    client.wait_until("the canary runs", |client| run(client, "fleet ls").contains("blog@2"));
+    (site, shop)
+}
+
+/// Drains `target` while an old gateway routes to it, for longer than the servers wait for any
+/// silent machine.
+fn assert_old_machines_are_waited_for(site: &Site, target: &str) {
+    let client = site.client();
+    let processes = site.shop_processes();
+    run(&client, &format!("fleet drain {target} --yes"));
+
+    let end = Instant::now() + TARGET_GRACE.as_duration() + Duration::from_secs(20);
+    client.wait_until("every grace period is over", |_| Instant::now() > end);
+    assert_eq!(site.shop_processes(), processes);
+
+    let fleet = run(&client, "fleet ls");
+    let status = site.status();
+    let why = run(&client, "why r3");
+    println!("{fleet}\n{status}\n{why}");
+    assert_eq!(fleet.matches(" connected").count(), 3);
+    assert_eq!(fleet.matches("awaits upgrade").count(), 2);
+    assert!(status.contains("gateway-2") && status.contains("runner-1"));
+    assert!(why.contains("the upgrade of machines"));
+
+    run(&client, &format!("fleet uncordon {target}"));
+}
+
+fn restore_first_backup(site: &Site) {
+    (1..=3).for_each(|server| site.servers.empty(server));
+    let restore = offline(&site.servers, 1, "backup restore backup --key key --yes");
+    assert_ends(restore, 0, "is the only one of generation");
+
+    site.servers.restart(1);
+    site.servers.wait_ready(1);
+    site.client().wait_for_agents(3);
+    site.client().wait_until("the shop is attached", |client| {
+        let status = text(&client.swell(&["status", "shop"]).stdout);
+        status.contains("healthy") && !status.contains("detached")
+    });
+    run(&site.client(), "audit verify");
+}
+
+#[test]
+fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
+    if !isolation_is_here() {
+        return;
+    }
+    let (mut site, shop) = first_version();
+    let processes = site.shop_processes();
+    assert_eq!(processes.len(), 4);
+    let page = site.get(STORE, "/");
+    let holder = TARGETS.into_iter().find(|target| page.ends_with(target)).unwrap();
+    let others = Vec::from_iter(TARGETS.into_iter().filter(|target| *target != holder));
+
+    site.upgrade_servers();
+    site.get(STORE, "/rows/2");
+    site.upgrade_agent(others[0]);
+    site.upgrade_gateway(GATEWAYS[0]);
+    assert_old_machines_are_waited_for(&site, others[0]);
+    site.assert_keeps_data_and_secret(holder);
+
+    site.upgrade_agent(holder);
+    site.upgrade_gateway(GATEWAYS[1]);
+    site.upgrade_agent(others[1]);
+    site.servers.stop("runner-1");
+    site.servers.upgrade("runner-1");
+    site.assert_deployed("blog", 1);
+    site.servers.wait_until("no machine awaits its upgrade", |_| !site.status().contains("0.1.0"));
+    assert_eq!(site.shop_processes(), processes);
+    site.assert_keeps_data_and_secret(holder);
+
+    let client = site.client();
+    shop.write("VERSION", "second").commit("change");
+    shop.push_until_taken(&client, "shop");
+    site.assert_deployed("shop", 1);
+    client.wait_until("the new release serves", |_| site.get(STORE, "/").starts_with("shop@2"));
+    site.assert_keeps_data_and_secret(holder);
+
+    run(&client, "rollback shop --yes");
+    client.wait_until("the old release serves", |_| site.get(STORE, "/").starts_with("shop@1"));
+    site.assert_keeps_data_and_secret(holder);
+    site.servers.compare_chains().unwrap();
+
+    restore_first_backup(&site);
+    run(&client, "deploy blog@1 --env production --yes");
+    site.assert_keeps_data_and_secret(holder);
+    GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
+}
