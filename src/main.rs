@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         Command::Runner(args) if args.command.is_none() => roles::options::runner(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::runner::run(options, stop))),
-        Command::Agent(args) => roles::options::agent(args.clone(), &globals)
+        Command::Agent(args) if !args.status => roles::options::agent(args.clone(), &globals)
             .map_err(roles::misconfigured)
             .and_then(|(options, machine)| {
                 roles::run(globals.json, |stop| {

@@ -8,7 +8,7 @@ use std::{
 use swell_system::clock::unix_ms;
 
 use crate::{
-    harness::{Repo, SWELL, example, text},
+    harness::{Repo, SWELL, example, isolation_is_here, text},
     servers::{Servers, Setup},
 };
 
@@ -102,4 +102,34 @@ fn git_works_without_one_server_and_commands_answer_soon_without_any() {
         assert!(began.elapsed() < Duration::from_secs(12) && !output.status.success());
         assert!(said.contains("none of the 3 servers") && !said.contains("swell dev"));
     }
+}
+
+#[test]
+fn target_shows_what_it_runs_without_a_server() {
+    if !isolation_is_here() {
+        return;
+    }
+    let servers = Servers::start(Setup { servers: 1, agents: 1, ..Setup::default() });
+    let client = servers.at(1);
+    let out = client.folder.path().join("out");
+    let file = "[service.worker]\ncommand = ['/bin/sleep', '600']\nhealth.min_healthy = '1s'\n\
+        [deploy.production]\nstrategy = 'rolling'\n";
+    fs::create_dir(&out).unwrap();
+    fs::write(out.join("swell.toml"), file).unwrap();
+    client.ok(&["repo", "create", "shop"]);
+    client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
+    let commit = format!("--commit={:040x}", 1);
+    client.ok(&["artifact", "push", "shop", "out", "--file=out/swell.toml", &commit]);
+    client.ok(&["deploy", "shop", "--env=production"]);
+
+    let words = ["agent", "--status", "--config=/dev/null"];
+    let status = || servers.command("web-1", &words).output().unwrap();
+    servers.kill(1);
+    servers.wait_until("the agent is alone", |_| text(&status().stdout).contains("not connected"));
+    let shown = text(&status().stdout);
+    println!("{shown}");
+    assert!(["shop@1", "production", "worker", "serving"].iter().all(|word| shown.contains(word)));
+
+    servers.kill("web-1");
+    assert!(text(&status().stderr).contains("no agent answers"));
 }

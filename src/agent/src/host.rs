@@ -133,6 +133,7 @@ impl Agent {
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
                 super::tasks::run(Arc::clone(&context)),
+                super::local_status::serve(&context),
                 ofrep::serve(listener, Arc::clone(&context.flags)),
                 context.flags.keep_saved()
             )

@@ -5,6 +5,7 @@
 //! - `options`: options of an agent
 //! - `host`: the top level, with one session and a task for each deployment
 //! - `drain`: lets an agent drain its own target
+//! - `local_status`: answers `swell agent --status`
 //! - `context`: the state that the session and the deployments share
 //! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
 //! - `session`, `session_error`: the connection to one server, and failover to another
@@ -43,6 +44,7 @@
 //! |---|---|
 //! | `lock` | held by the agent while it runs |
 //! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, the key that seals its secrets, and its peer key |
+//! | `status.sock` | the socket that `swell agent --status` reads |
 //! | `incarnation` | the agent's id and the number of its latest start |
 //! | `desired` | the last desired state, with its state version |
 //! | `bound-data` | the data directories that each deployment has had |
@@ -88,6 +90,7 @@ mod journal;
 mod launch;
 mod layers;
 mod layout;
+mod local_status;
 mod log_answers;
 mod logs;
 mod ofrep;

@@ -119,6 +119,11 @@ impl Reports {
         self.lock().deployments.get(deployment).is_some_and(Entry::is_stopped)
     }
 
+    /// The newest report on each deployment.
+    pub fn newest(&self) -> Vec<Report> {
+        self.lock().deployments.values().map(|entry| entry.report.clone()).collect()
+    }
+
     /// Begins a session. Nothing is to be sent before [`Reports::welcomed`].
     pub fn hello(&self) -> ReportsHash {
         let mut state = self.lock();

@@ -251,7 +251,7 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
         files.push((Origin::Project(path), values));
     }
     let variable = (sources.var)("SWELL_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let named = globals.config_file.clone().or(variable).filter(|_| !globals.is_config_of_server);
+    let named = globals.config_file.clone().or(variable).filter(|_| !globals.is_config_of_role);
     match named {
         Some(path) => {
             let values = read(&path)?.ok_or_else(|| missing(&path))?;

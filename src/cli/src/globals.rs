@@ -21,9 +21,9 @@ pub struct Globals {
     /// Configuration file to read instead of the default one
     #[arg(long = "config", global = true, value_name = "FILE")]
     pub config_file: Option<PathBuf>,
-    /// Whether `--config` and SWELL_CONFIG name a server's file, which has no client settings
+    /// Whether `--config` and SWELL_CONFIG name a role's file, which has no client settings
     #[arg(skip)]
-    pub is_config_of_server: bool,
+    pub is_config_of_role: bool,
     /// File that holds the token
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,

@@ -281,6 +281,9 @@ pub struct AgentArgs {
     /// first
     #[arg(long)]
     pub drain: bool,
+    /// Show what the running agent runs on this machine, and exit; needs no server
+    #[arg(long, conflicts_with = "drain")]
+    pub status: bool,
     /// Region of this machine
     #[arg(long, env = "SWELL_REGION", default_value = "default", value_name = "NAME")]
     pub region: String,

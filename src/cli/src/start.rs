@@ -110,11 +110,11 @@ pub(super) fn parse_with(
     let (command, tuning) = file.apply(command(), role, sources)?;
     let mut cli = parse(command)?;
     match &mut cli.command {
-        Command::Agent(args) => args.tuning = tuning,
+        Command::Agent(args) if !args.status => args.tuning = tuning,
         Command::Gateway(args) => args.tuning = tuning,
         Command::Runner(args) => args.tuning = tuning,
         Command::Server(args) => args.tuning = tuning,
-        _ => cli.globals.is_config_of_server = true,
+        _ => cli.globals.is_config_of_role = true,
     }
     Ok(cli)
 }
@@ -176,6 +176,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Runner(RunnerArgs { command: Some(command), .. }) => {
             runner::run(context, command).await
         }
+        Command::Agent(args) if args.status => crate::commands::agent_status::run(context, &args),
         Command::Dev(_)
         | Command::Server(_)
         | Command::Runner(_)

@@ -84,6 +84,11 @@ pub fn replace(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> 
     Ok(())
 }
 
+/// A path to `name` in the open directory `folder` that is short enough for a Unix socket.
+pub fn short_path(folder: &File, name: &str) -> PathBuf {
+    format!("/proc/self/fd/{}/{name}", std::os::fd::AsRawFd::as_raw_fd(folder)).into()
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {

@@ -37,6 +37,7 @@ pub mod ui;
 pub mod why;
 
 // Managing resources.
+pub mod agent_status;
 pub mod artifact;
 pub mod backup;
 pub mod cluster;

@@ -9,6 +9,7 @@ mod environment_changes;
 mod instance_events;
 pub(crate) mod join_apply;
 mod label_index;
+pub mod local_status;
 pub mod map;
 mod membership;
 pub mod observation;
