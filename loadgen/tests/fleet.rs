@@ -98,7 +98,7 @@ impl FakeServer {
                 .into(),
             beside: None,
             chosen: Vec::new(),
-            is_healing: false,
+            healing: None,
         };
         self.release.send_replace(Some((index, desired)));
         release.parse().unwrap()

@@ -577,7 +577,7 @@ pub fn release(
             .collect(),
         beside: None,
         chosen: Vec::new(),
-        is_healing: false,
+        healing: None,
     }
 }
 

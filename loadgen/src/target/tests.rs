@@ -46,7 +46,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         services: [("web".parse().unwrap(), DesiredService::new(settings, ports))].into(),
         beside: None,
         chosen: Vec::new(),
-        is_healing: false,
+        healing: None,
     };
     DesiredTarget {
         state_version: StateVersion { cluster: 1, index },

@@ -38,7 +38,7 @@ pub use self::view::UNHEALTHY_AFTER_FAILURES;
 pub(super) use self::{
     departure::{departure_of, is_confirmed, unconfirmed},
     room::STUCK_AFTER_FAILED_STEPS,
-    status::{instance_state, is_serving, progress},
+    status::{hung_instances, instance_state, is_serving, progress, slow_starter},
     step::{Fault, Next, Step},
     view::{Desired, Observed, Process, View},
 };

@@ -46,9 +46,11 @@ impl LastSeen {
         match &self.exit {
             _ if self.refusal.is_some() => false,
             Some(record) => {
-                record.outcome == Outcome::Signaled(Signal::SIGKILL as i32)
-                    && !record.oom_killed
-                    && !record.timed_out
+                // A machine that shuts down signals the shim, the command, or both.
+                let is_signaled = [Signal::SIGKILL, Signal::SIGTERM]
+                    .into_iter()
+                    .any(|signal| record.outcome == Outcome::Signaled(signal as i32));
+                (is_signaled || record.stopped) && !record.oom_killed && !record.timed_out
             }
             None => !self.disk_full,
         }
@@ -124,6 +126,17 @@ pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
     }
 }
 
+/// Builds the report on an instance that still has time to pass its first probe.
+pub(super) fn slow_start(instance: &Instance, answer: &str) -> TargetFailure {
+    let Instance { service, release, .. } = instance;
+    let reason = format!("no probe of service {service} of {release} has passed yet: {answer}");
+    TargetFailure {
+        service: Some(service.clone()),
+        probe: Some(cut(answer.to_owned())),
+        ..failure_without_instance(reason, hint_of_answer(answer).to_owned())
+    }
+}
+
 /// Builds a failure that does not belong to any instance.
 pub(super) fn failure_without_instance(reason: String, hint: String) -> TargetFailure {
     let (reason, hint) = (cut(reason), cut(hint));
@@ -193,7 +206,7 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
                 "service {service} of {release} answered its probes and then no longer: {answer}"
             ),
             format!(
-                "read the end of its output; it is replaced after `health.restart_after`, or at once by `swell restart {}`",
+                "read the end of its output; it is restarted after `health.restart_after`, or at once by `swell restart {}`",
                 release.pipeline
             ),
         ),

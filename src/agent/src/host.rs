@@ -23,6 +23,7 @@ use super::{
     data_folder::{self, DataFolder},
     decide::Desired,
     exclusive::Exclusive,
+    failing_probes::healing_of,
     flags::Flags,
     launch::HostInfo,
     layers::Layers,
@@ -40,7 +41,7 @@ use swell_model::{
     distribution::{CACHE_UPLOAD_RATE, UPLOAD_RATE},
     fleet::PeerInfo,
     ids::DeploymentId,
-    rollout::assignment::DesiredTarget,
+    rollout::assignment::{DesiredRelease, DesiredTarget},
 };
 use swell_sandbox::{isolation, runtime::ShimRuntime};
 use swell_security::PeerKey;
@@ -237,17 +238,19 @@ impl Agent {
         });
         self.context.distributor.set_desired(archives.collect());
         let assignment = |name: &DeploymentId| match &self.desired {
-            None => Assignment { desired: Desired::Unknown, by: None, is_healing: false },
+            None => Assignment { desired: Desired::Unknown, by: None, healing: None },
             Some(desired) => {
-                let release =
-                    own.get(name).map(|release| Desired::Release(Box::new((*release).clone())));
+                // A round of healing must not look like another release to the rules.
+                let release = own.get(name).map(|release| {
+                    Desired::Release(Box::new(DesiredRelease {
+                        healing: None,
+                        ..(*release).clone()
+                    }))
+                });
                 Assignment {
                     desired: release.unwrap_or(Desired::Nothing),
                     by: desired.assigned_by.get(name).copied(),
-                    is_healing: desired
-                        .deployments
-                        .get(name)
-                        .is_some_and(|release| release.is_healing),
+                    healing: healing_of(desired, name),
                 }
             }
         };

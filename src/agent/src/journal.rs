@@ -278,10 +278,10 @@ impl Journal {
         }
     }
 
-    /// Begins the restart `number`, and marks the instances that `replaces` selects as outdated.
-    pub fn begin_restart(&mut self, number: u64, replaces: impl Fn(&Instance) -> bool) {
+    /// Begins the restart `number`, and marks all instances as outdated.
+    pub fn begin_restart(&mut self, number: u64) {
         (self.restart, self.attempt) = (Some(number), None);
-        self.instances.iter_mut().for_each(|instance| instance.is_outdated |= replaces(instance));
+        self.instances.iter_mut().for_each(|instance| instance.is_outdated = true);
     }
 
     /// Gives an instance a new run number and counts the restart.

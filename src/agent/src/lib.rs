@@ -82,6 +82,7 @@ mod disk;
 mod drain;
 mod exclusive;
 mod failed_steps;
+mod failing_probes;
 mod failure_details;
 mod flags;
 mod host;

@@ -30,9 +30,10 @@ use super::{
 };
 use swell_model::{
     digest::Digest,
-    fleet::observation::{AssignedBy, InstanceObserved, InstanceState, Report, TargetFailure},
+    fleet::observation::{AssignedBy, InstanceObserved, Report, TargetFailure},
     ids::{DeploymentId, ReleaseId, ServiceName},
     rollout::assignment::DesiredRelease,
+    units::Timestamp,
 };
 use swell_sandbox::{
     runtime::{self, RuntimeError},
@@ -77,8 +78,8 @@ pub(super) struct Assignment {
     pub desired: Desired,
     /// The rollout step that made this assignment. The task's reports refer to that step.
     pub by: Option<AssignedBy>,
-    /// Whether a restart in `by` replaces only the instances that do not serve.
-    pub is_healing: bool,
+    /// The time of the last round of healing, if that round includes this target.
+    pub healing: Option<Timestamp>,
 }
 
 /// The state of the task.
@@ -92,7 +93,7 @@ pub(super) struct Pipeline {
     pub(super) has_stop_marker: bool,
     pub(super) desired: Desired,
     pub(super) assigned_by: Option<AssignedBy>,
-    is_healing: bool,
+    healing: Option<Timestamp>,
     pub(super) secrets: Secrets,
     pub(super) journal: Journal,
     pub(super) on_disk: BTreeSet<Digest>,
@@ -140,7 +141,7 @@ pub(super) async fn run(
     let (probe_events, mut probed) = mpsc::channel(EVENTS_MAX);
     let (events, mut happened) = mpsc::channel(EVENTS_MAX);
     let folder = context.layout().folder(&name);
-    let Assignment { desired, by: assigned_by, is_healing } = wants.borrow_and_update().clone();
+    let Assignment { desired, by: assigned_by, healing } = wants.borrow_and_update().clone();
     let mut deployment = Pipeline {
         context,
         name,
@@ -149,7 +150,7 @@ pub(super) async fn run(
         has_stop_marker: false,
         desired,
         assigned_by,
-        is_healing,
+        healing,
         secrets: Secrets::default(),
         journal: Journal::default(),
         on_disk: BTreeSet::new(),
@@ -243,11 +244,7 @@ impl Pipeline {
             && self.journal.restart != Some(number)
         {
             let mut journal = self.journal.clone();
-            let view = self.view();
-            journal.begin_restart(number, |instance| {
-                !self.is_healing
-                    || decide::instance_state(&view, instance) != Some(InstanceState::Serving)
-            });
+            journal.begin_restart(number);
             self.commit_best_effort(journal).await;
         }
         for _ in 0..STEPS_MAX {
@@ -312,10 +309,14 @@ impl Pipeline {
         }
     }
 
-    fn assign(&mut self, Assignment { desired, by, is_healing }: Assignment) {
+    fn assign(&mut self, Assignment { desired, by, healing }: Assignment) {
         // Deploying a release again retries it, even if it failed here before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
-        (self.assigned_by, self.is_healing) = (by, is_healing);
+        self.assigned_by = by;
+        if healing.is_some() && healing != self.healing {
+            self.stop_hung_instances();
+        }
+        self.healing = healing;
         // This reaches the disk with the next commit. If the agent restarts before that, `recover`
         // makes the same change.
         self.journal.follow(desired.release(), by);
@@ -548,7 +549,10 @@ impl Pipeline {
             progress,
             serving: decide::is_serving(&view),
             instances: instances.collect(),
-            failure: attempt.map(|attempt| attempt.failure.clone()).or_else(|| self.step_failure()),
+            failure: attempt
+                .map(|attempt| attempt.failure.clone())
+                .or_else(|| self.step_failure())
+                .or_else(|| self.slow_start()),
             release: desired.map(|release| release.release.clone()),
             assigned_by: self.assigned_by,
         };

@@ -330,7 +330,7 @@ mod tests {
             services: [(name("api"), service)].into(),
             beside: None,
             chosen: Vec::new(),
-            is_healing: false,
+            healing: None,
         }
     }
 

@@ -316,7 +316,7 @@ impl Pipeline {
         }
     }
 
-    fn stop(&mut self, id: u64) {
+    pub(super) fn stop(&mut self, id: u64) {
         let Some(watcher) = self.watchers.get(&id) else { return };
         watcher.stop();
         self.unprobed.remove(&id);

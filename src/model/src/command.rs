@@ -411,7 +411,7 @@ pub enum EnvironmentAction {
         target: Option<TargetName>,
         why: Option<String>,
     },
-    /// Begins a restart of some of `targets`, whose instances keep failing their probes:
+    /// Tells some of `targets` to restart the instances that keep failing their probes:
     /// `environment.restart-requested`. Proposed by the leader. Changes nothing if
     /// [`crate::rollout::healing`] decides to wait.
     Heal { name: EnvironmentName, pipeline: PipelineName, targets: RoaringBitmap },

@@ -606,12 +606,11 @@ impl Assignments {
             let added = (
                 &deployment.record.beside(release),
                 &deployment.record.chosen,
-                deployment.record.is_healing(),
+                &deployment.record.healing,
             );
             let is_outdated = |known: &Option<Arc<AssignedRelease>>| {
                 known.as_ref().is_some_and(|known| {
-                    (&known.release.beside, &known.release.chosen, known.release.is_healing)
-                        != added
+                    (&known.release.beside, &known.release.chosen, &known.release.healing) != added
                 })
             };
             if deployment.releases.get(release).is_none_or(is_outdated) {

@@ -13,6 +13,10 @@ use swell_model::{
     pipeline_file::Probe,
 };
 
+/// How long an instance may fail its first probes before their error is reported. Most starts are
+/// faster, and so cost no further report.
+const SLOW_START_MS: u64 = 10_000;
+
 /// The fault of a new instance; `None` where there is none.
 pub(super) fn fault(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> Option<Fault> {
     let health = &instance.settings.settings.health;
@@ -144,7 +148,11 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         return (if gone { Progress::Stopped } else { Progress::Stopping }, None);
     };
     let mut alarm = Alarm::new(view);
-    // This only sets the alarm: the state of a warm instance that died and has no probe changes
+    // This only sets the alarm, for the time at which a slow start is reported.
+    for instance in view.assigned() {
+        is_slow_to_start(view, instance, &mut alarm);
+    }
+    // This too only sets the alarm: the state of a warm instance that died and has no probe changes
     // once it has stayed up long enough.
     for warm in view.staying().filter(|instance| instance.role == Role::Warm) {
         is_proven(view, warm, &mut alarm);
@@ -172,4 +180,28 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         (false, true) => Progress::Starting,
     };
     (progress, alarm.at)
+}
+
+/// An instance that has been failing its first probes for a while.
+pub(in super::super) fn slow_starter<'a>(view: &View<'a>) -> Option<&'a Instance> {
+    view.assigned().find(|instance| is_slow_to_start(view, instance, &mut Alarm::new(view)))
+}
+
+fn is_slow_to_start(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
+    match view.process(instance) {
+        Process::Up { passed: false, stopping: false, since, .. } => {
+            alarm.is_due(since.saturating_add(SLOW_START_MS))
+        }
+        _ => false,
+    }
+}
+
+/// The ids of the instances that healing restarts: they have served, and now run without answering.
+pub(in super::super) fn hung_instances(view: &View<'_>) -> Vec<u64> {
+    let is_hung = |instance: &&Instance| {
+        let may_heal = instance.served && instance.settings.settings.health.restart_after.0 > 0;
+        let fault = fault(view, instance, &mut Alarm::new(view));
+        may_heal && matches!(fault, Some(Fault::StoppedAnswering | Fault::NeverAnswered))
+    };
+    view.staying().filter(is_hung).map(|instance| instance.id).collect()
 }

@@ -72,7 +72,7 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
         services,
         beside: None,
         chosen: Vec::new(),
-        is_healing: false,
+        healing: None,
     }
 }
 

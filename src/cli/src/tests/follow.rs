@@ -579,3 +579,12 @@ async fn failed_rollback_names_its_release_as_the_goal() {
         assert!(said.out.contains(expected), "{said:?}");
     }
 }
+
+#[tokio::test]
+async fn deploy_exits_when_an_approval_becomes_due_later() {
+    let blocked = |code: &str| rollout("blocked", json!({ "wait_code": code }));
+    let server = Fake::start(script(vec![blocked("promotion"), blocked("approval")])).await;
+    let said = typed(&server.addr, DEPLOY).run().await;
+    assert_eq!(said.exit, Exit::AwaitsApproval);
+    assert!(said.out.contains("swell approve r7"), "{}", said.out);
+}

@@ -7,6 +7,7 @@ mod fake_recovery;
 pub mod fixtures;
 mod follow;
 mod hints;
+mod incidents;
 mod incomplete;
 mod leaves;
 mod login;

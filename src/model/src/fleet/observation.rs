@@ -298,7 +298,7 @@ pub struct Observation {
 
 impl Observation {
     /// Whether the target's machine rebooted since `before`: a new agent found its instances gone,
-    /// and knows of no failure that ended them.
+    /// and does not blame the release.
     pub(crate) fn shows_reboot_since(&self, before: &Self) -> bool {
         let restarts = |report: &Report| -> u64 {
             report.instances.iter().map(|instance| u64::from(instance.restarts)).sum()
@@ -306,7 +306,7 @@ impl Observation {
         let has_stopped = before.report.serving && !self.report.serving;
 
         self.origin.incarnation != before.origin.incarnation
-            && self.report.failure.as_ref().is_none_or(|failure| failure.exit.is_none())
+            && !self.report.progress.is_failing()
             && (has_stopped || restarts(&self.report) > restarts(&before.report))
     }
 }

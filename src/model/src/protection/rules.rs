@@ -169,11 +169,7 @@ pub fn promotion_left<T: ReadTables>(
     let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
     let since = deploys.take_while(|past| past.release == *id).last().ok_or_else(refusal)?.at;
     // The healthy time restarts when healing had to replace instances that hung.
-    let since = there
-        .restart
-        .as_ref()
-        .filter(|restart| restart.healing_round > 0)
-        .map_or(since, |restart| restart.at.max(since));
+    let since = there.healing.as_ref().map_or(since, |healing| healing.at.max(since));
     let is_healthy = there.failing.is_none()
         && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state()
             == HealthState::Healthy;

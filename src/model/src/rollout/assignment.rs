@@ -21,7 +21,7 @@ use crate::{
     image::Image,
     pipeline_file::{Port, Service},
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, Purpose, Rollout, chosen::ChosenTargets},
+    rollout::{Deployment, Healing, Purpose, Rollout, chosen::ChosenTargets},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     units::ByteSize,
 };
@@ -163,9 +163,9 @@ pub struct DesiredRelease {
     /// The targets chosen for each service that sets `instances`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub chosen: Vec<ChosenTargets>,
-    /// Whether a restart that is assigned now replaces only the instances that do not serve.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_healing: bool,
+    /// The last round of healing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healing: Option<Healing>,
 }
 
 impl DesiredRelease {
@@ -192,7 +192,7 @@ impl DesiredRelease {
             services,
             beside: None,
             chosen: Vec::new(),
-            is_healing: false,
+            healing: None,
         }
     }
 
@@ -201,7 +201,7 @@ impl DesiredRelease {
         Self {
             beside: deployment.beside(&self.release),
             chosen: deployment.chosen.clone(),
-            is_healing: deployment.is_healing(),
+            healing: deployment.healing.clone(),
             ..self
         }
     }
@@ -217,7 +217,7 @@ impl DesiredRelease {
                 service.select.iter().all(|(label, value)| target.labels.get(label) == Some(value))
             }
         };
-        let mut release = Self { chosen: Vec::new(), is_healing: false, ..self.clone() };
+        let mut release = Self { chosen: Vec::new(), healing: None, ..self.clone() };
         release.services.retain(|name, service| runs(name, &service.settings));
         release
     }

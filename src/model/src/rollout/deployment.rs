@@ -13,7 +13,7 @@ use crate::{
     protection::Statement,
     release::Uses,
     rollout::{
-        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
+        Healing, PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
         RolloutState, Split, chosen::ChosenTargets, split::Beside,
     },
     tables::{Key, ReadTables, Record, Table, TablesError, key},
@@ -87,6 +87,9 @@ pub struct Deployment {
     /// The running restart, or else the most recent one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
+    /// The last round of healing since a rollout started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healing: Option<Healing>,
     /// The targets chosen for each service that sets `instances`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub chosen: Vec<ChosenTargets>,
@@ -249,6 +252,7 @@ impl Deployment {
             stragglers: RoaringBitmap::new(),
             catching_up: RoaringBitmap::new(),
             restart: None,
+            healing: None,
             chosen: Vec::new(),
             split: None,
             failing: None,
@@ -278,17 +282,6 @@ impl Deployment {
     /// The running restart. Deploys wait for its current batch, while a rollback ends it at once.
     pub fn open_restart(&self) -> Option<&Restart> {
         self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
-    }
-
-    /// Whether the open restart is a round of healing.
-    pub fn is_healing(&self) -> bool {
-        self.open_restart().is_some() && self.requested_restart().is_none()
-    }
-
-    /// The open restart, if a person requested it. Rounds of healing are excluded because they
-    /// yield to any request of a person.
-    pub fn requested_restart(&self) -> Option<&Restart> {
-        self.open_restart().filter(|restart| restart.healing_round == 0)
     }
 
     /// The old release that a target keeps running beside its assigned `release`, if any.

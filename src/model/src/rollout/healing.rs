@@ -1,18 +1,21 @@
-//! Decides which unhealthy instances are replaced automatically, and when. A restart does the
-//! replacing.
+//! Decides on which targets hung instances are restarted, and when. Healing changes no assignment,
+//! so it also works during a rollout.
 //!
 //! The servers decide this rather than each agent, because a database outage makes all instances
 //! fail their probes at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use roaring::RoaringBitmap;
 
 use crate::{
     fleet::{
         ObservedSets, connected_of, cordoned_of,
-        observation::{InstanceState, Observation, Progress, observation_key},
+        observation::{
+            InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
+        },
     },
+    ids::ReleaseId,
     release::{Release, release_key},
     rollout::Deployment,
     tables::{ReadTables, TablesError},
@@ -30,20 +33,16 @@ const CALM_AFTER: Millis = Millis::from_secs(1800);
 /// The most reports of one deployment that are read at a time.
 const READ_MAX: usize = 500;
 
+/// The most targets of one round. Their names are part of the desired state.
+const ROUND_TARGETS_MAX: u64 = 100;
+
 /// The number of the round of healing that may begin at `now`, counted from 1. None if no round may
 /// begin yet.
 pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
-    if deployment.open_rollouts().next().is_some() || deployment.open_restart().is_some() {
-        return None;
-    }
-    match deployment
-        .restart
-        .as_ref()
-        .filter(|last| last.healing_round > 0 && now.since(last.at) < CALM_AFTER)
-    {
+    match deployment.healing.as_ref().filter(|last| now.since(last.at) < CALM_AFTER) {
         Some(last) => {
-            let pause = PAUSE_MAX.min(Millis(PAUSE_FIRST.0 << (last.healing_round - 1).min(16)));
-            (now.since(last.at) >= pause).then_some(last.healing_round.saturating_add(1))
+            let pause = PAUSE_MAX.min(Millis(PAUSE_FIRST.0 << (last.round - 1).min(16)));
+            (now.since(last.at) >= pause).then_some(last.round.saturating_add(1))
         }
         None => Some(1),
     }
@@ -53,7 +52,7 @@ pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
 /// tenth of the `members`, but at least one. The choice rotates from round to round, so that a
 /// target that keeps failing does not starve the others.
 pub(crate) fn targets_of_round(round: u32, overdue: &RoaringBitmap, members: u64) -> RoaringBitmap {
-    let size = (members / 10).min(overdue.len() / 2).max(1);
+    let size = (members / 10).min(overdue.len() / 2).clamp(1, ROUND_TARGETS_MAX);
     let first = (u64::from(round - 1) * size).checked_rem(overdue.len()).unwrap_or(0);
     overdue.iter().chain(overdue).skip(first as usize).take(size as usize).collect()
 }
@@ -75,39 +74,75 @@ impl UnhealthySince {
         members: &RoaringBitmap,
         now: Timestamp,
     ) -> Result<RoaringBitmap, TablesError> {
-        let (before, mut overdue) = (std::mem::take(&mut self.0), RoaringBitmap::new());
-        let Some(stable) = deployment.stable.as_ref().filter(|_| deployment.rollout.is_none())
-        else {
+        let before = std::mem::take(&mut self.0);
+        let mut overdue = RoaringBitmap::new();
+        if !deployment.is_in_use() {
             return Ok(overdue);
-        };
-        let unsettled = members - ObservedSets::of(tables, &deployment.id(), members)?.settled;
-        let suspects = connected_of(tables, &unsettled)? - cordoned_of(tables, &unsettled)?;
-        let release: Option<Release> =
-            if suspects.is_empty() { None } else { tables.get(&release_key(stable))? };
-        let Some(release) = release else { return Ok(overdue) };
-        for target in suspects.iter().take(READ_MAX) {
-            let Some(Observation { report, .. }) =
-                tables.get(&observation_key(&deployment.id(), target))?
-            else {
-                continue;
-            };
-            if report.progress != Progress::Unhealthy || report.release.as_ref() != Some(stable) {
-                continue;
-            }
-            let since =
-                *self.0.entry(target).or_insert(before.get(&target).copied().unwrap_or(now));
-            let failing = report.instances.iter().filter(|instance| {
-                instance.release == *stable && instance.state != InstanceState::Serving
-            });
-            let mut waits = failing
-                .filter_map(|instance| release.file.service.get(&instance.service))
-                .map(|service| service.health.restart_after);
-            if waits.any(|wait| wait > Millis(0) && now.since(since) >= wait) {
+        }
+
+        let mut releases = BTreeMap::new();
+        for target in suspects(tables, deployment, members)? {
+            let observation: Option<Observation> =
+                tables.get(&observation_key(&deployment.id(), target))?;
+            let Some(Observation { report, .. }) = observation else { continue };
+            let Some(wait) = shortest_wait(tables, &report, &mut releases)? else { continue };
+
+            let since = before.get(&target).copied().unwrap_or(now);
+            self.0.insert(target, since);
+            if now.since(since) >= wait {
                 overdue.insert(target);
             }
         }
         Ok(overdue)
     }
+}
+
+/// The targets whose reports may show a hung instance, at most [`READ_MAX`].
+fn suspects<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    members: &RoaringBitmap,
+) -> Result<Vec<u32>, TablesError> {
+    let observed = ObservedSets::of(tables, &deployment.id(), members)?;
+    let unsettled = members - &observed.settled;
+    // A target counts as settled even if the old release hangs beside the new one.
+    let without_warm = match &deployment.split {
+        Some(split) => observed.settled_on(Some(&split.new)) - &observed.warm,
+        None => RoaringBitmap::new(),
+    };
+
+    let mut suspects = Vec::new();
+    for targets in [unsettled, without_warm] {
+        let reachable = connected_of(tables, &targets)? - cordoned_of(tables, &targets)?;
+        suspects.extend(reachable.iter().take(READ_MAX - suspects.len()));
+    }
+    Ok(suspects)
+}
+
+/// The shortest `restart_after` of the failing instances in `report`. None if none may be healed.
+fn shortest_wait<T: ReadTables>(
+    tables: &T,
+    report: &Report,
+    releases: &mut BTreeMap<ReleaseId, Option<Release>>,
+) -> Result<Option<Millis>, TablesError> {
+    let mut waits = Vec::new();
+    for instance in report.instances.iter().filter(|instance| is_failing(instance, report)) {
+        let release = match releases.entry(instance.release.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(tables.get(&release_key(&instance.release))?),
+        };
+        let service = release.as_ref().and_then(|it| it.file.service.get(&instance.service));
+        waits.extend(service.map(|service| service.health.restart_after));
+    }
+    Ok(waits.into_iter().filter(|wait| *wait > Millis(0)).min())
+}
+
+/// Whether an instance that has served does not answer. The agent itself retries a release that has
+/// not become healthy yet.
+fn is_failing(instance: &InstanceObserved, report: &Report) -> bool {
+    let has_served = report.progress == Progress::Unhealthy
+        || report.release.as_ref() != Some(&instance.release);
+    has_served && matches!(instance.state, InstanceState::Unhealthy | InstanceState::Starting)
 }
 
 #[cfg(test)]
@@ -130,39 +165,27 @@ mod tests {
     }
 
     #[test]
-    fn rounds_wait_longer_each_time_and_give_way_to_a_person() {
+    fn rounds_wait_longer_each_time_and_leave_the_warm_release_running() {
         let (mut world, file) = World::with_fleet(4, FILE);
         world.deployed(1, &file);
+        world.deployed(2, &file);
         world.ok(EnvironmentAction::Heal {
             name: name("production"),
             pipeline: name("shop"),
             targets: [1, 2].into(),
         });
         let mut deployment = world.deployment();
-        let Some(restart) = deployment.restart.clone() else { panic!("no round began") };
-        assert_eq!(
-            (restart.waiting.len(), next_round(&deployment, Timestamp(u64::MAX))),
-            (1, None)
-        );
-        let mut after = |healing_round, seconds| {
-            deployment.restart = Some(crate::rollout::Restart {
-                healing_round,
-                state: crate::rollout::RestartState::Failed,
-                ..restart.clone()
-            });
-            next_round(&deployment, restart.at.plus(Millis::from_secs(seconds)))
+        let Some(first) = deployment.healing.clone() else { panic!("no round began") };
+        assert_eq!(first.targets.len(), 1);
+        assert!(deployment.warm_until().is_some());
+
+        let mut after = |round, seconds| {
+            deployment.healing = Some(crate::rollout::Healing { round, ..first.clone() });
+            next_round(&deployment, first.at.plus(Millis::from_secs(seconds)))
         };
         assert_eq!(
             [after(1, 29), after(1, 30), after(3, 119), after(9, 600), after(9, 1800)],
             [None, Some(2), None, Some(10), Some(1)]
         );
-
-        world.ok(EnvironmentAction::Restart {
-            name: name("production"),
-            pipeline: name("shop"),
-            target: None,
-            why: None,
-        });
-        assert!(world.deployment().requested_restart().is_some_and(|restart| restart.total == 4));
     }
 }

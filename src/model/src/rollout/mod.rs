@@ -46,7 +46,7 @@ pub use self::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence,
         RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutTargets,
     },
-    restart::{Restart, RestartState},
+    restart::{Healing, Restart, RestartState},
     split::{GatewayShares, PREVIEW_HEADER, Round, Split, SplitPhase, Trial},
     stage_clock::{Stage, StageClock},
     state::{

@@ -473,7 +473,7 @@ fn other_work(deployment: Option<&Deployment>) -> Option<BlockReason> {
     // A rollback that waits for its plan will preempt the running rollout, so the deploy waits for
     // that rollback.
     let holder = deployment.and_then(|deployment| deployment.rollback.or(deployment.rollout));
-    let restart = deployment.and_then(Deployment::requested_restart).map(|_| BlockReason::Restart);
+    let restart = deployment.and_then(Deployment::open_restart).map(|_| BlockReason::Restart);
     holder.map(BlockReason::Rollout).or(restart)
 }
 

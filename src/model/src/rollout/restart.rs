@@ -1,11 +1,13 @@
-//! The record of a restart, which a person or healing requested. In a restart, targets replace
-//! their instances with new instances of the same release, one batch at a time.
+//! The records of a restart and of healing. In a restart, targets replace their instances with new
+//! instances of the same release, one batch at a time.
+
+use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{principal::Principal, units::Timestamp};
+use crate::{ids::TargetName, principal::Principal, units::Timestamp};
 
 /// State of a restart. Every state except `restarting` is final.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -48,10 +50,17 @@ pub struct Restart {
     pub total: u64,
     /// Number of targets of earlier batches that became healthy.
     pub restarted: u64,
-    /// The number of this round among consecutive rounds of [healing](super::healing). 0 if a
-    /// person requested the restart.
-    pub healing_round: u32,
     pub by: Principal,
     /// Time of the request.
+    pub at: Timestamp,
+}
+
+/// A round of [healing](super::healing), in which each of `targets` restarts its hung instances.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Healing {
+    /// The number of this round among consecutive rounds, from 1.
+    pub round: u32,
+    pub targets: BTreeSet<TargetName>,
+    /// The time at which the round began. An agent acts once for each time.
     pub at: Timestamp,
 }

@@ -109,7 +109,7 @@ proptest! {
                 Happens::SecretRevoked => {
                     world.journal.instances.iter_mut().for_each(|instance| instance.is_outdated |= instance.is_kept());
                 }
-                Happens::RestartAsked => world.journal.begin_restart(1, |_| true),
+                Happens::RestartAsked => world.journal.begin_restart(1),
                 Happens::MuchTimePasses => for _ in 0..8 {
                     world.complete_pending();
                     if let Some(at) = world.reconcile() { world.now = at }

@@ -150,7 +150,7 @@ fn next_release_beside_the_warm_one_takes_the_port_of_the_one_that_was_given_up(
 #[test]
 fn warm_instance_gives_way_to_a_restart() {
     let mut world = warm(false);
-    world.journal.begin_restart(1, |_| true);
+    world.journal.begin_restart(1);
     world.rest();
     assert_eq!(
         (states(&world, "api"), progress(&world.view()).0),

@@ -1,6 +1,8 @@
 //! Applies the request for a restart, and the restart's steps. [`crate::rollout::restart_steps`]
 //! decides the steps.
 
+use std::collections::BTreeSet;
+
 use roaring::RoaringBitmap;
 
 use crate::{
@@ -10,7 +12,7 @@ use crate::{
     ids::{EnvironmentName, PipelineName, TargetName},
     rejection::{Rejection, RuleError},
     rollout::{
-        Deployment, Restart, RestartState,
+        Deployment, Healing, Restart, RestartState,
         apply::traffic,
         assignment::assigned_sets,
         healing,
@@ -33,7 +35,7 @@ pub(crate) fn request<T: Tables>(
     if let Some(holder) = deployment.running_rollout() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
-    if deployment.requested_restart().is_some() {
+    if deployment.open_restart().is_some() {
         return Err(Rejection::Restarting {
             environment: subject,
             pipeline: Subject::Pipeline(pipeline.clone()),
@@ -64,8 +66,7 @@ pub(crate) fn request<T: Tables>(
             ),
         });
     }
-    supersede(context, &mut deployment)?;
-    begin(context, deployment, (waiting, target), why, 0)
+    begin(context, deployment, (waiting, target), why)
 }
 
 /// Begins a round of healing with some of `targets`. Does nothing if the next round may not begin
@@ -76,26 +77,28 @@ pub(crate) fn heal<T: Tables>(
     pipeline: &PipelineName,
     targets: &RoaringBitmap,
 ) -> Result<Subject, RuleError> {
-    let (deployment, members) =
-        (context.deployment(name, pipeline)?, members(context.tables, name)?);
-    let round = healing::next_round(&deployment, context.at);
-    let waiting =
-        healing::targets_of_round(round.unwrap_or(1), &(targets & &members), members.len());
-    let (Some(round), Some(first)) = (round, waiting.min()) else {
-        return Ok(Subject::Environment(name.clone()));
-    };
-    let only = context
-        .tables
-        .get::<Target>(&key(first))?
-        .filter(|_| waiting.len() == 1)
-        .map(|target| target.info.name);
-    begin(
-        context,
-        deployment,
-        (waiting, only.as_ref()),
-        Some(&"its probes keep failing".to_owned()),
-        round,
-    )
+    let subject = Subject::Environment(name.clone());
+    let mut deployment = context.deployment(name, pipeline)?;
+    let Some(round) = healing::next_round(&deployment, context.at) else { return Ok(subject) };
+
+    let members = members(context.tables, name)?;
+    let mut chosen = BTreeSet::new();
+    for index in healing::targets_of_round(round, &(targets & &members), members.len()) {
+        chosen.extend(context.tables.get::<Target>(&key(index))?.map(|target| target.info.name));
+    }
+    if chosen.is_empty() || !deployment.is_in_use() {
+        return Ok(subject);
+    }
+
+    let event = context.event(subject.clone(), EventKind::EnvironmentRestartRequested);
+    event.data(DataKey::Pipeline, pipeline).data(DataKey::Targets, chosen.len());
+    event.why("its probes keep failing");
+    if let Some(only) = chosen.first().filter(|_| chosen.len() == 1) {
+        event.data(DataKey::Target, only);
+    }
+    deployment.healing = Some(Healing { round, targets: chosen, at: context.at });
+    context.put_deployment(&mut deployment)?;
+    Ok(subject)
 }
 
 fn begin<T: Tables>(
@@ -103,7 +106,6 @@ fn begin<T: Tables>(
     mut deployment: Deployment,
     (waiting, target): (RoaringBitmap, Option<&TargetName>),
     why: Option<&String>,
-    healing_round: u32,
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(deployment.environment.clone());
     let event = context.event(subject.clone(), EventKind::EnvironmentRestartRequested);
@@ -123,7 +125,6 @@ fn begin<T: Tables>(
         waiting,
         batch: RoaringBitmap::new(),
         restarted: 0,
-        healing_round,
         by: context.principal.clone(),
         at: context.at,
     });
@@ -146,8 +147,7 @@ pub(crate) fn advance<T: Tables>(
     Ok(Subject::Environment(name.clone()))
 }
 
-/// Ends the open restart as superseded. A rollback supersedes any restart, and any rollout or
-/// requested restart supersedes a round of healing. Neither waits for the current batch.
+/// Ends the open restart as superseded, without waiting for its current batch.
 pub(super) fn supersede<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,

@@ -127,6 +127,7 @@ pub(super) fn start<T: Tables>(
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
     deployment.rollout = Some(id);
+    deployment.healing = None;
     deployment.next = deployment.next.filter(|next| *next != id);
     deployment.rollback = deployment.rollback.filter(|rollback| *rollback != id);
     deployment.chosen = selection::choose(context.tables, &deployment)?;
