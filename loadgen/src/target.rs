@@ -495,8 +495,8 @@ fn mix(seed: u64, release: &ReleaseId) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The hash of one report. It is cached for each deployment, so that simulating thousands of machines
-/// takes no processor time from the server.
+/// The hash of one report. It is cached for each deployment, so that simulating thousands of
+/// machines takes no processor time from the server.
 fn hash_of(report: &Report) -> ReportsHash {
     thread_local! {
         static LAST: RefCell<BTreeMap<DeploymentId, (Report, ReportsHash)>> = RefCell::default();

@@ -6,6 +6,7 @@
 mod confinement;
 mod converge;
 mod crashes;
+mod placement;
 #[path = "../system/ports.rs"]
 mod ports;
 mod rules;

@@ -321,8 +321,8 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
         assert!(shims(&dev, target).is_empty());
         let kept = names_in(&data);
         assert!(
-            data.join("new-redis/db/dump.rdb").exists()
-                && kept.iter().all(|name| name.ends_with("redis")),
+            data.join("new-redis~production/db/dump.rdb").exists()
+                && kept.iter().all(|name| name.ends_with("redis~production")),
             "{kept:?}"
         );
     }

@@ -59,6 +59,7 @@ mod scheduling;
 mod servers;
 mod service_secrets;
 mod services;
+mod shared_target;
 mod slow_disks;
 mod spare_gateway;
 mod switch_outage;

@@ -32,7 +32,11 @@ fn agents_of_one_machine_give_out_different_ids_and_status_names_a_refusal() {
     let rollout = dev.ended_rollout("hello", 0);
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     let owner = |target: &str| {
-        dev.data().join(format!("services/{target}/hello/state/up")).metadata().unwrap().uid()
+        dev.data()
+            .join(format!("services/{target}/hello~production/state/up"))
+            .metadata()
+            .unwrap()
+            .uid()
     };
     assert_ne!(owner("web-1"), owner("web-2"));
 

@@ -39,7 +39,7 @@ bake = "0s"
 
 /// Runs `swell secret ARGUMENTS` with a line on its standard input.
 #[track_caller]
-fn with_value(client: &Client, arguments: &[&str], value: &str) {
+pub fn with_value(client: &Client, arguments: &[&str], value: &str) {
     let mut command = client.command();
     command
         .arg("secret")

@@ -196,7 +196,8 @@ impl Confinement {
         if !had_data || has_own || self.layout.is_inherited(pipeline) {
             return Ok(());
         }
-        if data.is_some_and(|data| data.binding == 0) && self.layout.inherit_data(id).is_ok() {
+        let is_converted = data.is_some_and(|data| data.binding == 0 && !data.existing.is_empty());
+        if is_converted && self.layout.inherit_data(id).is_ok() {
             return Ok(());
         }
 

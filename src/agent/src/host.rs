@@ -222,8 +222,8 @@ impl Agent {
         true
     }
 
-    /// Sends each deployment's task its assignment. `known` lists deployments that need a task even if
-    /// nothing is desired for them.
+    /// Sends each deployment's task its assignment. `known` lists deployments that need a task even
+    /// if nothing is desired for them.
     fn spread(
         &self,
         known: BTreeSet<DeploymentId>,

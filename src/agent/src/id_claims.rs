@@ -28,8 +28,8 @@ pub(super) struct IdClaims {
 }
 
 impl IdClaims {
-    /// Returns the id of the deployment in the directory `owner`, and claims one if it has none. With
-    /// `has_data`, the id is never given to another deployment.
+    /// Returns the id of the deployment in the directory `owner`, and claims one if it has none.
+    /// With `has_data`, the id is never given to another deployment.
     pub fn claim(&self, owner: &Path, has_data: bool) -> io::Result<u32> {
         let id = self.find(owner)?.map_or_else(|| self.claim_free(owner), Ok)?;
         // A claim without data need not survive a power loss, because nothing else with that id

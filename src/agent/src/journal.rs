@@ -1,5 +1,5 @@
-//! The journal: the durable state of one deployment on this target. It holds enough to continue after
-//! a crash at any point. Plain data.
+//! The journal: the durable state of one deployment on this target. It holds enough to continue
+//! after a crash at any point. Plain data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

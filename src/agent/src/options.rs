@@ -38,7 +38,7 @@ pub struct AgentOptions {
     /// Runs instances without isolation if this machine cannot provide it. For development.
     #[serde(default)]
     pub allow_unisolated: bool,
-    /// The directory that holds a data directory for each pipeline. It must not overlap `data_dir`.
+    /// The directory that holds the data of each deployment. It must not overlap `data_dir`.
     pub service_data: PathBuf,
     /// The directory in which all agents of this machine claim user ids for pipelines.
     pub id_claims: PathBuf,

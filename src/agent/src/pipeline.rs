@@ -130,8 +130,8 @@ pub(super) struct Pipeline {
     pub(super) events: mpsc::Sender<Event>,
 }
 
-/// Converges the deployment `name` on the assignment in `wants`, until `stop` is canceled. Instances
-/// keep running afterward.
+/// Converges the deployment `name` on the assignment in `wants`, until `stop` is canceled.
+/// Instances keep running afterward.
 pub(super) async fn run(
     context: Arc<Context>,
     name: DeploymentId,
@@ -251,8 +251,8 @@ impl Pipeline {
             self.keep_layers();
             self.find_refused();
             self.save_secrets().await;
-            // Clean up before reporting, so that nothing of a deployment is left once it is reported
-            // as stopped.
+            // Clean up before reporting, so that nothing of a deployment is left once it is
+            // reported as stopped.
             let folder = self.reconcile_folder().await;
             let wake_at = self.report();
             if let Err(error) = folder.and(self.remove_stop_marker().await) {

@@ -1,5 +1,5 @@
-//! Recovers a deployment after an agent restart or a crash, and cleans up after a deployment that has
-//! left this target.
+//! Recovers a deployment after an agent restart or a crash, and cleans up after a deployment that
+//! has left this target.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -136,8 +136,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Removes the stop marker of a deployment that has left, once the servers have acknowledged that
-    /// it stopped. Until then, the marker makes a restarted agent report on the deployment.
+    /// Removes the stop marker of a deployment that has left, once the servers have acknowledged
+    /// that it stopped. Until then, the marker makes a restarted agent report on the deployment.
     pub(super) async fn remove_stop_marker(&mut self) -> Result<(), StepError> {
         if !self.has_stop_marker || !self.context.reports.is_stopped(&self.name) {
             return Ok(());
@@ -218,8 +218,8 @@ fn make_folders(folder: &Path) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Loads the journal of the deployment in `folder`. A damaged journal is renamed, and an empty one is
-/// returned.
+/// Loads the journal of the deployment in `folder`. A damaged journal is renamed, and an empty one
+/// is returned.
 pub(super) fn load_journal(folder: &Path) -> Result<Journal, StepError> {
     let path = folder.join("journal");
     match checksummed_file::load(&path, MAGIC) {

@@ -171,6 +171,8 @@ fn first_failure<T: ReadTables>(
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RunningView {
     /// Name of the environment that the target runs the release for.
+    #[serde(default)]
+    #[schema(required)]
     pub environment: String,
     /// Id of the release that the target runs or tries to.
     pub release: String,

@@ -8,7 +8,7 @@ use swell_model::{
     distribution::spread_time,
     fleet::Environment,
     ids::{EnvironmentName, ReleaseId},
-    pipeline_file::Strategy,
+    pipeline_file::{Start, Strategy},
     protection::rules::{approvals_needed, check_request, time_for},
     rejection::RuleError,
     release::{Artifact, Release, release_key},
@@ -218,6 +218,36 @@ impl PlanView {
     }
 }
 
+/// Warnings about services whose releases share data, or no longer do. Sharing was the default of
+/// version 0.1.0, so a file need not have asked for either.
+fn data_warnings<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Result<Vec<String>, TablesError> {
+    let deployment: Option<Deployment> =
+        tables.get(&deployment_key(environment, &release.id.pipeline))?;
+    let Some(stable) = deployment.and_then(|deployment| deployment.stable) else {
+        return Ok(Vec::new());
+    };
+    let Some(stable) = tables.get::<Release>(&release_key(&stable))? else { return Ok(Vec::new()) };
+
+    let mut warnings = Vec::new();
+    for (name, new) in &release.file.service {
+        let old = stable.file.service.get(name);
+        if old.is_some_and(|old| old.start == Start::Beside && old.shares_data(new)) {
+            warnings.push(match new.start {
+                Start::Beside => format!("two releases of {name} will have its data open at once"),
+                Start::InPlace => format!(
+                    "{name} has `data`, so it now stops before its new release starts, unless you \
+                     write `start = \"beside\"`"
+                ),
+            });
+        }
+    }
+    Ok(warnings)
+}
+
 /// Warnings to show before `release` is deployed to `environment`: that the deploy would be
 /// refused, or what a rollback does not undo.
 fn warnings<T: ReadTables>(
@@ -233,6 +263,7 @@ fn warnings<T: ReadTables>(
             "{newer} is marked irreversible, so {id} may not work with the data that it has written"
         )
     }));
+    warnings.extend(data_warnings(tables, release, environment)?);
     let history = TaskHistory::load(tables, &id.pipeline, environment)?;
     let migrations: Vec<String> = history
         .migrations_since(id)

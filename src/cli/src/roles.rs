@@ -312,7 +312,7 @@ pub struct AgentArgs {
     /// Make this agent a cache for its region, with a store of this size, such as 50GiB
     #[arg(long, value_name = "SIZE")]
     pub cache: Option<ByteSize>,
-    /// Directory for the data of services, with a subdirectory for each pipeline [default:
+    /// Directory for the data of services, with a subdirectory for each deployment [default:
     /// /var/lib/swell/data]
     #[arg(long, value_name = "DIR")]
     pub service_data: Option<PathBuf>,

@@ -22,8 +22,8 @@ pub const LOG_PAGE_BYTES: usize = 32 << 10;
 /// Maximum number of past lines that can be requested from one target.
 pub const LOG_TAIL_MAX: u32 = 10_000;
 
-/// Maximum number of a deployment's processes on a target whose output is read. The newest processes
-/// are chosen.
+/// Maximum number of a deployment's processes on a target whose output is read. The newest
+/// processes are chosen.
 pub const LOG_RUNS_MAX: usize = 256;
 
 /// A position in the output of one process.
@@ -68,8 +68,8 @@ pub struct ServiceLine {
     /// Time of its first byte, by the target's clock.
     pub at: Timestamp,
     pub service: ServiceName,
-    /// Number of the process among the deployment's processes on the target. Each start gets a higher
-    /// number.
+    /// Number of the process among the deployment's processes on the target. Each start gets a
+    /// higher number.
     pub run: u64,
     pub stderr: bool,
     /// The line without its line break. Bytes that are not UTF-8 become replacement characters.

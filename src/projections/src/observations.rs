@@ -17,7 +17,8 @@ use swell_model::{
 /// and deployment, so this must be small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Part {
-    /// Hash of the deployment's name. A collision on one target only makes its agent repeat a report.
+    /// Hash of the deployment's name. A collision on one target only makes its agent repeat a
+    /// report.
     deployment: NameHash,
     is_stopped: bool,
     hash: [u8; 16],
@@ -58,8 +59,8 @@ impl Observations {
     /// When state cannot be read.
     pub fn from_tables<T: ReadReports>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
-        // Most targets have the same report on a deployment as the previous target, and comparing is
-        // cheaper than hashing.
+        // Most targets have the same report on a deployment as the previous target, and comparing
+        // is cheaper than hashing.
         let mut last: Option<(Report, Part)> = None;
         tables.for_each_report(|target, report| {
             last.take_if(|(last, _)| last != report);
@@ -106,7 +107,8 @@ impl Observations {
         })
     }
 
-    /// Whether `target` runs a deployment other than `deployments`, by the reports that state holds.
+    /// Whether `target` runs a deployment other than `deployments`, by the reports that state
+    /// holds.
     pub fn runs_others(&self, target: u32, deployments: &BTreeSet<DeploymentId>) -> bool {
         let named: BTreeSet<NameHash> = deployments.iter().map(name_hash).collect();
         let mut parts = self.0.get(target as usize).into_iter().flatten();

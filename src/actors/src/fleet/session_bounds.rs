@@ -15,8 +15,8 @@ use swell_system::crash;
 /// is copied into each of its reports.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// Once a target has reports on this many deployments, new reports are accepted only for deployments
-/// that it should run.
+/// Once a target has reports on this many deployments, new reports are accepted only for
+/// deployments that it should run.
 pub(crate) const REPORTED_DEPLOYMENTS_MAX: usize = 256;
 
 /// The most ports of an instance: twice what a pipeline file allows.

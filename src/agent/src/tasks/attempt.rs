@@ -306,8 +306,8 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 /// Creates the directory of an attempt that has not started, including the named pipe for its
-/// input. If the deployment has the release in `unpacked`, the attempt gets hard links to its files,
-/// which survive if the deployment removes the release. Blocking.
+/// input. If the deployment has the release in `unpacked`, the attempt gets hard links to its
+/// files, which survive if the deployment removes the release. Blocking.
 fn make_folder(folder: &Path, unpacked: &Path) -> io::Result<()> {
     remove_tree(folder)?;
     let (shim, linked) = (folder.join("shim"), folder.join("linked"));

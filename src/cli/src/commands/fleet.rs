@@ -130,7 +130,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
         let agent = agent(&target);
         let place = format!("{}/{}", target.region, target.zone);
         let runs: Vec<String> =
-            target.running.iter().map(|running| runs(context, running)).collect();
+            target.running.iter().map(|running| runs(context, running, &target.running)).collect();
         [
             target.name,
             place,
@@ -153,8 +153,11 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
 }
 
 /// Formats a release on a target as `shop@12` or `shop@12 unhealthy (3 restarts)`.
-fn runs(context: &Context, running: &RunningView) -> String {
+fn runs(context: &Context, running: &RunningView, all: &[RunningView]) -> String {
     let mut text = running.release.clone();
+    if all.iter().any(|other| other.environment != running.environment) {
+        text += &format!(" in {}", running.environment);
+    }
     if running.health != TargetHealth::Healthy {
         text += &format!(" {}", context.output.state(running.health.name()));
     }

@@ -14,7 +14,7 @@ use crate::{
     human,
     output::Tone,
 };
-use swell_model::pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile};
+use swell_model::pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile, Start};
 use swell_system::cron::schedule_mistake;
 
 /// `swell validate [FILE]`
@@ -33,18 +33,41 @@ pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
         Ok(file) => (Some(file), Vec::new()),
         Err(problems) => (None, problems),
     };
-    let value = json!({ "file": name, "valid": file.is_some(), "problems": problems });
+    let notes = file.as_ref().map(data_notes).unwrap_or_default();
+    let value =
+        json!({ "file": name, "valid": file.is_some(), "problems": problems, "notes": notes });
+    let notes: String = notes.iter().flat_map(|note| ["note: ", note.as_str(), "\n"]).collect();
     context.output.result(&value, || match &file {
         Some(file) if !file.can_be_built() => {
-            format!("{name} is valid for `swell artifact push`; builds need a [package] section as well\n")
+            format!("{name} is valid for `swell artifact push`; builds need a [package] section as well\n{notes}")
         }
-        Some(_) => format!("{name} is valid\n"),
+        Some(_) => format!("{name} is valid\n{notes}"),
         None => {
             let shown: String = problems.iter().map(|problem| shown(context, problem, &name, &text)).collect();
             format!("{shown}{name}: {}, on which every build fails\n", human::count(problems.len() as u64, "problem"))
         }
     })?;
     Ok(if file.is_some() { Exit::Done } else { Exit::Usage })
+}
+
+/// What `data` means for the services of `file`.
+fn data_notes(file: &PipelineFile) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (name, service) in file.service.iter().filter(|(_, service)| !service.data.is_empty()) {
+        let start = match service.start {
+            Start::InPlace => {
+                "stops before its next release starts; if two instances may share the data, write \
+                 `start = \"beside\"`"
+            }
+            Start::Beside => "starts beside, so two releases have the data open at once",
+        };
+        notes.push(format!("{name} has `data` and {start}"));
+    }
+
+    if !notes.is_empty() {
+        notes.push("each target has a different data directory; nothing copies data".to_owned());
+    }
+    notes
 }
 
 /// Reads the text of a pipeline file; `-` is standard input.

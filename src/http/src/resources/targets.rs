@@ -166,6 +166,10 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
                 let deployment = DeploymentId { pipeline, environment };
                 let observed: Option<Observation> =
                     view.get(&observation_key(&deployment, index))?;
+                let has_environment =
+                    view.get::<Environment>(&key(deployment.environment.as_str()))?.is_some();
+                let observed =
+                    observed.filter(|seen| has_environment || !seen.report.instances.is_empty());
                 shown.observations.extend(observed.map(ObservationView::from));
             }
         }

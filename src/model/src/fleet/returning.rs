@@ -41,8 +41,8 @@ impl ReturningAgent {
     /// The sequence number of the message that must be applied before the agent's reports count.
     /// None until the agent has sent that message.
     ///
-    /// `deployments` holds the deployments that the target should run, and those whose rollouts wait
-    /// for its answer. An agent reports on each of them, but may not know about any others.
+    /// `deployments` holds the deployments that the target should run, and those whose rollouts
+    /// wait for its answer. An agent reports on each of them, but may not know about any others.
     pub fn sufficient(&self, deployments: &BTreeSet<DeploymentId>) -> Option<u64> {
         let is_complete = deployments.iter().all(|deployment| self.has_reported(deployment));
         (self.last >= self.awaited && is_complete).then_some(self.last)
@@ -62,9 +62,9 @@ impl ReturningAgent {
     /// Builds "stopped" reports for the deployments that only an earlier agent of `target` has
     /// reported on. A server records them once [`Self::sufficient`] returns a value.
     ///
-    /// A machine that replaces another never hears of the deployments that it should not run. Without
-    /// these reports, gateways would keep routing to the ports of those deployments, which other
-    /// services may get. Reads one record for each deployment in the target's chunk.
+    /// A machine that replaces another never hears of the deployments that it should not run.
+    /// Without these reports, gateways would keep routing to the ports of those deployments, which
+    /// other services may get. Reads one record for each deployment in the target's chunk.
     ///
     /// # Errors
     /// When state cannot be read.

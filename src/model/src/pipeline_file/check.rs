@@ -389,6 +389,12 @@ impl Checker<'_> {
                     "has a fixed port",
                     format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`"),
                 ),
+                None if !service.data.is_empty() => (
+                    "has `data`, and starts in place",
+                    format!(
+                        "if two instances may share its data, write `start = \"beside\"` in `[service.{name}]`"
+                    ),
+                ),
                 None => {
                     ("starts in place", format!("write `start = \"beside\"` in `[service.{name}]`"))
                 }

@@ -29,7 +29,7 @@ pub enum Variable {
     Zone,
     /// `${instance}`: the instance's id on its target. The id changes with each restart.
     Instance,
-    /// `${data}`: the pipeline's directory on the target, which contains the relative `data`
+    /// `${data}`: the deployment's directory on the target, which contains the relative `data`
     /// directories.
     Data,
 }

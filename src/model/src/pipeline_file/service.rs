@@ -66,8 +66,8 @@ pub struct Service {
     #[schemars(with = "BTreeMap<String, Port>")]
     pub ports: BTreeMap<PortName, Port>,
     /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a
-    /// service with a fixed port, otherwise "beside". To use "beside" with a fixed port, the
-    /// program must share the port (SO_REUSEPORT).
+    /// service with `data` or a fixed port, otherwise "beside". With "beside", the program must
+    /// share its data directories, and a fixed port (SO_REUSEPORT).
     pub start: Start,
     /// Environment variables. `${…}` is expanded.
     pub env: BTreeMap<String, String>,
@@ -75,7 +75,7 @@ pub struct Service {
     /// `{ file = … }` to get the path of a file that contains the value.
     pub secrets: BTreeMap<String, SecretUse>,
     /// The user that runs the service. The target must grant this user to the pipeline. Default: a
-    /// dedicated user of the pipeline.
+    /// dedicated user of the pipeline in each environment.
     #[schemars(with = "String")]
     pub user: Option<String>,
     /// Directories that the service can write to, and that are kept across releases. A relative
@@ -158,7 +158,8 @@ impl Service {
             .filter_map(|(name, value)| Some((name, Port::read(&value)?)))
             .collect();
         let is_fixed = ports.values().any(|port| matches!(port, Port::Fixed(_)));
-        let start = if is_fixed { Start::InPlace } else { Start::Beside };
+        let data = section.or("data", Vec::new(), read_folders);
+        let start = if is_fixed || !data.is_empty() { Start::InPlace } else { Start::Beside };
         let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
         let secrets = section
             .opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX))
@@ -173,7 +174,7 @@ impl Service {
                 .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
                 .collect(),
             user: section.opt("user", read_user),
-            data: section.or("data", Vec::new(), read_folders),
+            data,
             limits: section.or("limits", Limits::default(), Limits::read),
             health: section.or("health", Health::default(), Health::read),
             stop: section

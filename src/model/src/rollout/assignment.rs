@@ -51,8 +51,8 @@ pub struct DesiredTarget {
     pub target: TargetName,
     /// The release of each deployment. Deployments that are not listed should not run.
     pub deployments: BTreeMap<DeploymentId, DesiredRelease>,
-    /// For each deployment, the step of an open rollout or restart that made the assignment, even if
-    /// nothing should run. The agent repeats the step in its reports.
+    /// For each deployment, the step of an open rollout or restart that made the assignment, even
+    /// if nothing should run. The agent repeats the step in its reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub assigned_by: BTreeMap<DeploymentId, AssignedBy>,
 }
@@ -74,8 +74,8 @@ impl DesiredTarget {
 pub struct DesiredChange {
     /// The desired state without the releases of the `unchanged` deployments.
     pub desired: DesiredTarget,
-    /// Deployments whose release is the same as in the session's previous message, or in the desired
-    /// state that the agent had when the session began.
+    /// Deployments whose release is the same as in the session's previous message, or in the
+    /// desired state that the agent had when the session began.
     pub unchanged: BTreeSet<DeploymentId>,
     /// The [`DesiredTarget::hash`] of the complete desired state.
     pub hash: Digest,
@@ -104,8 +104,8 @@ impl DesiredHasher {
         Self(Vec::with_capacity(count.saturating_mul(96)))
     }
 
-    /// Adds the next deployment, given its release's [`DesiredRelease::shared_hash`] and its ports on
-    /// the target. Deployments must be added in sorted order. Returns the bytes that encode this
+    /// Adds the next deployment, given its release's [`DesiredRelease::shared_hash`] and its ports
+    /// on the target. Deployments must be added in sorted order. Returns the bytes that encode this
     /// deployment.
     pub fn add<'p>(
         &mut self,

@@ -199,8 +199,8 @@ impl Agent {
         }
     }
 
-    /// Assigns the release of a deployment. An assignment of no release is ignored if the deployment
-    /// never ran here, unless a rollout made that assignment.
+    /// Assigns the release of a deployment. An assignment of no release is ignored if the
+    /// deployment never ran here, unless a rollout made that assignment.
     pub fn assign(
         &mut self,
         deployment: &DeploymentId,

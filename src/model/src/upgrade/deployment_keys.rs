@@ -46,7 +46,7 @@ pub(super) fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
 }
 
 /// Visits a table while `each` writes to it. Records that `each` adds may be visited too.
-fn for_each_record<T: Tables, R: Record>(
+pub(super) fn for_each_record<T: Tables, R: Record>(
     tables: &mut T,
     mut each: impl FnMut(&mut T, R) -> Result<(), TablesError>,
 ) -> Result<(), TablesError> {

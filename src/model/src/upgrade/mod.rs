@@ -11,6 +11,7 @@
 //!   [`Record`](crate::tables::Record) for the same table. Writing the current type drops the
 //!   former fields, so the step must come before all other steps that write this table.
 
+mod data_in_place;
 mod deployment_keys;
 mod outdated_machines;
 
@@ -34,6 +35,7 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
         // In the order in which they run.
         outdated_machines::convert,
         deployment_keys::convert,
+        data_in_place::convert,
     ];
 
     steps.iter().try_for_each(|step| step(tables))

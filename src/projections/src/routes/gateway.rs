@@ -335,22 +335,24 @@ impl Subset {
             let lowest = |of_release: &[Candidate<'_>]| {
                 of_release
                     .iter()
-                    .map(|instance| (instance.standing.is_lost(), self.score(instance.target)))
+                    .map(|instance| (instance.standing.is_lost(), self.score(instance)))
                     .min()
             };
             let releases = instances.chunk_by(|one, next| one.release == next.release);
             let firsts: Vec<u64> = releases.filter_map(lowest).map(|(_, score)| score).collect();
             instances.select_nth_unstable_by_key(count, |instance| {
-                let score = self.score(instance.target);
+                let score = self.score(instance);
                 (!firsts.contains(&score), score, instance.address)
             });
             instances.truncate(count);
         }
     }
 
-    /// The finalizer of SplitMix64 (Steele, Lea, Flood 2014) over gateway and target.
-    fn score(&self, target: u32) -> u64 {
-        let mut mixed = self.seed ^ u64::from(target).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    /// The finalizer of SplitMix64 (Steele, Lea, Flood 2014) over gateway and instance. The
+    /// instances of one target differ, so that a gateway does not depend on a few machines.
+    fn score(&self, instance: &Candidate<'_>) -> u64 {
+        let number = (u64::from(instance.ordinal) << 32) | u64::from(instance.target);
+        let mut mixed = self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)

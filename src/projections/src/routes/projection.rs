@@ -77,6 +77,8 @@ struct TargetAddress {
 pub struct Candidate<'r> {
     /// Number of its target.
     pub target: u32,
+    /// Its position among the instances of its release on its target.
+    pub ordinal: u32,
     pub release: &'r ReleaseId,
     place: &'r TargetAddress,
     pub address: SocketAddr,
@@ -277,7 +279,15 @@ impl Routes {
                 let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
                 let standing = Standing::of(place.is_cordoned, self.lost.contains(target));
-                Some(Candidate { target, release, place, address, state: observed.state, standing })
+                Some(Candidate {
+                    target,
+                    ordinal: 0,
+                    release,
+                    place,
+                    address,
+                    state: observed.state,
+                    standing,
+                })
             };
             let is_kept =
                 split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
@@ -287,6 +297,11 @@ impl Routes {
         let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
         let routed = RoutedStandings::of(serving.map(|candidate| candidate.standing));
         list.retain(|candidate| routed.contains(candidate.standing));
+        for on_target in
+            list.chunk_by_mut(|one, next| one.target == next.target && one.release == next.release)
+        {
+            (0..).zip(on_target).for_each(|(ordinal, candidate)| candidate.ordinal = ordinal);
+        }
         choose(&mut list, split.as_deref());
         for of_release in list.chunk_by(|one, next| one.release == next.release) {
             route.releases.insert(

@@ -73,10 +73,12 @@
               <td class="muted nowrap">{target.region} / {target.zone}</td>
               <td class="runs">
                 <span class="row wrap small">
-                  {#each running.slice(0, mostReleases) as { release, health } (release)}
-                    {#if health === "healthy"}<span class="tag">{release}</span>{:else}<Status
+                  {#each running.slice(0, mostReleases) as { release, environment, health } (`${release}/${environment}`)}
+                    {const isShared = $derived(running.some((other) => other.environment !== environment))}
+                    {const name = $derived(isShared ? `${release} in ${environment}` : release)}
+                    {#if health === "healthy"}<span class="tag">{name}</span>{:else}<Status
                         state={health}
-                        label="{release} {health}"
+                        label="{name} {health}"
                         form="pill"
                       />{/if}
                   {:else}

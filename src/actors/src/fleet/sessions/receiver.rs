@@ -65,8 +65,8 @@ impl<'s> Receiver<'s> {
     ) -> DisconnectReason {
         let Self { shared, target, outbox, .. } = self;
         loop {
-            // Check after heartbeats too, because a deployment that the agent has not reported on may
-            // no longer be assigned to its target.
+            // Check after heartbeats too, because a deployment that the agent has not reported on
+            // may no longer be assigned to its target.
             let sufficient = returning.as_ref().and_then(|agent| {
                 agent.sufficient(&shared.view.read().assignments.deployments(*target))
             });

@@ -201,3 +201,14 @@ fn what_is_printed_is_read_back() {
     let file = parse(EXAMPLE);
     assert_eq!(parse(&printed(&file)), file);
 }
+
+#[test]
+fn service_with_data_starts_in_place_unless_the_file_says_beside() {
+    let starts_in_place = |more: &str| {
+        let service = "[service.a]\ncommand = ['a']\nports.http = 'auto'\ndata = ['state']";
+        let text = format!("[deploy.production]\n{service}\n{more}");
+        PipelineFile::parse(&text).unwrap().starts_in_place()
+    };
+    assert!(starts_in_place(""));
+    assert!(!starts_in_place("start = 'beside'"));
+}
