@@ -55,6 +55,10 @@ async fn ask(context: &Context) -> Result<(), String> {
         .servers
         .http()
         .post(format!("{server}/v1/targets/{}/drain", context.host.info.name));
-    let answer = request.send().await.and_then(reqwest::Response::error_for_status);
-    answer.map(drop).map_err(|error| error.to_string())
+    let answer = request.send().await.map_err(|error| error.to_string())?;
+    if answer.status() == reqwest::StatusCode::CONFLICT {
+        let name = &context.host.info.name;
+        return Err(format!("a service depends on it; `swell fleet drain {name}` says which"));
+    }
+    answer.error_for_status().map(drop).map_err(|error| error.to_string())
 }

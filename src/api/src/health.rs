@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 use super::{
     failure::FailedTargetView,
     judgment, reason,
+    services::ServiceHealthView,
     targets::{TargetSet, name_of},
 };
 use swell_model::{
@@ -36,6 +37,10 @@ pub struct HealthView {
     /// Whether the release itself looks broken, so that a rollback may help. False if targets are
     /// only unreachable.
     pub blames_release: bool,
+    /// The instances of each service, by name.
+    #[serde(default)]
+    #[schema(required)]
+    pub services: Vec<ServiceHealthView>,
     /// Number of targets that should run the pipeline.
     pub total: u64,
     /// Number of targets on which every service answers.
@@ -75,7 +80,17 @@ impl HealthView {
     ) -> Result<Self, TablesError> {
         let health = DeploymentHealth::of(tables, deployment, connected)?;
         let (healthy, total) = (health.count(TargetHealth::Healthy), health.total());
-        let mut summary = format!("{healthy} of {total} targets healthy");
+        let mut services = Vec::new();
+        for (name, service) in &health.services {
+            services.push(ServiceHealthView::of(tables, deployment, name, service)?);
+        }
+
+        let shortages = Vec::from_iter(services.iter().filter_map(ServiceHealthView::shortage));
+        let mut summary = if shortages.is_empty() {
+            format!("{healthy} of {total} targets healthy")
+        } else {
+            shortages.join("; ")
+        };
         let mut named = |kind: TargetHealth| {
             let sample = TargetSample::of(tables, &health.targets(kind))?;
             if sample.count > 0 {
@@ -113,7 +128,8 @@ impl HealthView {
         Ok(Self {
             state: health.state(),
             summary,
-            hint,
+            hint: services.iter().find_map(|service| service.remedy.clone()).or(hint),
+            services,
             blames_release: health.blames_release(),
             total,
             healthy,
@@ -178,6 +194,9 @@ pub struct RunningView {
     pub release: String,
     /// Health of the release on this target.
     pub health: TargetHealth,
+    /// Whether the target only holds the release, because no service is placed on it.
+    #[serde(default)]
+    pub idle: bool,
     /// Number of times that the release's instances were restarted after their processes exited.
     pub restarts: u32,
 }
@@ -189,6 +208,8 @@ impl RunningView {
             environment: observed.environment.to_string(),
             release: observed.releases.get(target)?.as_ref()?.to_string(),
             health: TargetHealth::of(observed, target, is_connected),
+            idle: observed.settled.contains(target)
+                && observed.instances.values().all(|tallies| tallies.get(target).is_none()),
             restarts: observed.restarts.get(&target).copied().unwrap_or(0),
         })
     }

@@ -36,6 +36,7 @@ pub mod release;
 pub mod rollout;
 pub mod scheduling;
 pub mod secret;
+pub mod services;
 pub mod skipped_push;
 pub mod source_access;
 mod summary;
@@ -46,3 +47,5 @@ pub mod token;
 pub mod traffic;
 pub mod wait;
 pub mod why;
+
+pub use self::services::{shortfall_remedy, shortfall_why};

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::targets::TargetSet;
+use super::{services::change_sentence, targets::TargetSet};
 use swell_model::lifecycle::Consequence;
 
 /// Maximum number of consequences that are listed.
@@ -48,25 +48,17 @@ impl From<&Consequence> for ConsequenceView {
             format!("{number} {one}{}", if number == 1 { "" } else { "s" })
         };
         let (code, pipeline, detail) = match consequence {
-            Consequence::Stops { environment, pipeline, targets, serving_after } => {
-                let after = match serving_after {
-                    0 => "no other target serves it there".to_owned(),
-                    others => format!("it still serves on {others}"),
-                };
-                (
-                    "stops",
-                    Some(pipeline),
-                    format!(
-                        "{pipeline} stops on {} of {environment}; {after}",
-                        count(*targets, "target")
-                    ),
-                )
+            Consequence::Stops { environment, pipeline, targets } => {
+                let targets = count(*targets, "target");
+                let detail = format!(
+                    "{pipeline} stops on {targets} of {environment}; no other target serves it there"
+                );
+                ("stops", Some(pipeline), detail)
             }
-            Consequence::Starts { environment, pipeline, targets } => (
-                "starts",
-                Some(pipeline),
-                format!("{pipeline} starts on {} of {environment}", count(*targets, "new target")),
-            ),
+            Consequence::Instances(change) => {
+                let code = if change.stops > 0 { "stops" } else { "starts" };
+                (code, Some(&change.deployment.pipeline), change_sentence(change))
+            }
             Consequence::Abandoned(deployment) => {
                 let detail = format!(
                     "{deployment} leaves the routes but keeps running there, unless `swell agent --drain` stops it"

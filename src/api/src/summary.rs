@@ -41,8 +41,22 @@ pub fn summary(event: &Event) -> String {
             format!("The order of a certificate for {name} failed")
         }
         EventKind::EnvironmentInstancesMoved => {
-            format!("Service {} of {pipeline} in {name} got other targets", data(DataKey::Service))
+            format!(
+                "Service {} of {pipeline} in {name} is now placed on {targets}",
+                data(DataKey::Service)
+            )
         }
+        EventKind::EnvironmentServiceScaled => {
+            let service = data(DataKey::Service);
+            format!("Service {service} of {pipeline} in {name} was scaled from {from} to {to}")
+        }
+        EventKind::EnvironmentDataMoved => {
+            let service = data(DataKey::Service);
+            let found = data(DataKey::Data);
+            format!("Service {service} of {pipeline} in {name} moved to {to}, with {found} data")
+        }
+        EventKind::TargetRelabeled if to.is_empty() => format!("Target {name} has no labels now"),
+        EventKind::TargetRelabeled => format!("Target {name} has the labels {to} now"),
         EventKind::ReleaseCreated => format!("Release {name} is ready"),
         EventKind::ReleaseDeploySkipped => format!("{name} was not deployed automatically"),
         EventKind::RolloutCreated if data(DataKey::Purpose) == "rollback" => {

@@ -6,8 +6,9 @@ use super::{
     commands::{
         act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
         diff, env, events, flag, fleet, forge, git_credential, git_remote, history, hold, image,
-        init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, run,
-        secret, status, task, test_results, token, trigger, undeploy, upgrade, validate, why,
+        init, instances, login, logs, pipeline, plan, preview, reconfigure, repo, restart,
+        rollback, run, secret, status, task, test_results, token, trigger, undeploy, upgrade,
+        validate, why,
     },
     globals::Globals,
     help,
@@ -80,6 +81,10 @@ pub enum Command {
     Retry(act::RetryArgs),
     /// Replaces a pipeline's instances with new ones, a few targets at a time
     Restart(restart::RestartArgs),
+    /// Changes the number of a service's instances, without a release or a bake
+    Scale(instances::ScaleArgs),
+    /// Binds a stopped instance with data to another target
+    Move(instances::MoveArgs),
     /// Runs a command of the deployed release on one target
     Run(run::RunArgs),
     /// Stops or resumes automatic deploys

@@ -8,10 +8,10 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff,
-        doctor, env, events, fleet, forge, git_credential, git_remote, history, image, init, login,
-        logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, runner, schema,
-        secret, status, test_results, token, trigger, ui, undeploy, upgrade, validate, version,
-        whoami, why,
+        doctor, env, events, fleet, forge, git_credential, git_remote, history, image, init,
+        instances, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback,
+        runner, schema, secret, status, test_results, token, trigger, ui, undeploy, upgrade,
+        validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -165,6 +165,8 @@ pub(super) async fn dispatch(context: &Context, command: Command) -> Result<Exit
 fn is_stream(command: &Command) -> bool {
     match command {
         Command::Events(args) => args.follow,
+        Command::Scale(args) => instances::scale(context, args).await,
+        Command::Move(args) => instances::move_instance(context, args).await,
         Command::Logs(args) => args.follow,
         Command::Status(args) => args.watch,
         _ => false,

@@ -40,7 +40,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),
         ("pipelines", "secret" | "flag")
-        | ("environments", "window")
+        | ("environments", "window" | "from")
         | ("rollouts", "from")
         | ("rotations", "secret")
         | (

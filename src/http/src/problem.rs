@@ -186,6 +186,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Identity(_)
         | Rejection::Secret(_)
         | Rejection::Task(_)
+        | Rejection::Placement(_)
         | Rejection::Protection(_)
         | Rejection::Illegal { .. }
         | Rejection::RunnerInUse(_)

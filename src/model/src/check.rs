@@ -45,6 +45,12 @@ pub(crate) enum Check {
     ConnectedIsNotLost,
     /// A report that is not newer than the recorded one changes nothing.
     ReportOrder,
+    /// An instance with data runs only on the target to which it is bound.
+    DataStays,
+    /// An instance that has lost its place runs until its replacement serves.
+    Handover,
+    /// Health counts the instances of each service, and not only targets.
+    ServicesCount,
     /// A jump of the wall clock is not adopted as the cluster's time.
     Clock,
     /// A wall clock that jumped is confirmed only after it was steady for long enough.

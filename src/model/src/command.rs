@@ -25,6 +25,7 @@ use crate::{
     notification::NotificationCursor,
     pipeline::{PipelineEdit, Retention, SkipReason, Source},
     pipeline_file::PipelineFile,
+    placement::PlacementAction,
     principal::Principal,
     protection::ProtectionAction,
     rejection::Rejection,
@@ -111,6 +112,7 @@ pub enum Action {
     Task(TaskAction),
     Protection(ProtectionAction),
     Flag(FlagAction),
+    Placement(PlacementAction),
 }
 
 /// Actions on the cluster as a whole. The leader proposes them, unless a variant says otherwise.
@@ -415,7 +417,7 @@ pub enum EnvironmentAction {
     /// `environment.restart-requested`. Proposed by the leader. Changes nothing if
     /// [`crate::rollout::healing`] decides to wait.
     Heal { name: EnvironmentName, pipeline: PipelineName, targets: RoaringBitmap },
-    /// Chooses the targets again for services that set a number of `instances`:
+    /// Brings the placement of a deployment up to date with its environment's targets:
     /// `environment.instances-moved`. Proposed by the leader.
     MoveInstances { name: EnvironmentName, pipeline: PipelineName },
     /// Takes the next step of a restart, if one is due: `environment.restart-advanced`,
@@ -472,9 +474,18 @@ pub enum FleetAction {
     /// Includes a cordoned target in rollouts again. A drained target also returns to its
     /// environments. Proposed by users.
     Uncordon { name: TargetName },
-    /// Cordons a target and takes it out of its environments, so that its instances stop:
-    /// `target.drained`. Proposed by users, and by the target's agent.
-    Drain { name: TargetName, why: Option<String> },
+    /// Cordons a target, and takes it out of its environments once its counted instances are
+    /// replaced: `target.drained`. Proposed by users, and by the target's agent.
+    Drain {
+        name: TargetName,
+        why: Option<String>,
+        /// Accepts that a service stops. For a target that is draining already, ends the wait.
+        #[serde(default)]
+        allow_outage: bool,
+    },
+    /// Sets labels of a target, and removes those whose value is `None`: `target.relabeled`.
+    /// Proposed by admins.
+    Relabel { name: TargetName, labels: BTreeMap<String, Option<String>>, allow_outage: bool },
     /// Renames a target without changing what it runs: `target.renamed`. Proposed by users.
     /// Rejected while the target's agent is connected.
     Rename { name: TargetName, to: TargetName },
@@ -671,5 +682,6 @@ into_action!(
     RolloutAction => Rollout,
     TaskAction => Task,
     ProtectionAction => Protection,
+    PlacementAction => Placement,
     FlagAction => Flag
 );

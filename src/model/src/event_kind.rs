@@ -241,8 +241,12 @@ names! {
     EnvironmentTargetsCaughtUp => "environment.targets-caught-up",
     /// A person asked to replace the instances of the running release.
     EnvironmentRestartRequested => "environment.restart-requested",
-    /// A service with a fixed number of `instances` was placed on other targets.
+    /// The instances of a service were placed differently.
     EnvironmentInstancesMoved => "environment.instances-moved",
+    /// A person changed the number of a service's instances.
+    EnvironmentServiceScaled => "environment.service-scaled",
+    /// A person bound an instance with data to another target.
+    EnvironmentDataMoved => "environment.data-moved",
     /// The next targets of a restart began to replace their instances.
     EnvironmentRestartAdvanced => "environment.restart-advanced",
     /// A restart ended; `to` says how.
@@ -296,6 +300,8 @@ names! {
     TargetUncordoned => "target.uncordoned",
     /// A target was drained, so its instances stop.
     TargetDrained => "target.drained",
+    /// An administrator changed the labels of a target.
+    TargetRelabeled => "target.relabeled",
     /// A target got a new name.
     TargetRenamed => "target.renamed",
     /// A target was removed from the fleet.
@@ -430,6 +436,8 @@ names! {
     Segment => "segment",
     Server => "server",
     Service => "service",
+    /// What a moved instance finds on its new target: `copied` or `empty`.
+    Data => "data",
     Setting => "setting",
     SizeBytes => "size_bytes",
     Skipped => "skipped",

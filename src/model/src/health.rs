@@ -11,14 +11,16 @@ use utoipa::ToSchema;
 
 pub use crate::rollout::FailingRequests;
 use crate::{
+    check::{Check, is_enforced},
     command::EnvironmentAction,
     fleet::{
         ObservedTargets,
         chunk::{TargetChunk, chunks_of},
-        members,
+        lost_of,
     },
-    ids::ReleaseId,
-    rollout::{Deployment, Rollout, assignment::assigned_sets},
+    ids::{ReleaseId, ServiceName},
+    placement::{AssignedInstances, AssignedService, Counts, Reported, Shortfall},
+    rollout::Deployment,
     routing::traffic::RecentTotals,
     tables::{ReadTables, TablesError},
 };
@@ -87,7 +89,7 @@ pub enum HealthState {
     Starting,
     /// Some targets are unhealthy or unreachable, or too many of the users' requests fail.
     Degraded,
-    /// Some targets are unhealthy, and none is known to serve.
+    /// A service has no instance that serves.
     Down,
     /// Every target is unreachable.
     Unknown,
@@ -137,6 +139,38 @@ pub struct ReleaseHealth {
     pub healthy: u64,
 }
 
+/// The instances of one service.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ServiceHealth {
+    /// The number of instances that the service should have; at least one.
+    pub wanted: u64,
+    /// The number of those that have a target.
+    pub placed: u64,
+    pub serving: u64,
+    /// Instances on unreachable targets. A bound instance on a lost target counts as down instead.
+    pub unknown: u64,
+    /// Instances that do not serve yet, on targets where nothing fails.
+    pub starting: u64,
+    pub shortfall: Option<Shortfall>,
+    /// The targets that should run it now.
+    pub targets: RoaringBitmap,
+    pub has_data: bool,
+    /// Whether a person has set the number of instances.
+    pub is_scaled: bool,
+}
+
+impl ServiceHealth {
+    /// Whether instances are missing that are not about to serve.
+    pub fn is_short(&self) -> bool {
+        self.serving + self.starting < self.wanted
+    }
+
+    /// Whether no instance serves, might serve, or is about to.
+    pub fn is_down(&self) -> bool {
+        self.serving + self.starting + self.unknown == 0
+    }
+}
+
 /// Health of the targets that should run a pipeline in an environment.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DeploymentHealth {
@@ -147,6 +181,7 @@ pub struct DeploymentHealth {
     /// Number of times that the current instances were restarted after their processes exited.
     pub restarts: u64,
     pub releases: BTreeMap<ReleaseId, ReleaseHealth>,
+    pub services: BTreeMap<ServiceName, ServiceHealth>,
     /// Set while too many of the users' requests fail.
     pub failing: Option<FailingRequests>,
 }
@@ -161,18 +196,55 @@ impl DeploymentHealth {
         deployment: &Deployment,
         connected: &RoaringBitmap,
     ) -> Result<Self, TablesError> {
-        let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
-        let assigned =
-            assigned_sets(deployment, rollout.as_ref(), &members(tables, &deployment.environment)?);
-        let expected =
-            assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
-        let (mut health, away) =
-            (Self { failing: deployment.failing, ..Self::default() }, &expected - connected);
-        for (chunk, targets) in chunks_of(&expected) {
+        let assigned = AssignedInstances::of(tables, deployment)?;
+        let away = &assigned.targets - connected;
+        let reachable = &assigned.targets & connected;
+
+        let mut health = Self { failing: deployment.failing, ..Self::default() };
+        let mut reported = Reported::default();
+        for (chunk, targets) in chunks_of(&assigned.targets) {
             let observed = ObservedTargets::load(tables, chunk, &deployment.id())?;
             health.add(&observed, targets, targets - TargetChunk::of(&away, chunk));
+            reported.add(&observed, &reachable);
+        }
+
+        for (name, service) in assigned.services {
+            let mut of_service =
+                health.of_service(tables, service, &reported.service(&name).serving)?;
+            if deployment.stable.is_none() && of_service.shortfall.is_none() {
+                // A later wave of the first deploy starts the rest.
+                of_service.starting += of_service.wanted - of_service.placed;
+            }
+            health.services.insert(name, of_service);
         }
         Ok(health)
+    }
+
+    /// Counts the instances of a service. `serving` has those that reachable targets report.
+    fn of_service<T: ReadTables>(
+        &self,
+        tables: &T,
+        service: AssignedService,
+        serving: &Counts,
+    ) -> Result<ServiceHealth, TablesError> {
+        let away = self.targets(TargetHealth::Unreachable);
+        let mut unknown = service.placed.within(&away);
+        if service.has_data {
+            unknown = unknown.outside(&lost_of(tables, &unknown.targets())?);
+        }
+        let sound = service.placed.outside(&(away | self.targets(TargetHealth::Unhealthy)));
+
+        Ok(ServiceHealth {
+            wanted: service.wanted(),
+            placed: service.placed.total(),
+            serving: service.running.intersection(serving).total().min(service.wanted()),
+            unknown: unknown.total(),
+            starting: sound.surplus(serving),
+            targets: service.running.targets(),
+            has_data: service.has_data,
+            is_scaled: service.scale.is_some(),
+            shortfall: service.shortfall,
+        })
     }
 
     fn add(&mut self, observed: &ObservedTargets, targets: TargetChunk, reachable: TargetChunk) {
@@ -216,12 +288,23 @@ impl DeploymentHealth {
     pub fn state(&self) -> HealthState {
         let (unhealthy, unreachable) =
             (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));
+        let any_service = |holds: fn(&ServiceHealth) -> bool| {
+            self.services.values().any(holds) && is_enforced(Check::ServicesCount)
+        };
         match self.total() {
+            _ if any_service(ServiceHealth::is_down) => HealthState::Down,
             0 => HealthState::Stopped,
             total if unreachable == total => HealthState::Unknown,
-            _ if unhealthy > 0 && self.serving == 0 => HealthState::Down,
+            _ if unhealthy > 0
+                && any_service(|service| service.serving == 0)
+                && self.serving == 0 =>
+            {
+                HealthState::Down
+            }
+            _ if any_service(ServiceHealth::is_short) => HealthState::Degraded,
             _ if unhealthy + unreachable > 0 || self.failing.is_some() => HealthState::Degraded,
             _ if self.count(TargetHealth::Starting) > 0 => HealthState::Starting,
+            _ if any_service(|service| service.starting > 0) => HealthState::Starting,
             _ => HealthState::Healthy,
         }
     }

@@ -4,6 +4,7 @@
 //! Each entity has a module with its state, its part of `apply` and the decisions about it:
 //! - `build`, `rollout`, `fleet`, `image`, `pipeline`, `release`, `repository`, `routing`,
 //!   `secret`, `server`, `token`, `identity`
+//! - `placement`: the targets on which each service runs, and where its data is
 //! - `task`: commands of a release that run once
 //! - `protection`: the requirements of a protected environment
 //! - `flag`: feature flags
@@ -56,6 +57,7 @@ pub mod lifecycle;
 pub mod notification;
 pub mod pipeline;
 pub mod pipeline_file;
+pub mod placement;
 pub mod principal;
 pub mod protection;
 pub mod rejection;

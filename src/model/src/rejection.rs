@@ -17,6 +17,7 @@ use crate::{
         ServiceName, TargetName,
     },
     lifecycle::Blocker,
+    placement::PlacementRejection,
     protection::ProtectionRejection,
     secret::SecretRejection,
     server::ServerRejection,
@@ -58,6 +59,12 @@ impl From<IdentityRejection> for RuleError {
 impl From<ServerRejection> for RuleError {
     fn from(rejection: ServerRejection) -> Self {
         Self::Rejected(rejection.into())
+    }
+}
+
+impl From<PlacementRejection> for RuleError {
+    fn from(rejection: PlacementRejection) -> Self {
+        Self::Rejected(Rejection::Placement(Box::new(rejection)))
     }
 }
 
@@ -148,6 +155,8 @@ pub enum Rejection {
     /// A command on a task is refused.
     #[error(transparent)]
     Task(#[from] TaskRejection),
+    #[error(transparent)]
+    Placement(Box<PlacementRejection>),
     /// A protected environment refuses a release or a person.
     #[error(transparent)]
     Protection(#[from] ProtectionRejection),
@@ -309,6 +318,7 @@ impl Rejection {
             Rejection::RunnerInUse(_) => "runner_in_use",
             Rejection::Secret(rejection) => rejection.code(),
             Rejection::Task(rejection) => rejection.code(),
+            Rejection::Placement(rejection) => rejection.code(),
             Rejection::Protection(rejection) => rejection.code(),
             Rejection::Identity(rejection) => rejection.code(),
             Rejection::TokenRevoked(_) => "token_revoked",
@@ -362,6 +372,7 @@ impl Rejection {
             Rejection::NotFound(Subject::Secret(_)) => "`swell secret ls` lists them".into(),
             Rejection::Secret(rejection) => rejection.hint(),
 Rejection::Task(rejection) => rejection.hint(),
+            Rejection::Placement(rejection) => rejection.hint(),
 Rejection::Protection(rejection) => rejection.hint(),
             Rejection::Identity(rejection) => rejection.hint(),
             Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),

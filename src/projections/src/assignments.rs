@@ -126,12 +126,38 @@ struct AssignedDeployment {
     /// The description of each release. `None` if its artifact is gone, so that no target can run
     /// it.
     releases: BTreeMap<ReleaseId, Option<Arc<AssignedRelease>>>,
+    /// The members, grouped by the part of their release that is placed on them.
+    placed: Vec<(RoaringBitmap, Arc<AssignedRelease>)>,
 }
 
 impl AssignedDeployment {
     fn release_of(&self, target: u32) -> Option<&AssignedRelease> {
-        let release = self.sets.iter().find(|(_, targets)| targets.contains(target))?.0;
-        self.releases.get(release)?.as_deref()
+        let group = self.placed.iter().find(|(targets, _)| targets.contains(target));
+        group.map(|(_, release)| release.as_ref())
+    }
+
+    /// Applies the placement to `sets`, and returns the targets whose services changed.
+    fn place(&mut self) -> RoaringBitmap {
+        let placement = &self.record.placement;
+        let before = std::mem::take(&mut self.placed);
+        let mut changed = RoaringBitmap::new();
+        for (id, targets) in &self.sets {
+            let Some(Some(whole)) = self.releases.get(id) else { continue };
+            for group in placement.groups(targets) {
+                let Some(sample) = group.min() else { continue };
+                let release = whole.release.on_target(placement, sample);
+                let assigned = if release == whole.release {
+                    Arc::clone(whole)
+                } else {
+                    Arc::new(AssignedRelease { hash: release.shared_hash(), release })
+                };
+
+                let same = before.iter().filter(|(_, known)| known.hash == assigned.hash);
+                changed |= same.fold(group.clone(), |rest, (targets, _)| rest - targets);
+                self.placed.push((group, assigned));
+            }
+        }
+        changed
     }
 }
 
@@ -556,6 +582,7 @@ impl Assignments {
                     record,
                     sets: BTreeMap::new(),
                     releases: BTreeMap::new(),
+                    placed: Vec::new(),
                 });
             }
         }
@@ -605,12 +632,12 @@ impl Assignments {
                 .map_or_else(|| targets.clone(), |before| before ^ targets);
             let added = (
                 &deployment.record.beside(release),
-                &deployment.record.chosen,
+                
                 &deployment.record.healing,
             );
             let is_outdated = |known: &Option<Arc<AssignedRelease>>| {
                 known.as_ref().is_some_and(|known| {
-                    (&known.release.beside, &known.release.chosen, &known.release.healing) != added
+                    (&known.release.beside,  &known.release.healing) != added
                 })
             };
             if deployment.releases.get(release).is_none_or(is_outdated) {
@@ -627,6 +654,7 @@ impl Assignments {
         }
         deployment.releases.retain(|release, _| sets.contains_key(release));
         deployment.sets = sets;
+        changed |= deployment.place();
         Ok(changed)
     }
 }

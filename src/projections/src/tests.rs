@@ -195,7 +195,11 @@ impl History {
             BTreeMap::new()
         };
         match self.random.below(12) {
-            0 => self.attempt(FleetAction::Drain { name: info(target).name, why: None }),
+            0 => self.attempt(FleetAction::Drain {
+                name: info(target).name,
+                why: None,
+                allow_outage: true,
+            }),
             1 => self.attempt(FleetAction::Remove { name: info(target).name }),
             2 => self.attempt(EnvironmentAction::Undeploy {
                 name: name("production"),

@@ -2,9 +2,10 @@
 <script lang="ts">
   import { Problem } from "../api/client";
   import { live } from "../api/live.svelte";
-  import type { Plan } from "../api/types";
+  import type { Impact, Plan } from "../api/types";
   import Command from "../components/Command.svelte";
   import Dialog from "../components/Dialog.svelte";
+  import Notice from "../components/Notice.svelte";
   import ProblemNotice from "../components/ProblemNotice.svelte";
   import Sentence from "../components/Sentence.svelte";
   import { router } from "../shell/router.svelte";
@@ -29,6 +30,8 @@
   let busy = $state(false);
   let problem = $state.raw<Problem>();
   let revealed = $state<string>();
+  /** The consequences that the person has been shown, and the command that has them. */
+  let tried = $state.raw<{ command: string; impact: Impact }>();
 
   const entered = (value: string) => neutralize(value.trim()) || undefined;
   const textOf = ({ name, initial = "" }: Field) => typed[name] ?? initial;
@@ -53,6 +56,13 @@
     busy = true;
     problem = undefined;
     try {
+      if (action.dryRun && tried?.command !== command) {
+        tried = { command, impact: await action.dryRun(input) };
+        if (tried.impact.consequences.some(({ destructive }) => destructive)) {
+          busy = false;
+          return;
+        }
+      }
       const outcome = await action.run(input, { "Idempotency-Key": unanswered.key });
       actions.confirm(outcome.done);
       live.announce();
@@ -123,6 +133,12 @@
               bind:value={why}
             />
           </label>
+        {/if}
+        {#if tried?.command === command && !busy}
+          {#each tried.impact.consequences as { detail, destructive }, place (place)}
+            <Notice tone={destructive ? undefined : "idle"} text={detail} />
+          {/each}
+          <p role="status">Nothing has changed yet. Choose {action.label} again to go ahead.</p>
         {/if}
         <div class="stack tight">
           <p class="muted small">The same from a terminal</p>

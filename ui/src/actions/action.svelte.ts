@@ -1,7 +1,7 @@
 // Describes what an action is, and holds the one whose dialog is open.
 import type { IconNode } from "lucide";
 import type { Operation } from "../api/session.svelte";
-import type { Plan } from "../api/types";
+import type { Impact, Plan } from "../api/types";
 
 /** What the person has entered in the dialog. */
 export interface Input {
@@ -70,6 +70,8 @@ export interface Action {
   change?: { release: string; stable?: string | null };
   /** The arguments of the `swell` command that does the same, without the reason. */
   command(input: Input): string[];
+  /** Tries the action. If something would stop or start empty, the dialog lists that and asks once more. */
+  dryRun?(input: Input): Promise<Impact>;
   run(input: Input, headers: Record<string, string>): Promise<Outcome>;
 }
 

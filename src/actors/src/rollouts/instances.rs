@@ -1,5 +1,5 @@
 //! Maintains instances between rollouts: it moves the instances of lost targets, and has unhealthy
-//! instances replaced. `model::rollout::selection` and `model::rollout::healing` make the
+//! instances replaced. `model::placement` and `model::rollout::healing` make the
 //! decisions.
 
 use std::{
@@ -14,10 +14,10 @@ use swell_model::{
     command::EnvironmentAction,
     fleet::members,
     ids::{EnvironmentName, PipelineName},
+    placement,
     rollout::{
         Deployment,
         healing::{self, UnhealthySince},
-        selection,
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError},
     units::Timestamp,
@@ -41,15 +41,6 @@ impl InstancesTask {
             (std::mem::take(&mut self.unhealthy), BTreeMap::new(), Vec::new());
         for deployment in tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
             let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
-            // The first choice of targets is made when a rollout starts, not here.
-            if !deployment.chosen.is_empty()
-                && selection::choose(tables, &deployment)? != deployment.chosen
-            {
-                actions.push(EnvironmentAction::MoveInstances {
-                    name: name.clone(),
-                    pipeline: pipeline.clone(),
-                });
-            }
             if deployment.is_rotation_due() {
                 actions.push(EnvironmentAction::StartRotation {
                     name: name.clone(),
@@ -82,6 +73,11 @@ impl PeriodicTask for InstancesTask {
     const FIRST_AFTER: Duration = Duration::from_secs(10);
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
+        let placements = placement::due_actions(&context.node.view())?;
+        for action in placements {
+            context.propose(Self::NAME, action).await?;
+        }
+
         let actions = self.due(&context.node.view(), context.node.now())?;
         for action in actions {
             context.propose(Self::NAME, action).await?;

@@ -110,8 +110,25 @@ impl<'a> Change<'a> {
     }
 
     /// Stops everything on a target.
-    pub fn drain(target: &'a str, why: Option<String>) -> Self {
-        Self::new("drain", Kind::Target, target, Some(body([("why", why.map(Into::into))])))
+    pub fn drain(target: &'a str, why: Option<String>, allow_outage: bool) -> Self {
+        let request =
+            body([("why", why.map(Into::into)), ("allow_outage", Some(allow_outage.into()))]);
+        Self::new("drain", Kind::Target, target, Some(request))
+    }
+
+    /// Changes the labels of a target.
+    pub fn relabel(target: &'a str, request: Value) -> Self {
+        Self::new("relabel", Kind::Target, target, Some(request))
+    }
+
+    /// Changes the instances that `object` names in an environment.
+    pub fn of_instances(
+        verb: &'static str,
+        object: String,
+        environment: &'a str,
+        request: Value,
+    ) -> Self {
+        Self { object, ..Self::new(verb, Kind::Environment, environment, Some(request)) }
     }
 
     /// Stops a pipeline in an environment.
@@ -160,7 +177,7 @@ impl<'a> Change<'a> {
             let ended = waited.map_err(|_| {
                 let detail = format!("{said}, but something is still left after {}", flags.timeout);
                 Failure::new(Exit::TimedOut, "timed_out", detail)
-                    .hint("the work continues; `swell fleet show TARGET` lists instances")
+                    .hint("the work continues; `swell status` shows replacements that do not start")
             })?;
             let (left, value) = ended.map_err(|failure| failure.after_change(&said))?;
             if left.unreachable.count > 0 {

@@ -1,5 +1,7 @@
 //! `swell fleet`: the targets that releases run on.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::{
@@ -11,6 +13,7 @@ use crate::{
     client::Client,
     context::Context,
     failure::{Exit, Result},
+    flag_values::key_value,
     follow::failed_targets,
     human,
     output::{info, table},
@@ -42,13 +45,32 @@ pub enum FleetCommand {
         /// Name of the target
         name: String,
     },
-    /// Takes a target out of the routes and stops its instances, until it is uncordoned
+    /// Replaces the instances of a target elsewhere and stops them, until it is uncordoned
     Drain {
         /// Name of the target
         name: String,
         /// Reason, recorded in the event log
         #[arg(long, value_name = "TEXT")]
         why: Option<String>,
+        /// Drain even if a service goes down, or an instance with data stops
+        #[arg(long)]
+        allow_outage: bool,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Changes the labels of a target, and shows which instances start and stop
+    Label {
+        /// Name of the target
+        name: String,
+        /// Labels to add or replace
+        #[arg(value_name = "NAME=VALUE", value_parser = key_value, required_unless_present = "remove")]
+        labels: Vec<(String, String)>,
+        /// Label to remove; can be repeated
+        #[arg(long, value_name = "NAME")]
+        remove: Vec<String>,
+        /// Change the labels even if a service goes down, or an instance with data stops
+        #[arg(long)]
+        allow_outage: bool,
         #[command(flatten)]
         flags: ChangeArgs,
     },
@@ -105,8 +127,14 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
         FleetCommand::Uncordon { name } => {
             print(context, &client.post(&["v1", "targets", &name, "uncordon"], &json!({})).await?)
         }
-        FleetCommand::Drain { name, why, flags } => {
-            Change::drain(&name, why).run(context, flags).await
+        FleetCommand::Drain { name, why, allow_outage, flags } => {
+            Change::drain(&name, why, allow_outage).run(context, flags).await
+        }
+        FleetCommand::Label { name, labels, remove, allow_outage, flags } => {
+            let labels = BTreeMap::from_iter(labels);
+            let request =
+                json!({ "labels": labels, "remove": remove, "allow_outage": allow_outage });
+            Change::relabel(&name, request).run(context, flags).await
         }
         FleetCommand::Rename { name, new_name, flags } => {
             Change::rename(Kind::Target, &name, &new_name).run(context, flags).await
@@ -160,6 +188,9 @@ fn runs(context: &Context, running: &RunningView, all: &[RunningView]) -> String
     }
     if running.health != TargetHealth::Healthy {
         text += &format!(" {}", context.output.state(running.health.name()));
+    }
+    if running.idle {
+        text += " (no instances)";
     }
     if running.restarts > 0 {
         text += &format!(" ({})", human::count(running.restarts.into(), "restart"));

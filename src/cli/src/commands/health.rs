@@ -2,8 +2,8 @@
 //! determines the health; this module only turns it into text.
 
 use super::or_dash;
-use crate::{context::Context, follow::failed_targets, human, traffic};
-use swell_api::fleet::DeploymentView;
+use crate::{context::Context, follow::failed_targets, human, output::table, traffic};
+use swell_api::{fleet::DeploymentView, targets::TargetSet};
 use swell_model::rollout::RolloutState;
 
 /// The columns RELEASE, HEALTH and RESTARTS. Unless all targets run the stable release, each
@@ -34,13 +34,43 @@ pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let state = format!(
-        "{} {}/{}",
-        context.output.state(health.state.name()),
-        health.healthy,
-        health.total
-    );
+    let serving: u64 = health.services.iter().map(|service| service.serving).sum();
+    let wanted: u64 = health.services.iter().map(|service| service.wanted).sum();
+    // A release without services has no instances, so its targets are counted.
+    let count = match wanted {
+        0 => format!("{}/{}", health.healthy, health.total),
+        _ => format!("{serving}/{wanted}"),
+    };
+    let state = format!("{} {count}", context.output.state(health.state.name()));
     [releases, state, health.restarts.to_string()]
+}
+
+/// A table of the services of `deployments`, with their instances. Empty if there are none.
+pub fn services(deployments: &[DeploymentView]) -> String {
+    let mut rows = Vec::new();
+    for deployment in deployments {
+        for service in &deployment.health.services {
+            let scaled = if service.scaled { " (scaled)" } else { "" };
+            rows.push([
+                service.name.clone(),
+                deployment.environment.clone(),
+                format!("{} of {}{scaled}", service.serving, service.wanted),
+                or_dash(Some(names(&service.targets))),
+                or_dash(service.data.as_ref().map(names)),
+            ]);
+        }
+    }
+    if rows.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", table(["SERVICE", "ENVIRONMENT", "INSTANCES", "TARGETS", "DATA"], rows, ""))
+}
+
+fn names(targets: &TargetSet) -> String {
+    match targets.count.saturating_sub(targets.names.len() as u64) {
+        0 => targets.names.join(", "),
+        more => format!("{} and {more} more", targets.names.join(", ")),
+    }
 }
 
 /// Formats a deployment's health, such as `shop in production is down: 0 of 6 targets healthy; …`.

@@ -7,6 +7,7 @@ pub mod build;
 pub mod deploy;
 pub mod hold;
 pub mod init;
+pub mod instances;
 pub mod plan;
 pub mod preview;
 pub mod reconfigure;

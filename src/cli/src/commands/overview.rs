@@ -192,6 +192,9 @@ impl Overview {
     pub fn text(&self, context: &Context) -> String {
         let Self { view, deployments, .. } = self;
         let mut out = self.deployments_table(context);
+        if view.pipelines.len() == 1 {
+            out += &health::services(deployments);
+        }
         if view.next.is_some() {
             let (listed, all) = (view.pipelines.len(), view.pipeline_count);
             out += &format!(

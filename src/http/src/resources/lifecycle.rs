@@ -17,7 +17,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::{
     app::{Answer, App},
     auth::caller::Caller,
-    input::{At, Body, Guards, Params, Why},
+    input::{At, Body, Guards, Params},
     problem::Problem,
 };
 use swell_api::{
@@ -35,11 +35,12 @@ use swell_model::{
     ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
     lifecycle::{Leftovers, consequences},
     pipeline::{GitLogin, PipelineEdit, Source, SourceAccessEdit},
+    placement,
     principal::Role,
     units::{Amount, Millis},
 };
 
-type Impact = Result<Answer<ImpactView>, Problem>;
+pub(super) type Impact = Result<Answer<ImpactView>, Problem>;
 
 /// Query of a change that supports a dry run.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -72,12 +73,15 @@ impl FromRequestParts<App> for Change {
 }
 
 impl Change {
-    async fn make(self, action: Action) -> Impact {
+    pub(super) async fn make(self, action: Action) -> Impact {
         let Self { app, caller, guards, is_dry_run } = self;
         let (tried, principal, if_revision) =
             (action.clone(), caller.0.clone(), guards.if_revision);
         let impact = app.read_latest(move |view| {
-            let impact = ImpactView::new(is_dry_run, &consequences(view, &tried)?);
+            let mut all = placement::effects(view, &tried, &principal)?;
+            all.extend(consequences(view, &tried)?);
+            all.sort_by_key(|consequence| !consequence.is_destructive());
+            let impact = ImpactView::new(is_dry_run, &all);
             if is_dry_run {
                 apply::dry_run(view, tried, principal, if_revision)?;
             }
@@ -362,21 +366,33 @@ pub async fn remove_repository(change: Change, At(name): At<RepositoryName>) -> 
     change.make(RepositoryAction::Remove { name }.into()).await
 }
 
-/// Removes a target from the routes and then stops its instances. The target stays drained until it
-/// is uncordoned. An agent may drain its own target.
+/// A drain to begin.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrainTarget {
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+    /// Drains the target even if a service goes down, or an instance with data stops. If the target
+    /// is draining already, its instances stop without waiting for their replacements.
+    #[serde(default)]
+    allow_outage: bool,
+}
+
+/// Stops the instances of a target, once their replacements serve. The target stays drained until
+/// it is uncordoned. An agent may drain its own target.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/drain", operation_id = "drainTarget", tag = "fleet",
-    params(("name" = String, Path), DryRun), request_body = Why, responses((status = OK, body = ImpactView)),
+    params(("name" = String, Path), DryRun), request_body = DrainTarget, responses((status = OK, body = ImpactView)),
 )]
 pub async fn drain_target(
     change: Change,
     At(name): At<TargetName>,
-    Body(Why { why }): Body<Why>,
+    Body(DrainTarget { why, allow_outage }): Body<DrainTarget>,
 ) -> Impact {
     if change.caller.0.role == Role::Agent && change.caller.0.name != name.as_str() {
         return Err(forbidden("an agent may drain only its own target"));
     }
-    change.make(FleetAction::Drain { name, why }.into()).await
+    change.make(FleetAction::Drain { name, why, allow_outage }.into()).await
 }
 
 /// Renames a target while its agent is stopped. Its instances keep serving.

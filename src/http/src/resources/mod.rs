@@ -27,6 +27,7 @@ pub mod git;
 pub mod health;
 pub mod hooks;
 pub mod images;
+pub mod instances;
 pub mod joins;
 pub mod lifecycle;
 pub mod log_excerpts;

@@ -156,10 +156,13 @@ fn targets(
         TargetHealth::Healthy,
         TargetHealth::Unreachable,
     ];
-    let first = order.into_iter().flat_map(|kind| health.targets(kind)).take(TARGETS_MAX);
+    let service = query.service.and_then(|service| health.services.get(&service));
+    let runs_it = |target: &u32| service.is_none_or(|service| service.targets.contains(*target));
+    let all = order.into_iter().flat_map(|kind| health.targets(kind));
+    let first = all.filter(runs_it).take(TARGETS_MAX);
     let named: Result<_, Problem> =
         first.map(|target| Ok((target, name_of(view, target)?))).collect();
-    Ok((named?, health.total()))
+    Ok((named?, service.map_or(health.total(), |service| service.targets.len())))
 }
 
 fn check_service(

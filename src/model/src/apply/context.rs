@@ -337,20 +337,24 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 
-    /// Writes a new deployment with only the quarantines and the hold of `former`, if it has any.
-    /// They must outlive their deployment, because only a person may end them.
+    /// Writes a new deployment with only the quarantines, the hold and the bound data of `former`,
+    /// if it has any. They must outlive their deployment, because only a person may end them.
     pub fn keep_safeguards(
         &mut self,
         environment: &EnvironmentName,
         pipeline: &PipelineName,
         former: &Deployment,
     ) -> Result<(), RuleError> {
-        if former.quarantined.is_empty() && former.hold.is_none() {
+        if former.quarantined.is_empty()
+            && former.hold.is_none()
+            && former.placement.data.is_empty()
+        {
             return Ok(());
         }
         self.put_deployment(&mut Deployment {
             quarantined: former.quarantined.clone(),
             hold: former.hold.clone(),
+            placement: former.placement.at_rest(),
             ..Deployment::new(environment.clone(), pipeline.clone())
         })
     }

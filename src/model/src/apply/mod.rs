@@ -86,6 +86,16 @@ pub fn dry_run<T: ReadTables>(
     principal: Principal,
     if_revision: Option<u64>,
 ) -> Result<(), RuleError> {
+    tried(tables, action, principal, if_revision).map(drop)
+}
+
+/// The state as it would be after `action`.
+pub(crate) fn tried<T: ReadTables>(
+    tables: &T,
+    action: Action,
+    principal: Principal,
+    if_revision: Option<u64>,
+) -> Result<Overlay<'_, T>, RuleError> {
     let cluster = Cluster::load(tables)?;
     let (at, monotonic) = (cluster.clock.real(), Default::default());
     let command = Command {
@@ -98,12 +108,9 @@ pub fn dry_run<T: ReadTables>(
         epoch: None,
         if_revision,
     };
-    apply(
-        &mut Overlay::new(tables),
-        EventSeq { index: cluster.last_event.index + 1, ordinal: 0 },
-        &command,
-    )
-    .map(drop)
+    let mut after = Overlay::new(tables);
+    apply(&mut after, EventSeq { index: cluster.last_event.index + 1, ordinal: 0 }, &command)?;
+    Ok(after)
 }
 
 fn dispatch<T: Tables>(
@@ -131,6 +138,7 @@ fn dispatch<T: Tables>(
         Action::Rollout(action) => crate::rollout::apply::apply(context, action),
         Action::Task(action) => crate::task::apply::apply(context, action),
         Action::Protection(action) => crate::protection::apply::apply(context, action),
+        Action::Placement(action) => crate::placement::apply::apply(context, action),
         Action::Flag(action) => crate::flag::apply::apply(context, action),
     }
 }

@@ -263,6 +263,7 @@ impl World {
     ) {
         let (pipeline, release) = (name("shop"), release.cloned());
         let assigned_by = self.assigned_by(target).filter(|_| self.assigned(target) == release);
+        let instances = if serving { self.desired_instances(target) } else { Vec::new() };
         let report = Report {
             pipeline,
             environment: "production".parse().unwrap(),
@@ -270,7 +271,7 @@ impl World {
             assigned_by,
             progress,
             serving,
-            instances: Vec::new(),
+            instances,
             failure: None,
         };
         let action = self.reports(vec![(target, report)]);

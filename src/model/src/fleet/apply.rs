@@ -10,13 +10,13 @@ use crate::{
     build::runner_apply,
     check::{Check, is_enforced},
     command::FleetAction,
-    event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
+    event::{DataKey, EventKind, Subject},
     fleet::{
         Environment, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName,
         TargetState,
         attributes::{delete_target, put_target},
         chunk::{change_set, chunk_of},
-        connected_of, existing_of,
+        connected_of, departures, drains, existing_of,
         instance_events::InstanceEvents,
         is_member,
         join_apply::{enter_environments, join},
@@ -25,9 +25,7 @@ use crate::{
         observed::ObservedBatch,
         pipeline_reports::by_deployment,
         port_leases, target_state,
-        target_steps::{
-            by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch,
-        },
+        target_steps::{by_address, change_lost, forget_reports, lease_ports, touch},
     },
     ids::{PipelineName, TargetName},
     lifecycle::ReleaseNumbers,
@@ -47,7 +45,12 @@ pub(crate) fn apply<T: Tables>(
         FleetAction::Join { info } => join(context, info),
         FleetAction::Cordon { name, why } => cordon(context, name, Some(why.clone())),
         FleetAction::Uncordon { name } => cordon(context, name, None),
-        FleetAction::Drain { name, why } => drain(context, name, why.as_ref()),
+        FleetAction::Drain { name, why, allow_outage } => {
+            drains::drain(context, name, why.as_ref(), *allow_outage)
+        }
+        FleetAction::Relabel { name, labels, allow_outage } => {
+            drains::relabel(context, name, labels, *allow_outage)
+        }
         FleetAction::Rename { name, to } => rename(context, name, to),
         FleetAction::Remove { name } => remove(context, name),
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
@@ -142,7 +145,6 @@ fn remove<T: Tables>(
         }
         TargetState::Disconnected | TargetState::Lost => {}
     }
-    leave_environments(context, &target)?;
     forget_reports(context, target.index)?;
     let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target.index]));
     port_leases::free_except(context.tables, target.index, &BTreeSet::new())?;
@@ -156,6 +158,7 @@ fn remove<T: Tables>(
     context.tables.delete::<TargetByAddress>(&by_address(&target).key())?;
     context.tables.delete::<TargetByName>(&key(name.as_str()))?;
     delete_target(context.tables, target.index)?;
+    drains::leave_at_once(context, target.index)?;
     context.cluster.target_count = context.cluster.target_count.saturating_sub(1);
     context.event(subject.clone(), EventKind::TargetRemoved);
     Ok(subject)
@@ -183,42 +186,6 @@ fn rename<T: Tables>(
     context.tables.put(&TargetByName { name: to.clone(), index: target.index })?;
     context.event(subject.clone(), EventKind::TargetRenamed).moved(name, to);
     Ok(subject)
-}
-
-fn drain<T: Tables>(
-    context: &mut Context<'_, T>,
-    name: &TargetName,
-    why: Option<&String>,
-) -> Result<Subject, RuleError> {
-    let target = context.target(name)?;
-    let subject = Subject::Target(name.clone());
-    context.check_revision(&subject, target.revision)?;
-    if !target.is_drained {
-        leave_environments(context, &target)?;
-        let cordoned = Some(
-            why.or(target.cordoned.as_ref())
-                .map(|why| cut(why, TEXT_BYTES_MAX))
-                .unwrap_or_default(),
-        );
-        put_target(
-            context.tables,
-            &Target { cordoned, is_drained: true, revision: context.index, ..target },
-        )?;
-        context.event(subject.clone(), EventKind::TargetDrained).why_given(why);
-    }
-    Ok(subject)
-}
-
-fn leave_environments<T: Tables>(
-    context: &mut Context<'_, T>,
-    target: &Target,
-) -> Result<(), RuleError> {
-    for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        if set_member(context, &mut environment, target.index, false)? {
-            stop_retaining(context, &environment.name, target.index)?;
-        }
-    }
-    Ok(())
 }
 
 fn cordon<T: Tables>(
@@ -249,6 +216,7 @@ fn cordon<T: Tables>(
             touch(context, &mut environment)?;
             if freed {
                 follow_again(context, &environment, &target)?;
+                departures::settle(context, &environment.name)?;
             }
         }
     }

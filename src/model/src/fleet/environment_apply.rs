@@ -7,7 +7,7 @@ use crate::{
     command::EnvironmentAction,
     event::{DataKey, EventKind, Subject},
     fleet::{
-        Environment, EnvironmentEdit, Freeze, LABELS_MAX, PolicyLimits,
+        Environment, EnvironmentEdit, Freeze, LABELS_MAX, PolicyLimits, departures,
         environment_changes::{remove, rename, set_members, undeploy},
         selected,
     },
@@ -21,7 +21,7 @@ use crate::{
     tables::{Tables, key},
     units::{Amount, BasisPoints},
 };
-use crate::{ids::PipelineName, rollout::selection};
+use crate::{ids::PipelineName, placement};
 
 pub(crate) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
@@ -83,6 +83,7 @@ pub(crate) fn apply<T: Tables>(
             // it with the last one.
             if deployment.quarantined.is_empty()
                 && deployment.history.is_empty()
+                && deployment.placement.data.is_empty()
                 && deployment.hold.is_none()
                 && deployment.open_rollouts().next().is_none()
             {
@@ -114,6 +115,7 @@ fn create<T: Tables>(
         name: name.clone(),
         selector: selector.clone(),
         target_count: 0,
+        leaving: Default::default(),
         frozen: None,
         policy: policy.clone(),
         created_at: context.at,
@@ -165,6 +167,9 @@ fn edit<T: Tables>(
     }
     if context.edited(&subject, EventKind::EnvironmentEdited, settings(&before), settings(&after)) {
         context.tables.put(&after)?;
+    }
+    if after.selector != before.selector {
+        departures::settle(context, name)?;
     }
     Ok(subject)
 }
@@ -225,17 +230,10 @@ fn move_instances<T: Tables>(
     name: &EnvironmentName,
     pipeline: &PipelineName,
 ) -> Result<Subject, RuleError> {
-    let (subject, mut deployment) =
-        (Subject::Environment(name.clone()), context.deployment(name, pipeline)?);
-    let chosen = selection::choose(context.tables, &deployment)?;
-    let before = std::mem::replace(&mut deployment.chosen, chosen);
-    for chosen in deployment.chosen.iter().filter(|chosen| !before.contains(chosen)) {
-        let event = context.event(subject.clone(), EventKind::EnvironmentInstancesMoved);
-        event
-            .data(DataKey::Pipeline, pipeline)
-            .data(DataKey::Service, &chosen.service)
-            .data(DataKey::Targets, chosen.targets.len());
+    let mut deployment = context.deployment(name, pipeline)?;
+    // The pipeline may have been undeployed since the leader decided.
+    if !deployment.placement.services.is_empty() {
+        placement::update::deployment(context, &mut deployment)?;
     }
-    context.put_deployment(&mut deployment)?;
-    Ok(subject)
+    Ok(Subject::Environment(name.clone()))
 }

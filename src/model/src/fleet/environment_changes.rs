@@ -8,6 +8,7 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     fleet::{Environment, EnvironmentMembers, chunk::change_set, members, port_leases},
     ids::{DeploymentId, EnvironmentName, PipelineName},
+    placement,
     protection::rules::{check_operator, freeze},
     rejection::{Rejection, RuleError},
     rollout::{Deployment, deployed::deployments_in},
@@ -18,29 +19,25 @@ use crate::{
 };
 
 /// Makes `after` the members of an environment that has no running rollout. New members follow the
-/// stable releases, as they do after a join.
+/// stable releases, as they do after a join. Former members are only marked as leaving.
 pub(super) fn set_members<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &mut Environment,
     after: &RoaringBitmap,
 ) -> Result<(), RuleError> {
     let before = members(context.tables, &environment.name)?;
-    let (coming, leaving) = (after - &before, &before - after);
-    environment.target_count = after.len();
-    change_set::<EnvironmentMembers, _>(context.tables, &environment.name, &coming, &leaving)?;
+    let coming = after - &before;
+    environment.leaving = &before - after;
+    environment.target_count = before.len() + coming.len();
+    let none = RoaringBitmap::new();
+    change_set::<EnvironmentMembers, _>(context.tables, &environment.name, &coming, &none)?;
+
     let mut releases = Vec::new();
-    for mut deployment in deployments_in(context.tables, &environment.name)? {
+    for deployment in deployments_in(context.tables, &environment.name)? {
         if let Some(stable) = deployment.stable.as_ref().filter(|_| before != *after) {
             check_not_frozen(environment, context.at)?;
             releases.push((environment.name.clone(), context.release(stable)?));
         }
-        let retained: RoaringBitmap =
-            deployment.retained.iter().flat_map(|(_, targets)| targets & &leaving).collect();
-        if !retained.is_empty() {
-            retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
-            context.put_deployment(&mut deployment)?;
-        }
-        port_leases::free_all(context.tables, &leaving, &deployment.id())?;
     }
     port_leases::lease_all(context.tables, &coming, &releases)
 }
@@ -64,7 +61,7 @@ pub(super) fn undeploy<T: Tables>(
     let (environment, subject) = (context.environment(name)?, Subject::Environment(name.clone()));
     context.check_revision(&subject, environment.revision)?;
     context.pipeline(pipeline)?;
-    let deployment = context.deployment(name, pipeline)?;
+    let mut deployment = context.deployment(name, pipeline)?;
     if deployment.history.is_empty() {
         return Err(Rejection::NotDeployed {
             environment: name.clone(),
@@ -81,6 +78,7 @@ pub(super) fn undeploy<T: Tables>(
     }
     task::lifecycle::forget(context, pipeline, name)?;
     context.delete_deployment(&deployment)?;
+    deployment.placement = placement::after_undeploy(context.tables, &deployment)?;
     context.keep_safeguards(name, pipeline, &deployment)?;
     let targets = context.all_targets();
     port_leases::free_all(context.tables, &targets, &DeploymentId::new(pipeline, name))?;

@@ -12,11 +12,10 @@ use crate::{
         Environment, LostTargets, Target, TargetByAddress, TargetByName, TargetInfo,
         attributes::put_target,
         chunk::set_contains,
+        departures,
         environment_apply::check_labels,
-        port_leases,
-        target_steps::{
-            by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch,
-        },
+        is_member, port_leases,
+        target_steps::{add_member, by_address, change_lost, forget_reports, lease_ports, touch},
     },
     ids::{DeploymentId, EnvironmentName},
     rejection::{Rejection, RuleError},
@@ -35,15 +34,15 @@ pub(super) fn join<T: Tables>(
     take_address(context, info, known.as_ref().map(|known| known.index))?;
     let before = known.map(|known| known_target(context, known.index)).transpose()?;
     let target = match &before {
-        Some(before) if before.info == *info => return Ok(subject),
-        Some(before) => Target { info: info.clone(), revision: context.index, ..before.clone() },
+        Some(before) if before.claimed_info() == *info => return Ok(subject),
+        Some(before) => rejoined(before, info, context.index),
         None => new_target(context, info)?,
     };
     if let Some(before) = &before {
         if (TargetInfo {
             agent_version: info.agent_version.clone(),
             peer: info.peer,
-            ..before.info.clone()
+            ..before.claimed_info()
         }) == *info
         {
             // Only the agent's version or its peer port differs: environments, ports and addresses
@@ -62,6 +61,18 @@ pub(super) fn join<T: Tables>(
     joined(context, info);
     enter_environments(context, &target, before.as_ref().map(|before| &before.info))?;
     Ok(subject)
+}
+
+/// The record of a known target whose agent claims `info`. The labels that an admin set last until
+/// the agent comes with a token for other labels than before.
+fn rejoined(before: &Target, info: &TargetInfo, revision: u64) -> Target {
+    let mut target = Target { info: info.clone(), revision, ..before.clone() };
+    if before.joined_labels.as_ref() == Some(&info.labels) {
+        target.info.labels = before.info.labels.clone();
+    } else {
+        target.joined_labels = None;
+    }
+    target
 }
 
 /// Checks a text that describes a target, such as its zone.
@@ -172,6 +183,7 @@ fn new_target<T: Tables>(
         cordoned: None,
         is_drained: false,
         is_displaced: false,
+        joined_labels: None,
         joined_at,
         revision,
     })
@@ -182,7 +194,8 @@ fn joined<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) {
     event.data(DataKey::Zone, &info.zone).data(DataKey::Region, &info.region);
 }
 
-/// Makes a target a member of exactly the environments that select it, and returns their names.
+/// Adds a target to the environments that select it, and lets it leave the others. Returns those of
+/// which it is a member now.
 /// `is_moved` means that the target changed its zone or region, on which plans depend.
 fn join_environments<T: Tables>(
     context: &mut Context<'_, T>,
@@ -191,17 +204,17 @@ fn join_environments<T: Tables>(
 ) -> Result<Vec<EnvironmentName>, RuleError> {
     let mut environments = Vec::new();
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        let is_member = target.is_selected_by(&environment.selector);
-        let was_member = set_member(context, &mut environment, target.index, is_member)?;
-        if was_member && !is_member {
-            // A straggler that leaves could no longer catch up, and would keep its old release if
-            // it returned.
-            stop_retaining(context, &environment.name, target.index)?;
-        }
-        if is_moved && was_member && is_member {
+        let was_member = is_member(context.tables, &environment.name, target.index)?;
+        let mut stays = target.is_selected_by(&environment.selector);
+        if stays && !was_member {
+            add_member(context, &mut environment, target.index)?;
+        } else if stays && (environment.leaving.remove(target.index) || is_moved) {
             touch(context, &mut environment)?;
+        } else if !stays && was_member {
+            departures::begin(context, &mut environment, target.index)?;
+            stays = is_member(context.tables, &environment.name, target.index)?;
         }
-        if is_member {
+        if stays {
             environments.push(environment.name);
         }
     }

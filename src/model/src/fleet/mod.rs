@@ -4,6 +4,8 @@ pub(crate) mod apply;
 mod attributes;
 pub mod chunk;
 pub mod chunk_values;
+pub(crate) mod departures;
+mod drains;
 pub(crate) mod environment_apply;
 mod environment_changes;
 mod instance_events;
@@ -30,7 +32,7 @@ pub use self::membership::{
     TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members,
     servers_of, target_state,
 };
-pub use self::observed::{ObservedSets, ObservedTargets};
+pub use self::observed::{InstanceTally, ObservedSets, ObservedTargets};
 pub use self::returning::ReturningAgent;
 pub(crate) use self::selector::selected;
 pub use self::state::{

@@ -12,7 +12,7 @@ use crate::{
         chunk_values::ChunkValues,
         observation::{AssignedBy, InstanceState, Observation, Progress, Report},
     },
-    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, ServiceName},
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
 };
 
@@ -40,6 +40,18 @@ pub struct ObservedTargets {
     pub restarts: BTreeMap<u32, u32>,
     /// Number of the requested restart that each report answers, if any: [`AssignedBy::Restart`].
     pub answered_restarts: ChunkValues<u64>,
+    /// The instances of each service. Targets without an instance have no value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub instances: BTreeMap<ServiceName, ChunkValues<InstanceTally>>,
+}
+
+/// The instances of one service on one target, of any release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct InstanceTally {
+    /// The number of those that are neither warm nor draining.
+    pub present: u32,
+    pub serving: u32,
+    pub has_data: bool,
 }
 
 impl ObservedTargets {
@@ -65,6 +77,7 @@ impl ObservedTargets {
             warm: TargetChunk::default(),
             restarts: BTreeMap::new(),
             answered_restarts: ChunkValues::default(),
+            instances: BTreeMap::new(),
         }))
     }
 
@@ -75,6 +88,7 @@ impl ObservedTargets {
         is_changed |= self.serving.set(target, report.is_some_and(|report| report.serving));
         is_changed |=
             self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
+        is_changed |= self.set_instances(target, report);
         is_changed |= self.warm.set(target, report.is_some_and(is_warm));
         is_changed |= self.releases.replace(target, report.map(|report| &report.release));
         let answered = match report.and_then(|report| report.assigned_by) {
@@ -93,6 +107,25 @@ impl ObservedTargets {
             self.restarts.insert(target, restarts)
         };
         is_changed || before.unwrap_or(0) != restarts
+    }
+
+    fn set_instances(&mut self, target: u32, report: Option<&Report>) -> bool {
+        let mut tallies: BTreeMap<&ServiceName, InstanceTally> = BTreeMap::new();
+        for instance in report.iter().flat_map(|report| &report.instances) {
+            let is_aside = matches!(instance.state, InstanceState::Warm | InstanceState::Draining);
+            let tally = tallies.entry(&instance.service).or_default();
+            tally.present += u32::from(!is_aside);
+            tally.serving += u32::from(instance.state == InstanceState::Serving);
+            tally.has_data |= instance.has_data;
+            self.instances.entry(instance.service.clone()).or_default();
+        }
+
+        let mut is_changed = false;
+        self.instances.retain(|service, targets| {
+            is_changed |= targets.replace(target, tallies.get(service));
+            !targets.is_empty()
+        });
+        is_changed
     }
 
     fn store<T: Tables>(&self, tables: &mut T) -> Result<(), TablesError> {

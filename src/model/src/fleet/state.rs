@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::{collections::BTreeMap, net::IpAddr};
 
+use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -107,6 +108,10 @@ pub struct Target {
     /// has joined again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_displaced: bool,
+    /// The labels that its agent claims and its token grants, if an admin has replaced them with
+    /// those in `info`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub joined_labels: Option<BTreeMap<String, String>>,
     /// Time at which it first joined.
     pub joined_at: Timestamp,
     /// The log index of its last change: its ETag.
@@ -114,6 +119,12 @@ pub struct Target {
 }
 
 impl Target {
+    /// Its properties as its agent claims them, without an admin's change of labels.
+    pub fn claimed_info(&self) -> TargetInfo {
+        let labels = self.joined_labels.as_ref().unwrap_or(&self.info.labels).clone();
+        TargetInfo { labels, ..self.info.clone() }
+    }
+
     /// Whether an environment with `selector` includes this target.
     pub(crate) fn is_selected_by(&self, selector: &BTreeMap<String, String>) -> bool {
         !self.is_drained
@@ -311,6 +322,10 @@ pub struct Environment {
     pub selector: BTreeMap<String, String>,
     /// Number of its members.
     pub target_count: u64,
+    /// Members that are drained or no longer selected. They stay members until the replacements of
+    /// their instances serve.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub leaving: RoaringBitmap,
     pub frozen: Option<Freeze>,
     pub policy: PolicyLimits,
     pub created_at: Timestamp,

@@ -7,17 +7,14 @@ use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
     fleet::{
-        self, Environment, EnvironmentMembers, LostTargets, ObservedTargets, Target,
-        TargetByAddress,
+        Environment, EnvironmentMembers, LostTargets, ObservedTargets, Target, TargetByAddress,
         chunk::{ChunkRecord, TargetChunk, change_set, chunk_numbers, chunk_of},
         observation::{Observation, observation_key},
         observed, port_leases,
     },
     ids::EnvironmentName,
     rejection::RuleError,
-    rollout::{
-        Deployment, Rollout, TargetSample, assignment::possible_releases, deployed::deployments_in,
-    },
+    rollout::{Rollout, TargetSample, assignment::possible_releases, deployed::deployments_in},
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 
@@ -83,43 +80,21 @@ pub(super) fn forget_reports<T: Tables>(
     Ok(())
 }
 
-/// Forgets the releases on which deployments of `environment` retained a target.
-pub(super) fn stop_retaining<T: Tables>(
-    context: &mut Context<'_, T>,
-    environment: &EnvironmentName,
-    target: u32,
-) -> Result<(), RuleError> {
-    for mut deployment in context
-        .tables
-        .scan::<Deployment>(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)?
-    {
-        if deployment.stop_retaining(target) {
-            context.put_deployment(&mut deployment)?;
-        }
-    }
-    Ok(())
-}
-
-/// Adds a target to an environment or removes it, and returns whether it was a member.
-pub(super) fn set_member<T: Tables>(
+/// Adds a target that is no member to an environment.
+pub(super) fn add_member<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &mut Environment,
     target: u32,
-    is_member: bool,
-) -> Result<bool, RuleError> {
-    let was_member = fleet::is_member(context.tables, &environment.name, target)?;
-    if is_member != was_member {
-        let (only, none) = (RoaringBitmap::from([target]), RoaringBitmap::new());
-        let (added, removed) = if is_member { (&only, &none) } else { (&none, &only) };
-        change_set::<EnvironmentMembers, _>(context.tables, &environment.name, added, removed)?;
-        environment.target_count = if is_member {
-            environment.target_count + 1
-        } else {
-            environment.target_count.saturating_sub(1)
-        };
-        touch(context, environment)?;
-    }
-    Ok(was_member)
+) -> Result<(), RuleError> {
+    let none = RoaringBitmap::new();
+    change_set::<EnvironmentMembers, _>(
+        context.tables,
+        &environment.name,
+        &[target].into(),
+        &none,
+    )?;
+    environment.target_count += 1;
+    touch(context, environment)
 }
 
 /// Raises the environment's revision, so that plans which depend on its members are out of date.

@@ -9,6 +9,7 @@ use crate::{
     check::{Check, is_enforced},
     digest::Digest,
     event::{Subject, cut},
+    fleet::Target,
     ids::TokenId,
     principal::Role,
     rejection::{Rejection, RuleError},
@@ -18,6 +19,7 @@ use crate::{
         Credential, Grant, JoinTerms, TargetGrant, Token, TokenByName,
         admission::{CLAIM_BYTES_MAX, is_own_address},
         apply::check_grant,
+        target_of,
     },
     units::{Millis, Timestamp},
 };
@@ -88,6 +90,7 @@ impl<'a> Join<'a> {
         if let Joiner::Machine(grant) = &joiner {
             check_grant(grant)?;
             check_name(tables, grant)?;
+            check_not_relabeled(tables, grant)?;
         }
         Ok(Some(joiner))
     }
@@ -204,4 +207,14 @@ fn check_name<T: ReadTables>(tables: &T, grant: &Grant) -> Result<(), RuleError>
         }
     }
     Ok(())
+}
+
+/// Keeps a joining machine from inheriting labels that an admin gave to an earlier one of its name.
+fn check_not_relabeled<T: ReadTables>(tables: &T, grant: &Grant) -> Result<(), RuleError> {
+    let Some(index) = target_of(tables, grant)? else { return Ok(()) };
+    if tables.get::<Target>(&key(index))?.is_none_or(|target| target.joined_labels.is_none()) {
+        return Ok(());
+    }
+    let why = format!("an admin changed those of {}; join with its present labels", grant.name);
+    Err(invalid("labels", why))
 }

@@ -3,7 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName};
+use crate::{
+    ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName, ServiceName},
+    placement::Shortfall,
+};
 
 /// A dependent that blocks a change for as long as it exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -43,11 +46,13 @@ impl Blocker {
 /// The effect of an allowed change on a dependent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Consequence {
-    /// Instances are taken out of the routes and stopped. `serving_after` is the number of the
-    /// environment's other targets on which the pipeline is currently serving.
-    Stops { environment: EnvironmentName, pipeline: PipelineName, targets: u64, serving_after: u64 },
-    /// Targets start the stable release, all at once.
-    Starts { environment: EnvironmentName, pipeline: PipelineName, targets: u64 },
+    /// All instances are taken out of the routes and stopped.
+    Stops {
+        environment: EnvironmentName,
+        pipeline: PipelineName,
+        targets: u64,
+    },
+    Instances(Box<InstanceChange>),
     /// Instances on a removed target are taken out of the routes, but nothing stops them.
     Abandoned(DeploymentId),
     /// The pipeline's builds, rollouts, releases and artifacts are deleted.
@@ -57,10 +62,16 @@ pub enum Consequence {
     /// The environment's own value of this secret is deleted.
     SecretDeleted(SecretName),
     /// The pipeline's next release may start a rollout to the environment.
-    DeploysAgain { environment: EnvironmentName, pipeline: PipelineName },
+    DeploysAgain {
+        environment: EnvironmentName,
+        pipeline: PipelineName,
+    },
     /// The pipeline file of the newest release has sections for the environment. Those sections
     /// keep the environment's old name.
-    NamedInFile { environment: EnvironmentName, pipeline: PipelineName },
+    NamedInFile {
+        environment: EnvironmentName,
+        pipeline: PipelineName,
+    },
     /// Data, users and grants on targets belong to the pipeline's current name, and stay under that
     /// name.
     DataStays(PipelineName),
@@ -68,6 +79,25 @@ pub enum Consequence {
     BranchesBuilt(PipelineName),
     /// The pipeline follows its repository to the new name.
     SourceFollows(PipelineName),
+}
+
+/// How a change affects the instances of one service. All numbers count instances.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InstanceChange {
+    pub deployment: DeploymentId,
+    pub service: ServiceName,
+    pub stops: u64,
+    pub starts: u64,
+    /// Those of `starts` that begin with empty data directories.
+    pub empty_starts: u64,
+    /// The instances that serve now and are not affected.
+    pub still_serving: u64,
+    /// Whether instances stop only after their replacements serve.
+    pub is_handed_over: bool,
+    /// The instances that have a target afterward.
+    pub placed: u64,
+    pub wanted: u64,
+    pub shortfall: Option<Shortfall>,
 }
 
 impl Consequence {
@@ -82,7 +112,8 @@ impl Consequence {
             | SecretDeleted(_)
             | NamedInFile { .. }
             | DataStays(_) => true,
-            Starts { .. } | DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) => false,
+            Instances(change) => change.stops + change.empty_starts > 0,
+            DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) => false,
         }
     }
 }

@@ -1,21 +1,16 @@
 //! Finds the dependents of the resource that an action changes, renames or removes. A resource that
 //! does not exist has none.
 
-use std::collections::BTreeMap;
-
-use roaring::RoaringBitmap;
-
 use crate::{
     build::PipelineLoad,
     command::{Action, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
     event::Subject,
-    fleet::{
-        Environment, ObservedSets, TargetByName, is_member, members, observed::running_on, selected,
-    },
-    ids::{DeploymentId, EnvironmentName, PipelineName, TargetName},
+    fleet::{TargetByName, observed::running_on},
+    ids::{EnvironmentName, PipelineName},
     lifecycle::{Blocker, Consequence},
     pipeline::{Pipeline, PipelineEdit, Source},
     pipeline_file::PipelineFile,
+    placement::AssignedInstances,
     rejection::{Rejection, RuleError},
     release::Release,
     repository::Repository,
@@ -111,7 +106,7 @@ fn open_builds<T: ReadTables>(
 }
 
 /// Lists the effects that `action` would have on dependents if it were applied now. Destructive
-/// consequences come first.
+/// consequences come first. [`crate::placement::effects`] has the instances that move.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -123,9 +118,6 @@ pub fn consequences<T: ReadTables>(
     match action {
         Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
             found.undeploy(name, pipeline)?
-        }
-        Action::Environment(EnvironmentAction::Edit { name, edit }) => {
-            edit.selector.iter().try_for_each(|selector| found.select(name, selector))?;
         }
         Action::Environment(EnvironmentAction::Rename { name, .. }) => {
             found.files_that_name(name)?
@@ -161,7 +153,6 @@ pub fn consequences<T: ReadTables>(
                 .all
                 .extend(pushed_to.map(|repository| Consequence::RefsDeleted(repository.ref_count)));
         }
-        Action::Fleet(FleetAction::Drain { name, .. }) => found.drain(name)?,
         Action::Fleet(FleetAction::Remove { name }) => {
             if let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? {
                 found
@@ -189,7 +180,11 @@ impl<T: ReadTables> Found<'_, T> {
     ) -> Result<(), TablesError> {
         let deployment: Option<Deployment> =
             self.tables.get(&deployment_key(environment, pipeline))?;
-        self.move_members(deployment, &members(self.tables, environment)?, &RoaringBitmap::new())?;
+        if let Some(deployment) = deployment.filter(Deployment::is_in_use) {
+            let targets = AssignedInstances::of(self.tables, &deployment)?.targets.len();
+            let Deployment { environment, pipeline, .. } = deployment;
+            self.all.push(Consequence::Stops { environment, pipeline, targets });
+        }
         if self
             .newest_file(pipeline)?
             .is_some_and(|file| !file.deploy_to(environment).auto.is_empty())
@@ -198,69 +193,6 @@ impl<T: ReadTables> Found<'_, T> {
                 environment: environment.clone(),
                 pipeline: pipeline.clone(),
             });
-        }
-        Ok(())
-    }
-
-    fn select(
-        &mut self,
-        environment: &EnvironmentName,
-        selector: &BTreeMap<String, String>,
-    ) -> Result<(), TablesError> {
-        let (before, after) =
-            (members(self.tables, environment)?, selected(self.tables, selector)?);
-        self.move_members(deployments_in(self.tables, environment)?, &before, &after)
-    }
-
-    fn drain(&mut self, target: &TargetName) -> Result<(), TablesError> {
-        let Some(TargetByName { index, .. }) = self.tables.get(&key(target.as_str()))? else {
-            return Ok(());
-        };
-        for Environment { name, .. } in self.tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
-            if is_member(self.tables, &name, index)? {
-                let before = members(self.tables, &name)?;
-                self.move_members(
-                    deployments_in(self.tables, &name)?,
-                    &before,
-                    &(&before - RoaringBitmap::from([index])),
-                )?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the stops and starts that result when `deployments` run on the targets `after` instead
-    /// of `before`.
-    fn move_members(
-        &mut self,
-        deployments: impl IntoIterator<Item = Deployment>,
-        before: &RoaringBitmap,
-        after: &RoaringBitmap,
-    ) -> Result<(), TablesError> {
-        let (leaving, coming, staying) =
-            (before.difference_len(after), after.difference_len(before), before & after);
-        for Deployment { environment, pipeline, .. } in
-            deployments.into_iter().filter(Deployment::is_in_use)
-        {
-            if leaving > 0 {
-                let serving_after = ObservedSets::of(
-                    self.tables,
-                    &DeploymentId::new(&pipeline, &environment),
-                    &staying,
-                )?
-                .serving
-                .len();
-                let (environment, pipeline) = (environment.clone(), pipeline.clone());
-                self.all.push(Consequence::Stops {
-                    environment,
-                    pipeline,
-                    targets: leaving,
-                    serving_after,
-                });
-            }
-            if coming > 0 {
-                self.all.push(Consequence::Starts { environment, pipeline, targets: coming });
-            }
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::{
     cluster::Cluster,
     event::Subject,
     fleet::{
-        ObservedSets, ObservedTargets, TargetByName, connected_of, members,
+        Environment, ObservedSets, ObservedTargets, TargetByName, connected_of, members,
         observed::{of_pipeline, running_on},
     },
     ids::DeploymentId,
@@ -69,7 +69,9 @@ fn undesired<T: ReadTables>(
     let deployment: Option<Deployment> =
         tables.get(&deployment_key(&id.environment, &id.pipeline))?;
     if deployment.is_some_and(|deployment| deployment.is_in_use()) {
-        targets -= members(tables, &id.environment)?;
+        let environment: Option<Environment> = tables.get(&key(id.environment.as_str()))?;
+        let leaving = environment.map(|environment| environment.leaving).unwrap_or_default();
+        targets -= members(tables, &id.environment)? - leaving;
     }
     Ok(&targets - ObservedSets::of(tables, id, &targets)?.settled_on(None))
 }

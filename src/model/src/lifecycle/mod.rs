@@ -7,7 +7,7 @@ mod leftovers;
 mod state;
 
 pub use self::{
-    dependent::{Blocker, Consequence},
+    dependent::{Blocker, Consequence, InstanceChange},
     impact::consequences,
     leftovers::Leftovers,
     state::{Cleanup, ReleaseNumbers, Successor},

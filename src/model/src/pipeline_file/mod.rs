@@ -36,6 +36,7 @@ pub use interpolate::{InterpolationError, Variable, expand, variables};
 pub use paths::PathFilter;
 pub use quantities::Thousandths;
 pub use schema::json_schema;
+pub(crate) use service::INSTANCES_MAX;
 pub use service::{Limits, Port, SecretUse, Service, Signal, Start, Stop};
 pub use task::{EnvironmentSettings, Task};
 

@@ -27,9 +27,8 @@ const PORTS_MAX: usize = 32;
 /// Maximum number of labels in a service's `select`.
 const LABELS_MAX: usize = 32;
 
-/// Maximum value of `instances`. The limit exists because every target is sent the names of all
-/// chosen targets.
-const INSTANCES_MAX: u64 = 1000;
+/// Maximum value of `instances`.
+pub(crate) const INSTANCES_MAX: u64 = 1000;
 
 /// Maximum number of words in one command.
 const WORDS_MAX: usize = 256;
@@ -58,8 +57,9 @@ pub struct Service {
     /// Labels that a target must have to run the service. Default: every target of the environment
     /// runs it.
     pub select: BTreeMap<String, String>,
-    /// Number of targets that run the service (1 to 1000). Default: all targets that match
-    /// `select`.
+    /// Number of instances (1 to 1000), spread evenly over zones and targets. A target runs up to
+    /// 32 of them, or one if the service has `data` or a fixed port. Default: one on each target
+    /// that matches `select`.
     #[schemars(with = "u32")]
     pub instances: Option<u32>,
     /// The ports that the service listens on, by name.

@@ -10,18 +10,17 @@ use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 pub use super::split::Beside;
+pub use crate::placement::INSTANCES_PER_TARGET_MAX;
 use crate::{
     cluster::Cluster,
     digest::Digest,
-    fleet::{
-        Environment, PortLeases, Target, TargetInfo, chunk::chunk_of, members,
-        observation::AssignedBy,
-    },
+    fleet::{Environment, PortLeases, Target, chunk::chunk_of, members, observation::AssignedBy},
     ids::{DeploymentId, EnvironmentName, PortName, ReleaseId, ServiceName, TargetName},
     image::Image,
     pipeline_file::{Port, Service},
+    placement::{Binding, Placement},
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, Healing, Purpose, Rollout, chosen::ChosenTargets},
+    rollout::{Deployment, Healing, Purpose, Rollout},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     units::ByteSize,
 };
@@ -160,9 +159,6 @@ pub struct DesiredRelease {
     /// between the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
-    /// The targets chosen for each service that sets `instances`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub chosen: Vec<ChosenTargets>,
     /// The last round of healing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healing: Option<Healing>,
@@ -191,7 +187,6 @@ impl DesiredRelease {
             manifest: artifact.manifest,
             services,
             beside: None,
-            chosen: Vec::new(),
             healing: None,
         }
     }
@@ -200,25 +195,22 @@ impl DesiredRelease {
     pub fn as_in(self, deployment: &Deployment) -> Self {
         Self {
             beside: deployment.beside(&self.release),
-            chosen: deployment.chosen.clone(),
             healing: deployment.healing.clone(),
             ..self
         }
     }
 
-    /// The release with only the services that `target` runs. The information about other targets
-    /// that [`Self::as_in`] adds is removed.
-    pub fn for_target(&self, target: &TargetInfo) -> Self {
-        let runs = |name: &ServiceName, service: &Service| match service.instances {
-            Some(_) => self.chosen.iter().any(|chosen| {
-                chosen.is_for(name, service) && chosen.targets.contains(&target.name)
-            }),
-            None => {
-                service.select.iter().all(|(label, value)| target.labels.get(label) == Some(value))
+    /// The release with only the services that `placement` puts on `target`, each with its count
+    /// and the binding of its data.
+    pub fn on_target(&self, placement: &Placement, target: u32) -> Self {
+        let mut release = self.clone();
+        for (name, service) in &mut release.services {
+            service.count = placement.count_on(name, &service.settings, target);
+            if !service.settings.data.is_empty() {
+                service.data = placement.binding(name, target).map(DesiredData::from);
             }
-        };
-        let mut release = Self { chosen: Vec::new(), healing: None, ..self.clone() };
-        release.services.retain(|name, service| runs(name, &service.settings));
+        }
+        release.services.retain(|_, service| service.count > 0);
         release
     }
 
@@ -309,9 +301,6 @@ const fn one() -> u32 {
     1
 }
 
-/// The maximum number of instances of one service on one target.
-pub const INSTANCES_PER_TARGET_MAX: u32 = 32;
-
 /// What the cluster knows about a service's data on a target.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DesiredData {
@@ -322,6 +311,13 @@ pub struct DesiredData {
     pub existing: BTreeSet<String>,
     /// Whether the first use under this binding refuses a directory that is not empty.
     pub starts_empty: bool,
+}
+
+impl From<&Binding> for DesiredData {
+    fn from(binding: &Binding) -> Self {
+        let Binding { number, existing, starts_empty } = binding.clone();
+        Self { binding: number, existing, starts_empty }
+    }
 }
 
 /// The release of `deployment` that `target` should run, given the deployment's running rollout.
@@ -503,6 +499,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                         };
                         leases.iter().find(is_this)?.pair(target.index)
                     };
+                    let release = release.on_target(&deployment.placement, target.index);
                     deployments.insert(deployment.id(), release.with_ports(leased));
                 }
             }

@@ -10,11 +10,12 @@ use super::SplitPhase;
 use crate::{
     change::Change,
     ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, SecretName},
+    placement::Placement,
     protection::Statement,
     release::Uses,
     rollout::{
         Healing, PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
-        RolloutState, Split, chosen::ChosenTargets, split::Beside,
+        RolloutState, Split, split::Beside,
     },
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
@@ -90,9 +91,9 @@ pub struct Deployment {
     /// The last round of healing since a rollout started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healing: Option<Healing>,
-    /// The targets chosen for each service that sets `instances`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub chosen: Vec<ChosenTargets>,
+    /// Where its services run, and where their data is.
+    #[serde(default, skip_serializing_if = "Placement::is_empty")]
+    pub placement: Placement,
     /// How traffic is divided while two releases run side by side. Without it, every serving
     /// instance gets traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -253,13 +254,19 @@ impl Deployment {
             catching_up: RoaringBitmap::new(),
             restart: None,
             healing: None,
-            chosen: Vec::new(),
+            placement: Placement::default(),
             split: None,
             failing: None,
             hold: None,
             rotation: None,
             revision: 0,
         }
+    }
+
+    /// Reads a deployment. Returns a new one if state has none.
+    pub(crate) fn load<T: ReadTables>(tables: &T, id: &DeploymentId) -> Result<Self, TablesError> {
+        let stored = tables.get(&deployment_key(&id.environment, &id.pipeline))?;
+        Ok(stored.unwrap_or_else(|| Self::new(id.environment.clone(), id.pipeline.clone())))
     }
 
     /// The rollouts that have not ended: the running one and the waiting ones.

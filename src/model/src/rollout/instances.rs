@@ -10,7 +10,7 @@ use crate::{
     },
     ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName},
     release::Release,
-    rollout::{Rollout, deployment_key, selection},
+    rollout::{Deployment, Rollout, deployment_key},
     tables::{ReadTables, TablesError, key},
 };
 
@@ -51,10 +51,10 @@ pub fn checked<T: ReadTables>(
     let settings = release.file.service.get(service);
     let port = settings.and_then(|service| service.traffic_port());
     let mut healthy = rollout.sets.healthy.clone();
-    if let Some((settings, deployment)) =
-        settings.zip(tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?)
+    if let Some((settings, deployment)) = settings
+        .zip(tables.get::<Deployment>(&deployment_key(&rollout.environment, &rollout.pipeline))?)
     {
-        healthy &= selection::targets_of(tables, &deployment, service, settings)?;
+        healthy = deployment.placement.running(service, settings, &healthy).targets();
     }
     let of_wave = rollout.wave_targets(&healthy);
     let mut addresses = Vec::new();

@@ -11,6 +11,7 @@ use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 pub use super::state::Step;
+pub(crate) use batch::next_placed_batch;
 pub use batch::{BatchInput, next_batch};
 pub use timing::{
     Timing, batches, delivery_time, least_duration, least_rollback_duration, wave_deadline,

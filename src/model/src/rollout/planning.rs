@@ -4,7 +4,6 @@
 use roaring::RoaringBitmap;
 
 use crate::{
-    apply::context::invalid,
     check::{Check, is_enforced},
     digest::Digest,
     event::Subject,
@@ -14,6 +13,10 @@ use crate::{
     },
     ids::{DeploymentId, EnvironmentName, ReleaseId},
     pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy},
+    placement::{
+        self,
+        rollouts::{check_placeable, planned_targets, telling_targets},
+    },
     protection::rules::{freeze, policy_block, time_for},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
@@ -23,12 +26,10 @@ use crate::{
             Plan, PlanBasis, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time,
             plan,
         },
-        selection,
         split::splittable,
     },
     secret::versions,
     tables::{ReadTables, TablesError, key},
-    token::grant::joined_labels,
     units::{Amount, BasisPoints, Millis, Timestamp},
 };
 
@@ -114,7 +115,9 @@ struct Plannable {
     environment: Environment,
     release: Release,
     deployment: Option<Deployment>,
-    /// The environment's targets that are not cordoned. At least one.
+    /// The deployment with the placement that the rollout will give it.
+    placed: Deployment,
+    /// The targets that will run a service and are not cordoned. At least one.
     targets: RoaringBitmap,
 }
 
@@ -136,25 +139,6 @@ impl Plannable {
         check_release(tables, &environment, &release, deployment.as_ref(), purpose)?;
         let members = members(tables, &environment.name)?;
         let targets = &members - cordoned_of(tables, &members)?;
-        let place = Deployment::new(environment.name.clone(), release.id.pipeline.clone());
-        // Rollbacks skip this check, because a rollback with a missing service is better than no
-        // rollback.
-        for (name, service) in release
-            .file
-            .service
-            .iter()
-            .filter(|(_, service)| purpose != Purpose::Rollback && !service.select.is_empty())
-        {
-            if selection::targets_of(tables, &place, name, service)?.is_empty() {
-                let (environment, labels) = (&environment.name, joined_labels(&service.select));
-                return Err(invalid(
-                    "select",
-                    format!(
-                        "service {name} needs a target with {labels}, and {environment} has none"
-                    ),
-                ));
-            }
-        }
         port_leases::refuse(
             tables,
             &port_leases::without_ports(tables, &targets, &environment.name, &release)?,
@@ -163,7 +147,14 @@ impl Plannable {
         if targets.is_empty() {
             return Err(Rejection::NoTargets(subject).into());
         }
-        Ok(Self { environment, release, deployment, targets })
+
+        let new = || Deployment::new(environment.name.clone(), release.id.pipeline.clone());
+        let mut placed = deployment.clone().unwrap_or_else(new);
+        let placement = placement::place(tables, &placed, Some(&release.id))?;
+        check_placeable(&placed, &placement, &release, purpose)?;
+        let targets = planned_targets(&placement, &release, targets, purpose)?;
+        placed.placement = placement;
+        Ok(Self { environment, release, deployment, placed, targets })
     }
 }
 
@@ -184,19 +175,11 @@ pub fn planned<T: ReadTables>(
     release: &ReleaseId,
     purpose: Purpose,
 ) -> Result<PlannedRollout, RuleError> {
-    let Plannable { environment, release, deployment, targets } =
+    let Plannable { environment, release, deployment, placed, targets } =
         Plannable::of(tables, environment, release, purpose)?;
     let connected = connected(tables)?;
-    let place = deployment
-        .clone()
-        .unwrap_or_else(|| Deployment::new(environment.name.clone(), release.id.pipeline.clone()));
-    let targets = plan_targets(
-        tables,
-        &place.id(),
-        &targets,
-        &connected,
-        &telling(tables, &place, &release, &targets)?,
-    )?;
+    let telling = telling_targets(tables, &placed, &release, &targets)?;
+    let targets = plan_targets(tables, &placed.id(), &targets, &connected, &telling)?;
     let deploy = release.file.deploy_to(&environment.name);
     let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
     let shape = plan_shape(&deploy, &environment, purpose, targets.len() as u32);
@@ -271,27 +254,6 @@ fn check_goes_back(
         return Ok(());
     }
     Err(Rejection::NeverRan { environment, release: id })
-}
-
-/// The `targets` on which a canary of `release` is informative: those that run an HTTP service, or
-/// those that run any service if the release has no HTTP service.
-fn telling<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    release: &Release,
-    targets: &RoaringBitmap,
-) -> Result<RoaringBitmap, TablesError> {
-    let (has_users, mut telling) =
-        (release.file.service.values().any(|service| service.speaks_http()), RoaringBitmap::new());
-    for (name, service) in
-        release.file.service.iter().filter(|(_, service)| service.speaks_http() == has_users)
-    {
-        if service.select.is_empty() && service.instances.is_none() {
-            return Ok(targets.clone());
-        }
-        telling |= selection::targets_of(tables, deployment, name, service)?;
-    }
-    Ok(telling)
 }
 
 /// The state of `targets` that a plan depends on.

@@ -9,7 +9,7 @@ use crate::{
     fleet::{ObservedSets, connected_of, cordoned_of, lost_of, members},
     rollout::{
         Deployment, RestartState,
-        plan::{BatchInput, next_batch},
+        plan::{BatchInput, next_placed_batch},
         stragglers::{Pace, is_taken_along},
     },
     tables::{ReadTables, TablesError},
@@ -84,13 +84,14 @@ pub(crate) fn due_step<T: ReadTables>(
     let observed = ObservedSets::of(tables, &deployment.id(), &connected)?;
     let broken = &connected - &observed.settled;
     let left = if broken.is_empty() { connected } else { broken };
-    let batch = next_batch(&BatchInput {
+    let input = BatchInput {
         left: &left,
         down: &(&left - &observed.serving),
         at_risk: &pace.at_risk,
         zones: &pace.zones(tables, &(&left | &pace.at_risk))?,
         max_unavailable: pace.max_unavailable,
         spread_zone: pace.spread_zone,
-    });
+    };
+    let batch = next_placed_batch(&input, &deployment.placement, members.len());
     Ok((!batch.is_empty()).then_some(RestartStep::Batch(batch)))
 }

@@ -19,7 +19,7 @@ use crate::{
     release::{Release, release_key},
     rollout::{
         Deployment, RolloutHead,
-        plan::{BatchInput, Timing, next_batch},
+        plan::{BatchInput, Timing, next_placed_batch},
     },
     tables::{ReadTables, TablesError, key},
     units::Millis,
@@ -168,14 +168,15 @@ pub fn next<T: ReadTables>(
     let down = &left - ObservedSets::of(tables, &deployment.id(), &left)?.serving;
     let given_up = if waited > pace.deadline { pace.at_risk.clone() } else { RoaringBitmap::new() };
     let at_risk = &pace.at_risk - &given_up;
-    let targets = next_batch(&BatchInput {
+    let input = BatchInput {
         left: &left,
         down: &down,
         at_risk: &at_risk,
         zones: &pace.zones(tables, &(&left | &at_risk))?,
         max_unavailable: pace.max_unavailable,
         spread_zone: pace.spread_zone,
-    });
+    };
+    let targets = next_placed_batch(&input, &deployment.placement, members.len());
     Ok((!targets.is_empty()).then_some(EnvironmentAction::CatchUp {
         name,
         pipeline,

@@ -230,9 +230,9 @@ pub(super) fn assigned_releases<T: ReadTables>(
     Ok(releases)
 }
 
-/// Grants an `agent` the secret versions of a release. None unless the agent's target is a member
-/// of `environment` and the environment runs the release. The number of records read does not
-/// depend on the size of the fleet.
+/// Grants an `agent` the secret versions of the services of a release that are placed on its
+/// target. None unless that target is a member of `environment` and the environment runs the
+/// release. The number of records read does not depend on the size of the fleet.
 ///
 /// # Errors
 /// Lists all secrets that have been removed or forbidden since the rollout.
@@ -253,13 +253,11 @@ pub fn for_target<T: ReadTables>(
         return Ok(None);
     }
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
-    named_in(
-        tables,
-        (&release, &ReleaseSecrets::load(tables, id)?),
-        environment,
-        release.file.service.values(),
-    )
-    .map(Some)
+    let services = release.file.service.iter();
+    let placed = services
+        .filter(|(name, settings)| deployment.placement.count_on(name, settings, index) > 0)
+        .map(|(_, settings)| settings);
+    named_in(tables, (&release, &ReleaseSecrets::load(tables, id)?), environment, placed).map(Some)
 }
 
 /// Grants the target of `run` the versions of the secrets that the task and its service name.

@@ -22,6 +22,9 @@
 //! | 13 effects that cannot be repeated | `tasks` | `TaskStartsOnce`, `TaskIdempotent` | |
 //! | 14 only serving releases get traffic | `invariants/traffic` | `HealthyShare`, `WarmNeedsSplit` | `EarlyTraffic` |
 //! | 15 failed releases keep no traffic | `invariants/traffic` | | `LateWithdrawal`, `ForgottenWithdrawal`, `TrustedSuspect` |
+//! | 16 bound instances stay | `placement` | `DataStays` | |
+//! | 17 true health | `placement` | `ServicesCount` | |
+//! | drains without an outage | `placement` | `Handover` | |
 //! | time | `invariants/time` | `Clock`, `ClockConfirmation` | `WallClockAsMonotonic` |
 //! | newest reports | `invariants/fleet` | `ReportOrder` | `LateTruth` |
 //! | lost targets | `invariants/fleet` | `ConnectedIsNotLost` | |
@@ -44,6 +47,7 @@ mod gateway;
 mod history;
 mod identities;
 mod invariants;
+mod placement;
 mod plant;
 mod random;
 mod server;

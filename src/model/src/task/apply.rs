@@ -2,7 +2,7 @@
 
 use super::{
     action::{Decision, TaskAction},
-    decide::{Step, due_step},
+    decide::{Step, due_step, targets_of_task},
     end::{TaskExit, TaskState},
     messages::AssignedTask,
     rejection::TaskRejection,
@@ -13,7 +13,7 @@ use crate::{
     check::{Check, is_enforced},
     digest::Digest,
     event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
-    fleet::{Target, is_member},
+    fleet::Target,
     ids::{EnvironmentName, PipelineName, TaskId},
     pipeline_file::Task,
     protection::rules::check_operator,
@@ -68,11 +68,15 @@ pub(crate) fn apply<T: Tables>(
             check_settings(&release, &settings)?;
             let target = target.as_ref().map(|name| context.target(name)).transpose()?;
             if let Some(target) = &target
-                && !is_member(context.tables, environment, target.index)?
+                && !targets_of_task(context.tables, &release, environment, &settings)?
+                    .contains(target.index)
             {
                 return Err(invalid(
                     "target",
-                    format!("{} is not a target of {environment}", target.info.name),
+                    format!(
+                        "{} does not run the task's service in {environment}",
+                        target.info.name
+                    ),
                 ));
             }
             if TaskHistory::load(context.tables, pipeline, environment)?.open.len() >= OPEN_MAX {

@@ -8,10 +8,11 @@ use super::{
     state::{TaskHistory, TaskRun, Trigger},
 };
 use crate::{
-    fleet::{Target, connected_of, cordoned_of, lost_of, members, selected},
-    ids::TaskId,
+    fleet::{Target, connected_of, cordoned_of, lost_of, members},
+    ids::{DeploymentId, EnvironmentName, TaskId},
+    pipeline_file::Task,
     release::{Release, release_key},
-    rollout::{Gate, Rollout},
+    rollout::{Deployment, Gate, Rollout},
     tables::{ReadTables, TablesError, key},
     units::{Millis, Timestamp},
 };
@@ -115,15 +116,42 @@ pub fn earlier_migration<T: ReadTables>(
         .map(|other| other.id))
 }
 
-/// The connected target with the lowest number that the task's service selects. A rollout's task
+/// The members of `environment` on which `task` may run: those that run its service. For a service
+/// with data, these are the targets that hold the data.
+pub(super) fn targets_of_task<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+    task: &Task,
+) -> Result<RoaringBitmap, TablesError> {
+    let members = members(tables, environment)?;
+    let service = release.file.service_of_task(task);
+    let Some((name, settings)) = service.and_then(|name| release.file.service.get_key_value(name))
+    else {
+        return Ok(members);
+    };
+
+    let id = DeploymentId::new(&release.id.pipeline, environment);
+    let placement = Deployment::load(tables, &id)?.placement;
+    // A run may outlast its release, and then follows the service of the next one.
+    Ok(match placement.entry(name, settings).or_else(|| placement.entries(name).next()) {
+        Some(entry) => entry.placed.targets() & members,
+        None => placement.running(name, settings, &members).targets(),
+    })
+}
+
+/// The connected target with the lowest number that runs the task's service. A rollout's task
 /// prefers the targets that get its release first.
 fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
-    let mut eligible = connected_of(tables, &members(tables, &run.environment)?)?;
-    let select = release.file.task_as_service(&run.settings, &run.environment).select;
-    if !select.is_empty() {
-        eligible &= selected(tables, &select)?;
+    let placed = targets_of_task(tables, &release, &run.environment, &run.settings)?;
+    let mut eligible = connected_of(tables, &placed)?;
+    if !matches!(run.trigger, Trigger::Manual { target: Some(_), .. })
+        && let Some(oldest) = oldest_data(tables, &release, run)?
+    {
+        return Ok(eligible.contains(oldest).then_some(oldest));
     }
+
     let preferred = match run.trigger {
         Trigger::Manual { target: Some(target), .. } => {
             return Ok(eligible.contains(target).then_some(target));
@@ -134,6 +162,29 @@ fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>
         },
         Trigger::Manual { .. } | Trigger::Schedule(_) => RoaringBitmap::new(),
     };
-    eligible -= cordoned_of(tables, &eligible)?;
+    // A cordon does not move a service, so it must not stop the service's tasks either.
+    let cordoned = cordoned_of(tables, &placed)?;
+    if cordoned != placed {
+        eligible -= cordoned;
+    }
     Ok((preferred & &eligible).min().or(eligible.min()))
+}
+
+/// The target of the first instance of a counted service with data. Its tasks always run there,
+/// because each further instance has other data.
+fn oldest_data<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    run: &TaskRun,
+) -> Result<Option<u32>, TablesError> {
+    let Some(service) = release.file.service_of_task(&run.settings) else { return Ok(None) };
+    let Some(settings) = release.file.service.get(service) else { return Ok(None) };
+    let id = DeploymentId::new(&release.id.pipeline, &run.environment);
+    let placement = Deployment::load(tables, &id)?.placement;
+
+    let count = placement.scale(service, settings.instances).or(settings.instances);
+    if settings.data.is_empty() || count.is_none() {
+        return Ok(None);
+    }
+    Ok(placement.data.get(service).and_then(|data| data.order.first().copied()))
 }

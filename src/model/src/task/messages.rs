@@ -12,13 +12,13 @@ use super::{
 };
 use crate::{
     event::Subject,
-    ids::{ServiceName, TaskId},
+    ids::{DeploymentId, ServiceName, TaskId},
     pipeline_file::Service,
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
-        Rollout,
-        assignment::{DesiredRelease, DesiredService},
+        Deployment, Rollout,
+        assignment::{DesiredData, DesiredRelease, DesiredService},
         instances,
     },
     tables::{ReadTables, key},
@@ -87,7 +87,9 @@ impl TaskSpec {
             );
         }
         let name: ServiceName = run.name.parse().map_err(|_| missing())?;
-        let services = [(name, DesiredService::new(settings, BTreeMap::new()))].into();
+        let data = data_of(tables, run, &release, &settings)?;
+        let service = DesiredService { data, ..DesiredService::new(settings, BTreeMap::new()) };
+        let services = [(name, service)].into();
         Ok(Self {
             release: DesiredRelease {
                 services,
@@ -100,6 +102,27 @@ impl TaskSpec {
             is_stopping: run.is_stopping,
         })
     }
+}
+
+/// The binding of the data that `run` uses on its target. If there is none any more, the task must
+/// not create the directories.
+fn data_of<T: ReadTables>(
+    tables: &T,
+    run: &TaskRun,
+    release: &Release,
+    settings: &Service,
+) -> Result<Option<DesiredData>, RuleError> {
+    if settings.data.is_empty() {
+        return Ok(None);
+    }
+    let id = DeploymentId::new(&release.id.pipeline, &run.environment);
+    let placement = Deployment::load(tables, &id)?.placement;
+    let place = release.file.service_of_task(&run.settings).zip(run.target_index());
+    let binding = place.and_then(|(service, target)| placement.binding(service, target));
+
+    let existing = settings.data.iter().cloned().collect();
+    let unbound = DesiredData { existing, ..DesiredData::default() };
+    Ok(Some(binding.map_or(unbound, DesiredData::from)))
 }
 
 /// An agent's report on the end of an attempt.

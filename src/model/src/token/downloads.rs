@@ -25,7 +25,7 @@ pub fn target_of<T: ReadTables>(tables: &T, grant: &Grant) -> Result<Option<u32>
         return Ok(None);
     };
     let target: Option<Target> = tables.get(&key(index))?;
-    Ok(target.is_some_and(|target| target.info.labels == granted.labels).then_some(index))
+    Ok(target.is_some_and(|target| target.claimed_info().labels == granted.labels).then_some(index))
 }
 
 /// Whether the holder of `grant`, whose role may download artifacts, may download this one.

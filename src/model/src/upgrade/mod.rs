@@ -14,6 +14,7 @@
 mod data_in_place;
 mod deployment_keys;
 mod outdated_machines;
+mod placement;
 
 pub mod election;
 
@@ -35,6 +36,7 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
         // In the order in which they run.
         outdated_machines::convert,
         deployment_keys::convert,
+        placement::convert,
         data_in_place::convert,
     ];
 

@@ -412,7 +412,13 @@ const COMMANDS: &[(&str, Prepare)] = &[
         }
         .into()
     }),
-    ("drain", |_, _| FleetAction::Drain { name: name("web-3"), why: None }.into()),
+    ("relabel", |_, _| {
+        let labels = [("rack".to_owned(), Some("7".to_owned()))].into();
+        FleetAction::Relabel { name: name("web-3"), labels, allow_outage: false }.into()
+    }),
+    ("drain", |_, _| {
+        FleetAction::Drain { name: name("web-3"), why: None, allow_outage: false }.into()
+    }),
     ("target rename", |world, _| {
         world.connect(1, &[0].into());
         FleetAction::Rename { name: name("web-3"), to: name("db-3") }.into()

@@ -15,6 +15,7 @@
   import ReleaseCommit from "../../components/ReleaseCommit.svelte";
   import { lookOf } from "../../components/states";
   import Stats from "../../components/Stats.svelte";
+  import { instancesOf } from "../../components/instances";
   import Status from "../../components/Status.svelte";
   import TargetFailure from "../../components/TargetFailure.svelte";
   import TargetNames from "../../components/TargetNames.svelte";
@@ -25,6 +26,7 @@
   import History from "./History.svelte";
   import Instances from "./Instances.svelte";
   import ServiceLogs from "./ServiceLogs.svelte";
+  import Services from "./Services.svelte";
   import Tasks from "./Tasks.svelte";
 
   let { pipeline, environment }: { pipeline: string; environment: string } = $props();
@@ -52,8 +54,8 @@
         note: former && former !== stable ? `A rollback returns to ${former}` : undefined,
       },
       {
-        name: "Healthy targets",
-        value: `${number(health.healthy)} of ${number(health.total)}`,
+        name: "Serving instances",
+        value: `${number(instancesOf(health).serving)} of ${number(instancesOf(health).wanted)}`,
         note: plural(health.restarts, "restart"),
       },
       { name: "Requests", value: orDash(traffic?.requests, number), note: lastMinute },
@@ -118,6 +120,7 @@
         <Notice tone={lookOf(deployment.restart.state).tone} text="Restart: {deployment.restart.summary}" />
       {/if}
       <Stats stats={statsOf(deployment)} />
+      {#if health.services.length > 0}<Services {pipeline} {environment} services={health.services} />{/if}
       {#if health.failure}
         <Card title="Unhealthy targets">
           <div class="padded stack tight">

@@ -35,7 +35,7 @@
             </td>
             <td>
               <span class="row wrap">
-                <Status state={instance?.health ?? "not-running"} />
+                <Status state={instance && !instance.idle ? instance.health : "not-running"} />
                 {#if cordoned != null}<Status state="cordoned" />{/if}
                 {#if instance?.restarts}<span class="muted small">{plural(instance.restarts, "restart")}</span>{/if}
               </span>

@@ -13,6 +13,7 @@
   import Pager from "../../components/Pager.svelte";
   import ReleaseCommit from "../../components/ReleaseCommit.svelte";
   import Sentence from "../../components/Sentence.svelte";
+  import { instancesOf } from "../../components/instances";
   import Status from "../../components/Status.svelte";
   import Table from "../../components/Table.svelte";
   import Time from "../../components/Time.svelte";
@@ -74,7 +75,7 @@
             </td>
             <td class="nowrap">
               <span class="row">
-                <Status state={health.state} /><span class="muted small">{number(health.healthy)} of {number(health.total)}</span>
+                <Status state={health.state} /><span class="muted small">{number(instancesOf(health).serving)} of {number(instancesOf(health).wanted)}</span>
               </span>
             </td>
             <td class="nowrap muted">

@@ -3,6 +3,7 @@
   import { Box } from "lucide";
   import ActionButton from "../../actions/ActionButton.svelte";
   import { cordon, uncordon } from "../../actions/administration";
+  import { drain, relabel } from "../../actions/instances";
   import { api } from "../../api/client";
   import { about, query, slowPoll } from "../../api/query.svelte";
   import Card from "../../components/Card.svelte";
@@ -35,6 +36,8 @@
     {#if target?.drained}<Status state="drained" form="pill" />{/if}
   {/snippet}
   {#snippet actions()}
+    {#if target}<ActionButton action={relabel(name)} />{/if}
+    {#if target && !target.drained}<ActionButton action={drain(name)} />{/if}
     {#if target}<ActionButton action={target.cordoned != null || target.drained ? uncordon(name) : cordon(name)} />{/if}
   {/snippet}
 

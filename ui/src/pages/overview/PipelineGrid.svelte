@@ -4,6 +4,7 @@
   import CommitLine from "../../components/CommitLine.svelte";
   import { inOrderOfRelease, isFrozen } from "../../components/environments";
   import { lookOf } from "../../components/states";
+  import { instancesOf } from "../../components/instances";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import { to } from "../../shell/router.svelte";
@@ -32,7 +33,7 @@
     </span>
     <span class={["detail small", { toned: tone !== "good", muted: tone === "good" }]}>
       {#if tone !== "good"}{lookOf(health.state).label} ·{/if}
-      {number(health.healthy)}/{number(health.total)} healthy
+      {number(instancesOf(health).serving)}/{number(instancesOf(health).wanted)} healthy
       {#if traffic?.requests}<span class="errors nowrap">{orDash(errorShare(traffic), percent)} errors</span>{/if}
     </span>
   </a>

@@ -257,7 +257,7 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
         if let Some(by) = other {
             return refused(Refusal::NameInUse { by });
         }
-        if target.info == info && !target.is_displaced {
+        if target.claimed_info() == info && !target.is_displaced {
             return Ok(target.index);
         }
     }

@@ -361,7 +361,7 @@ fn target_that_left_before_a_rollback_does_not_return_to_the_preempted_release()
     let forward = world.start(&bad, Purpose::Deploy).unwrap();
     world.change_wave(forward);
     let canary = world.wave_targets(forward).min().unwrap();
-    world.ok(FleetAction::Drain { name: info(canary).name, why: None });
+    world.ok(FleetAction::Drain { name: info(canary).name, why: None, allow_outage: true });
     world.start(&good, Purpose::Rollback).unwrap();
     world.ok(FleetAction::Uncordon { name: info(canary).name });
     assert_eq!(world.assigned(canary), Some(good));
@@ -371,7 +371,7 @@ fn target_that_left_before_a_rollback_does_not_return_to_the_preempted_release()
 fn target_that_returns_from_a_drain_during_a_rollback_does_not_wait_for_its_turn() {
     let (mut world, aborted, good) = rolling_back();
     world.ok(revert(aborted, [0, 2]));
-    world.ok(FleetAction::Drain { name: info(1).name, why: None });
+    world.ok(FleetAction::Drain { name: info(1).name, why: None, allow_outage: true });
     world.report(1, None, Progress::Stopped, false);
     assert_eq!(change(&world, aborted, 0), None, "the limit is reached, and in another zone");
     world.ok(FleetAction::Uncordon { name: info(1).name });

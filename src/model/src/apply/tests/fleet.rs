@@ -571,7 +571,7 @@ fn drain_and_return_of_a_target_read_no_deployment_of_other_environments() {
             world.put(&Deployment::new(name("other"), name(&format!("p{number}"))))
         });
         [
-            FleetAction::Drain { name: name("web-1"), why: None },
+            FleetAction::Drain { name: name("web-1"), why: None, allow_outage: true },
             FleetAction::Uncordon { name: name("web-1") },
         ]
         .map(|action| {

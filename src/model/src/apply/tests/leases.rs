@@ -254,7 +254,7 @@ fn drained_target_keeps_its_ports_until_it_returns_without_their_pipeline() {
     };
     let before = vec![[20_002, 20_003], [20_000, 20_001]];
     for (role, after) in [("web", &before), ("none", &Vec::new())] {
-        world.ok(FleetAction::Drain { name: name("web-0"), why: None });
+        world.ok(FleetAction::Drain { name: name("web-0"), why: None, allow_outage: true });
         world.ok(FleetAction::Join { info: labeled(0, role) });
         assert_eq!(pairs(&world), before);
         world.ok(FleetAction::Uncordon { name: name("web-0") });

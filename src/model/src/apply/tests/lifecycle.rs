@@ -16,12 +16,15 @@ use crate::{
         observation::Progress,
     },
     ids::ReleaseId,
-    lifecycle::{Blocker, Consequence, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
+    lifecycle::{
+        Blocker, Consequence, InstanceChange, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences,
+    },
     pipeline::{
         ConsideredRef, GitLogin, Pipeline, PipelineEdit, Retention, SkipReason, Source,
         SourceAccessEdit,
     },
     pipeline_file::PipelineFile,
+    placement::effects,
     principal::Principal,
     rejection::{Rejection, RuleError},
     release::{ArtifactUse, Release, retention::expired_artifacts},
@@ -74,20 +77,27 @@ pub(super) fn select(selector: BTreeMap<String, String>) -> EnvironmentAction {
     EnvironmentAction::Edit { name: name("production"), edit }
 }
 
-fn stops(targets: u64, serving_after: u64) -> Consequence {
-    Consequence::Stops {
-        environment: name("production"),
-        pipeline: name("shop"),
-        targets,
-        serving_after,
-    }
+fn of_web(stops: u64, starts: u64, still_serving: u64) -> Consequence {
+    Consequence::Instances(Box::new(InstanceChange {
+        deployment: name("shop/production"),
+        service: name("web"),
+        stops,
+        starts,
+        empty_starts: 0,
+        still_serving,
+        is_handed_over: false,
+        placed: still_serving + starts,
+        wanted: still_serving + starts,
+        shortfall: None,
+    }))
 }
 
 /// Applies an action after its dry run, and returns the consequences that were predicted for it.
 fn change(world: &mut World, action: impl Into<Action>) -> Vec<Consequence> {
     let action = action.into();
     dry_run(&world.tables, action.clone(), Principal::system("test"), None).unwrap();
-    let announced = consequences(&world.tables, &action).unwrap();
+    let mut announced = effects(&world.tables, &action, &Principal::system("test")).unwrap();
+    announced.extend(consequences(&world.tables, &action).unwrap());
     world.ok(action);
     announced
 }
@@ -139,7 +149,14 @@ fn undeploy_takes_routes_assignments_and_ports_and_says_who_has_not_stopped() {
     assert_eq!((world.refused(undeploy()), world.refused(select(gold()))), ("frozen", "frozen"));
     world.ok(EnvironmentAction::Unfreeze { name: name("production") });
 
-    assert_eq!(change(&mut world, undeploy()), [stops(3, 0)]);
+    assert_eq!(
+        change(&mut world, undeploy()),
+        [Consequence::Stops {
+            environment: name("production"),
+            pipeline: name("shop"),
+            targets: 3
+        }]
+    );
     assert_eq!(
         (world.assigned(0), route_table(&world.tables, world.index).unwrap().services().len()),
         (None, 0)
@@ -185,22 +202,17 @@ fn selector_moves_deployments_and_may_share_targets() {
     world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(0) } });
     assert_eq!(change(&mut world, select(gold())), []);
     let release = world.deployed(1, &file);
-    let starts =
-        Consequence::Starts { environment: name("production"), pipeline: name("shop"), targets: 2 };
-    assert_eq!(change(&mut world, select(BTreeMap::new())), [starts]);
+    assert_eq!(change(&mut world, select(BTreeMap::new())), [of_web(0, 2, 1)]);
     assert_eq!(world.assigned(2), Some(release));
     assert!(world.tables.records::<PortLeases>().all(|leases| leases.pair(2).is_some()));
-    assert_eq!(change(&mut world, select(gold())), [stops(2, 1)]);
+    assert_eq!(change(&mut world, select(gold())), [of_web(2, 0, 1)]);
     assert_eq!(world.assigned(2), None);
 
     let selector = BTreeMap::from([("tier".into(), "tin".into())]);
     world.ok(FleetAction::Join { info: TargetInfo { labels: selector.clone(), ..info(1) } });
     let swapped = change(&mut world.clone(), select(selector.clone()));
-    assert_eq!(
-        Vec::from_iter(swapped.iter().map(Consequence::is_destructive)),
-        [true, false],
-        "what stops comes first"
-    );
+    assert_eq!(swapped, [of_web(1, 1, 0)]);
+    assert!(swapped[0].is_destructive() && !of_web(0, 2, 1).is_destructive());
     world.ok(EnvironmentAction::Create {
         name: name("staging"),
         selector,
@@ -272,8 +284,11 @@ fn drained_target_runs_nothing_until_it_is_uncordoned() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.deployed(1, &file);
     assert_eq!(
-        change(&mut world, FleetAction::Drain { name: name("web-1"), why: None }),
-        [stops(1, 1)]
+        change(
+            &mut world,
+            FleetAction::Drain { name: name("web-1"), why: None, allow_outage: false }
+        ),
+        [of_web(1, 0, 1)]
     );
     assert_eq!(world.get::<Target>(key(1_u32)).revision, world.index);
     let stopping = |world: &World| {

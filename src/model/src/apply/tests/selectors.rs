@@ -21,7 +21,7 @@ fn action() -> impl Strategy<Value = FleetAction> {
     (0..6, 0..4u32, labels()).prop_map(|(kind, number, labels)| {
         let name = info(number).name;
         match kind {
-            0 => FleetAction::Drain { name, why: None },
+            0 => FleetAction::Drain { name, why: None, allow_outage: true },
             1 => FleetAction::Uncordon { name },
             2 => FleetAction::Cordon { name, why: "repair".into() },
             3 => FleetAction::Remove { name },

@@ -185,7 +185,7 @@ fn straggler_that_was_lost_in_its_step_counts_again_when_it_returns() {
 fn straggler_that_was_drained_in_its_step_returns_as_any_target_that_joins() {
     let (mut world, _, new) = joined_late(4..7, QUARTER);
     world.ok(catch_up([4], []));
-    world.ok(FleetAction::Drain { name: name("web-4"), why: None });
+    world.ok(FleetAction::Drain { name: name("web-4"), why: None, allow_outage: true });
     world.ok(catch_up([5], []));
     world.report(5, Some(&new), Progress::Healthy, true);
     world.ok(uncordon(4));

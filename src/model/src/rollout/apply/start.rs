@@ -11,6 +11,7 @@ use crate::{
     event::Subject,
     fleet::members,
     ids::{ReleaseId, RolloutId},
+    placement::{self, rollouts::misses_services},
     protection::rules::check_entry,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
@@ -26,7 +27,6 @@ use crate::{
         plan::PlanBasis,
         plan::{Plan, allowed::is_allowed},
         planning::{blocked, check_release, plan_digest, plan_shape, planned_settings},
-        selection,
         stragglers::Pace,
     },
     tables::Tables,
@@ -103,6 +103,10 @@ pub(super) fn start<T: Tables>(
             format!("it is not one that {} allows for {}", rollout.release, environment.name),
         ));
     }
+    let placed = placement::place(context.tables, &deployment, Some(&rollout.release))?;
+    if rollout.purpose == Purpose::Deploy && misses_services(&placed, &release, &plan.targets()) {
+        return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
+    }
     rollout.settings = planned_settings(
         context.tables,
         &release,
@@ -130,7 +134,7 @@ pub(super) fn start<T: Tables>(
     deployment.healing = None;
     deployment.next = deployment.next.filter(|next| *next != id);
     deployment.rollback = deployment.rollback.filter(|rollback| *rollback != id);
-    deployment.chosen = selection::choose(context.tables, &deployment)?;
+    deployment.placement = placed;
     context.put_deployment(&mut deployment)?;
     move_to(context, &mut rollout, RolloutState::Deploying, None)?;
     if rollout.present_step().is_none_or(|step| step.gate != Gate::Before) {

@@ -10,6 +10,7 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     fleet::{ObservedSets, chunk::chunk_numbers, members, members_in_chunks, port_leases},
     ids::{ReleaseId, RolloutId},
+    placement::rollouts::carriers,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
         Deployment, EndReason, OpenRollout, PastRollout, Pause, PauseReason, Purpose, Rollout,
@@ -317,7 +318,13 @@ fn settle_left_out<T: Tables>(
         port_leases::lease_uncordoned(context.tables, &left_out, &rollout.environment, &release)?;
     let stays = unleased.cordoned | unleased.without_ports;
     let observed = ObservedSets::of(context.tables, &rollout.deployment_id(), &left_out)?;
+    let carriers = carriers(&deployment.placement, &release, &left_out, |_| true);
     for index in left_out {
+        if !stays.contains(index) && !carriers.contains(index) {
+            // It starts nothing, so it need not wait for its turn.
+            deployment.stop_retaining(index);
+            continue;
+        }
         if !stays.contains(index) {
             follow_stable(deployment, rollout, &observed, Some(&rollout.release), index);
             continue;

@@ -9,9 +9,9 @@ use crate::{
     command::RolloutAction,
     fleet::members,
     rollout::{
-        Rollout, TargetSample, WaitReason,
+        Deployment, Rollout, TargetSample, WaitReason,
         availability::{at_risk, is_stepwise, max_unavailable, zones_of},
-        plan::{BatchInput, next_batch},
+        plan::{BatchInput, next_placed_batch},
     },
     tables::{ReadTables, TablesError},
 };
@@ -93,7 +93,7 @@ fn step<T: ReadTables>(
     let mut zones = zones_of(rollout, &rollout.touched());
     // A zone that has unavailable targets already comes first.
     zones.sort_by_key(|zone| zone.is_disjoint(&rollout.given_up()));
-    Ok(next_batch(&BatchInput {
+    let input = BatchInput {
         // A disconnected target that serves is skipped, because it might connect and stop an
         // instance when the budget is already spent.
         left: &(unreverted & &(&seen.connected | &down)),
@@ -102,5 +102,7 @@ fn step<T: ReadTables>(
         zones: &zones,
         max_unavailable: max_unavailable(rollout),
         spread_zone: rollout.plan.spread_zone,
-    }))
+    };
+    let placement = Deployment::load(tables, &rollout.deployment_id())?.placement;
+    Ok(next_placed_batch(&input, &placement, u64::from(rollout.plan.total)))
 }

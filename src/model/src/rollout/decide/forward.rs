@@ -6,12 +6,13 @@ use super::{Conditions, Next, serving_nothing, tasks};
 use crate::{
     command::RolloutAction,
     fleet::{cordoned_of, members, port_leases},
+    placement::rollouts::giving_up,
     release::{Release, release_key},
     rollout::{
-        Evidence, FailureCause, Gate, Purpose, Rollout, TargetSample, Verdict, WaitReason,
-        WaveTally,
+        Deployment, Evidence, FailureCause, Gate, Purpose, Rollout, TargetSample, Verdict,
+        WaitReason, WaveTally,
         availability::{at_risk, is_stepwise, max_unavailable, returned},
-        plan::{BatchInput, next_batch},
+        plan::{BatchInput, next_placed_batch},
         reason::bounded,
         regions::unhealthy_region,
     },
@@ -125,7 +126,8 @@ fn converge<T: ReadTables>(
     // Exclude targets that were left out and still lack ports. Otherwise they would take the places
     // of other targets in every batch.
     changeable -= without_ports(tables, rollout, &(&changeable & &sets.left_out))?;
-    let mut batch = batch(tables, rollout, &wave.tally.members, &changeable)?;
+    let next = givers_last(tables, rollout, &changeable, &wave.pending)?;
+    let mut batch = batch(tables, rollout, &wave.tally.members, &next)?;
     let without_ports = without_ports(tables, rollout, &batch)?;
     batch -= &without_ports;
     let left_out = (left_out | without_ports) - &sets.left_out;
@@ -237,6 +239,23 @@ fn missing_data<T: ReadTables>(
     Ok(Some(Next::wait(reason)))
 }
 
+/// The `changeable` targets whose turn has come. Those that give up a service wait for the rest of
+/// their wave, which takes the service over.
+fn givers_last<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    changeable: &RoaringBitmap,
+    pending: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    if changeable.is_empty() {
+        return Ok(RoaringBitmap::new());
+    }
+    let deployment = Deployment::load(tables, &rollout.deployment_id())?;
+    let open = changeable | pending;
+    let givers = giving_up(tables, &deployment, &rollout.release, &open)?;
+    Ok(if givers == open { changeable.clone() } else { changeable - givers })
+}
+
 /// Chooses the next batch of `changeable`. Targets that left the environment do not count as
 /// unavailable.
 fn batch<T: ReadTables>(
@@ -250,7 +269,7 @@ fn batch<T: ReadTables>(
         // availability.
         return Ok(changeable.clone());
     }
-    Ok(next_batch(&BatchInput {
+    let input = BatchInput {
         left: changeable,
         down: &serving_nothing(tables, rollout, changeable)?,
         at_risk: &(at_risk(rollout, members, &RoaringBitmap::new())
@@ -258,7 +277,9 @@ fn batch<T: ReadTables>(
         zones: &rollout.plan.zones,
         max_unavailable: max_unavailable(rollout),
         spread_zone: rollout.plan.spread_zone,
-    }))
+    };
+    let placement = Deployment::load(tables, &rollout.deployment_id())?.placement;
+    Ok(next_placed_batch(&input, &placement, u64::from(rollout.plan.total)))
 }
 
 /// The `targets` that cannot run the release, because their last free ports were leased to other

@@ -4,6 +4,8 @@
 
 use roaring::RoaringBitmap;
 
+use crate::placement::Placement;
+
 /// Input of [`next_batch`]. The sets hold target numbers of the environment.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchInput<'s> {
@@ -43,6 +45,25 @@ pub fn next_batch(state: &BatchInput<'_>) -> RoaringBitmap {
         serving
     };
     may_stop.into_iter().take(budget as usize).collect::<RoaringBitmap>() | free
+}
+
+/// Like [`next_batch`], but `max_unavailable` also holds for each placed service: as the same share
+/// of its targets that it is of all `total` targets, and at least one.
+pub(crate) fn next_placed_batch(
+    state: &BatchInput<'_>,
+    placement: &Placement,
+    total: u64,
+) -> RoaringBitmap {
+    let mut batch = next_batch(state);
+    for entry in &placement.services {
+        let targets = entry.running().targets();
+        let share = targets.len() * u64::from(state.max_unavailable) / total.max(1);
+        let budget = share.max(1).saturating_sub(targets.intersection_len(state.at_risk));
+
+        let stopping = (&batch & &targets) - state.down - state.at_risk;
+        batch -= stopping.iter().skip(budget as usize).collect::<RoaringBitmap>();
+    }
+    batch
 }
 
 fn within_one_zone(

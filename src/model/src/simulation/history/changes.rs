@@ -25,7 +25,10 @@ impl History {
                 "pipeline undeployed",
                 EnvironmentAction::Undeploy { name, pipeline, why: None }.into(),
             ),
-            2 => ("target drained", FleetAction::Drain { name: target, why: None }.into()),
+            2 => (
+                "target drained",
+                FleetAction::Drain { name: target, why: None, allow_outage: true }.into(),
+            ),
             _ => {
                 let edit = EnvironmentEdit {
                     selector: Some(self.other_selector(&name)),

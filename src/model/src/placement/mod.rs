@@ -1,0 +1,50 @@
+//! The placement of a deployment: on which targets each service runs, and how many times on each.
+//! Desired states, health, rollouts, drains, tasks, logs and secrets all read this one placement.
+//!
+//! - `counts`, `binding`, `state`: what is stored
+//! - `pool`, `reported`, `assigned`: what the rules read
+//! - `decide`, with `spread` and `bind`: where instances should run
+//! - `update`, `apply`, `moves`: the commands that change a placement
+//! - `outage`, `effects`: what a change would do to running services
+//! - `rollouts`, `restored`: what rollouts and restores ask of a placement
+
+mod action;
+pub(crate) mod apply;
+mod assigned;
+mod bind;
+mod binding;
+mod counts;
+mod decide;
+mod effects;
+mod moves;
+pub(crate) mod outage;
+mod pool;
+mod rejection;
+mod reported;
+mod restored;
+pub(crate) mod rollouts;
+mod spread;
+mod state;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+pub(crate) mod update;
+
+pub use self::{
+    action::{DataMove, MovedData, PlacementAction},
+    assigned::{AssignedInstances, AssignedService},
+    binding::{Binding, BoundData},
+    counts::Counts,
+    decide::due_actions,
+    effects::effects,
+    rejection::PlacementRejection,
+    restored::{DataConflict, data_conflicts, matches_reports},
+    state::{Absence, Demand, INSTANCES_PER_TARGET_MAX, PlacedService, Placement, Shortfall},
+};
+pub(crate) use self::{
+    decide::{live_services, place},
+    reported::Reported,
+    restored::after_undeploy,
+};

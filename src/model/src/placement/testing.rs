@@ -1,0 +1,44 @@
+//! Lets the targets of a [`World`] run the instances that are placed on them.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeMap;
+
+use crate::{
+    apply::testing::{World, name},
+    fleet::{
+        Target,
+        observation::{InstanceObserved, InstanceState},
+    },
+    ids::DeploymentId,
+    rollout::assignment::desired,
+    tables::{ReadTables, key},
+};
+
+impl World {
+    /// The instances of `shop/production` that `target` is told to run, all of them serving.
+    pub(crate) fn desired_instances(&self, target: u32) -> Vec<InstanceObserved> {
+        let mut instances = Vec::new();
+        let Some(target) = self.tables.get::<Target>(&key(target)).unwrap() else {
+            return instances;
+        };
+        let desired = desired(&self.tables, &target, self.index).unwrap().deployments;
+        let Some(release) = desired.get(&name::<DeploymentId>("shop/production")) else {
+            return instances;
+        };
+
+        for (service, wanted) in &release.services {
+            let instance = InstanceObserved {
+                service: service.clone(),
+                release: release.release.clone(),
+                environment: release.environment.clone(),
+                ports: BTreeMap::new(),
+                state: InstanceState::Serving,
+                restarts: 0,
+                has_data: !wanted.settings.data.is_empty(),
+            };
+            instances.extend(vec![instance; wanted.count as usize]);
+        }
+        instances
+    }
+}

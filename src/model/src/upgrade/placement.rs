@@ -1,0 +1,88 @@
+//! Gives each deployment of version 0.1.0 a placement, and binds its data where its instances run.
+
+use std::collections::BTreeSet;
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fleet::{TargetByName, members},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TargetName},
+    placement::{Reported, live_services, place},
+    rollout::{Deployment, deployment_key},
+    tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError, key},
+};
+
+/// The fields of a deployment in which version 0.1.0 kept the targets of counted services.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct FormerDeployment {
+    environment: EnvironmentName,
+    pipeline: PipelineName,
+    #[serde(default)]
+    chosen: Vec<ChosenTargets>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct ChosenTargets {
+    service: ServiceName,
+    targets: BTreeSet<TargetName>,
+}
+
+impl Record for FormerDeployment {
+    const TABLE: Table = Table::Deployments;
+
+    fn key(&self) -> Key {
+        deployment_key(&self.environment, &self.pipeline)
+    }
+}
+
+pub(super) fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
+    let mut all = Vec::new();
+    tables.for_each(Scan::all(), |former: FormerDeployment| all.push(former))?;
+
+    for former in all {
+        let id = DeploymentId::new(&former.pipeline, &former.environment);
+        let mut deployment = Deployment::load(tables, &id)?;
+        bind_data(tables, &former, &mut deployment)?;
+        deployment.placement = place(tables, &deployment, None)?;
+        tables.put(&deployment)?;
+    }
+    Ok(())
+}
+
+/// Binds a counted service to the targets that were chosen for it, even if they are away. Any other
+/// service is bound to the targets that report it.
+fn bind_data<T: ReadTables>(
+    tables: &T,
+    former: &FormerDeployment,
+    deployment: &mut Deployment,
+) -> Result<(), TablesError> {
+    let members = members(tables, &deployment.environment)?;
+    for service in live_services(tables, deployment, None)? {
+        if service.settings.data.is_empty() {
+            continue;
+        }
+        let mut targets = chosen_for(tables, former, &service.name)?;
+        if targets.is_empty() {
+            let reported = Reported::of(tables, &deployment.id(), &members)?;
+            targets = reported.service(&service.name).targets;
+        }
+        if !targets.is_empty() {
+            deployment.placement.data.entry(service.name).or_default().bind(&targets);
+        }
+    }
+    Ok(())
+}
+
+fn chosen_for<T: ReadTables>(
+    tables: &T,
+    former: &FormerDeployment,
+    service: &ServiceName,
+) -> Result<RoaringBitmap, TablesError> {
+    let mut targets = RoaringBitmap::new();
+    let of_service = former.chosen.iter().filter(|chosen| chosen.service == *service);
+    for name in of_service.flat_map(|chosen| &chosen.targets) {
+        targets.extend(tables.get::<TargetByName>(&key(name.as_str()))?.map(|named| named.index));
+    }
+    Ok(targets)
+}

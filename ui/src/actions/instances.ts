@@ -1,0 +1,106 @@
+// The actions that change where instances run. Each shows what would start and stop.
+import { ArrowRightLeft, LogOut, Scaling, Tag } from "lucide";
+import { api, body } from "../api/client";
+import type { Impact, ServiceHealth } from "../api/types";
+import { type Action, flag, type Input } from "./action.svelte";
+
+interface Call {
+  params: { path: { name: string }; query: { dry_run: boolean } };
+  headers?: Record<string, string>;
+}
+
+/** The dry run and the real run of one request about the resource `name`. */
+function tryThenRun(name: string, done: string, send: (input: Input, call: Call) => Promise<Impact>): Pick<Action, "dryRun" | "run"> {
+  return {
+    dryRun: (input) => send(input, { params: { path: { name }, query: { dry_run: true } } }),
+    async run(input, headers) {
+      await send(input, { params: { path: { name }, query: { dry_run: false } }, headers });
+      return { done };
+    },
+  };
+}
+
+const outage = { code: "outage", label: "Accept the outage" };
+const outageFlag = ({ forced }: Input) => (forced ? ["--allow-outage"] : []);
+const words = (text?: string) => text?.split(/\s+/) ?? [];
+
+export const scale = (pipeline: string, environment: string, { name, wanted }: ServiceHealth): Action => ({
+  label: "Scale",
+  icon: Scaling,
+  title: `Scale ${name} in ${environment}`,
+  effect: "This starts or stops instances at once, without a release. The number holds until the one in `swell.toml` changes.",
+  operation: "post /v1/environments/{name}/scale",
+  reason: "optional",
+  fields: [{ name: "count", label: "Instances", placeholder: "1 to 1000", initial: `${wanted}`, required: true, pattern: "[0-9]{1,4}" }],
+  command: ({ texts }) => ["scale", pipeline, `${name}=${texts.count ?? ""}`, "--env", environment],
+  ...tryThenRun(environment, `${name} is scaled.`, ({ texts, why }, call) => {
+    const instances = { [name]: Number(texts.count) };
+    return body(api.POST("/v1/environments/{name}/scale", { ...call, body: { pipeline, instances, why } }));
+  }),
+});
+
+export const move = (pipeline: string, environment: string, service: string): Action => ({
+  label: "Move",
+  icon: ArrowRightLeft,
+  title: `Move ${service} in ${environment}`,
+  effect: "This binds an instance to another target, once its old target is drained or removed. It copies and deletes no data.",
+  operation: "post /v1/environments/{name}/move",
+  danger: true,
+  reason: "optional",
+  fields: [
+    { name: "to", label: "New target", placeholder: "web-2", required: true },
+    { name: "from", label: "Old target", placeholder: "Needed only if there are several" },
+  ],
+  choice: {
+    label: "Data",
+    options: [
+      ["copied", "I have copied the data to the new target"],
+      ["empty", "Start without data"],
+    ],
+  },
+  command({ texts, choice }) {
+    const targets = [...flag("--from", texts.from), ...flag("--to", texts.to)];
+    return ["move", pipeline, service, "--env", environment, ...targets, ...(choice ? [`--${choice}`] : [])];
+  },
+  ...tryThenRun(environment, `${service} is bound to its new target.`, ({ texts: { from, to = "" }, choice, why }, call) => {
+    const data = choice === "empty" ? "empty" : "copied";
+    return body(api.POST("/v1/environments/{name}/move", { ...call, body: { pipeline, service, from, to, data, why } }));
+  }),
+});
+
+export const drain = (name: string): Action => ({
+  label: "Drain",
+  icon: LogOut,
+  title: `Drain ${name}`,
+  effect: `This stops the instances on ${name}, once their replacements serve. It stays drained until you uncordon it.`,
+  operation: "post /v1/targets/{name}/drain",
+  danger: true,
+  reason: "optional",
+  force: outage,
+  command: (input) => ["fleet", "drain", name, ...outageFlag(input)],
+  ...tryThenRun(name, `${name} is being drained.`, ({ why, forced }, call) =>
+    body(api.POST("/v1/targets/{name}/drain", { ...call, body: { why, allow_outage: forced } })),
+  ),
+});
+
+export const relabel = (name: string): Action => ({
+  label: "Relabel",
+  icon: Tag,
+  title: `Relabel ${name}`,
+  effect: `This changes the labels of ${name}. Services start and stop there as their selectors say.`,
+  operation: "post /v1/targets/{name}/relabel",
+  force: outage,
+  fields: [
+    { name: "set", label: "Labels to set", placeholder: "role=db rack=7", pattern: "([^ =]+=[^ ]*( +|$))+" },
+    { name: "remove", label: "Labels to remove", placeholder: "role rack" },
+  ],
+  command(input) {
+    const removed = words(input.texts.remove).flatMap((label) => flag("--remove", label));
+    return ["fleet", "label", name, ...words(input.texts.set), ...removed, ...outageFlag(input)];
+  },
+  ...tryThenRun(name, `${name} has its new labels.`, ({ texts, forced }, call) => {
+    const labels = Object.fromEntries(words(texts.set).map((label) => label.split(/=(.*)/, 2)));
+    const request = { labels, remove: words(texts.remove), allow_outage: forced };
+    return body(api.POST("/v1/targets/{name}/relabel", { ...call, body: request }));
+  }),
+});
