@@ -50,7 +50,7 @@ fn main() -> ExitCode {
                     roles::agent::run(options, machine, args.drain, stop)
                 })
             }),
-        Command::Gateway(args) => roles::options::gateway(args, &globals)
+        Command::Gateway(args) if args.command.is_none() => roles::options::gateway(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|(config, machine)| {
                 roles::run(globals.json, |stop| roles::gateway::run(config, machine, stop))

@@ -187,6 +187,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     ));
     let commits = Commits::new(node.clone(), Some(mirrors));
     let mut tree = swell_actors::start(swell_actors::Options {
+        describe: swell_api::condition::describe,
         node: node.clone(),
         server: member.id,
         content: Arc::clone(&content),
@@ -205,9 +206,8 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let sessions: Arc<dyn SessionSink> = Arc::new(tree.sessions());
     let backups =
         Backups::new(node.clone(), Arc::clone(&content), member.identity.seal_key.to_hex());
-    if let Some(schedule) = options.backup.clone() {
-        tokio::spawn(stop.clone().run_until_cancelled_owned(schedule.run(backups.clone())));
-    }
+    let scheduled = Schedule::follow(options.backup.clone(), backups.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(scheduled));
     let api = Api {
         node: node.clone(),
         proposer,

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod actors;
+mod alerts;
 mod backups;
 mod bucket;
 mod build_limits;

@@ -19,17 +19,17 @@ use crate::{
 
 /// The signing key. The next constant is the same key in the format of its file.
 const KEY: &str = "abcabcabcabcabcabcabcabc";
-const SECRET: &str = "whsec_YWJjYWJjYWJjYWJjYWJjYWJjYWJjYWJj";
+pub const SECRET: &str = "whsec_YWJjYWJjYWJjYWJjYWJjYWJjYWJjYWJj";
 
 /// A message as it arrived.
 #[derive(Debug, PartialEq)]
-struct Delivery {
-    id: String,
-    body: Value,
+pub struct Delivery {
+    pub id: String,
+    pub body: Value,
 }
 
 /// Reads a request, verifies its signature with another implementation, and answers `status`.
-fn receive(stream: &TcpStream, status: u16) -> Delivery {
+pub fn receive(stream: &TcpStream, status: u16) -> Delivery {
     let mut reader = BufReader::new(stream);
     let lines = reader.by_ref().lines().skip(1).map(Result::unwrap);
     let headers: BTreeMap<String, String> = lines

@@ -86,7 +86,7 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
     dev.wait_until("it joins as granted", |dev| is_connected(dev, "lab-1"));
     let doctor = || text(&dev.swell(&["doctor"]).stdout);
     dev.ok(&words("token renew lab-1 --lifetime 3d"));
-    assert!(doctor().contains("FAIL  tokens of machines"), "{}", doctor());
+    dev.wait_until("doctor fails", |_| doctor().contains("FAIL  tokens-expiring"));
     assert!(dev.fails(&words("token ls"), 0).contains("1 token will expire within 14 days"));
     assert!(dev.fails(&words("token revoke --role agent"), 2).contains("2 tokens are selected"));
 
@@ -95,7 +95,7 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
     audited(&dev, &["admin:admin", "token.revoked", "agent:lab-1", "stolen"]);
     audited(&dev, &["agent:lab-1", "access.denied", "token revoked"]);
     assert!(is_connected(&dev, "web-1") && dev.log().matches("agent disconnected").count() == 1);
-    assert!(doctor().contains("ok    tokens of machines"), "{}", doctor());
+    assert!(!doctor().contains("tokens-expiring"), "{}", doctor());
     let mut search = std::process::Command::new("grep");
     let found =
         search.args(["-rlF", "-D", "skip", &token]).arg(dev.folder.path()).output().unwrap();

@@ -414,6 +414,7 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Instances,
         Controller::Calendar,
         Controller::Certificates,
+        Controller::Conditions,
     ];
     view.for_each(Scan::all(), |pipeline: Pipeline| {
         controllers

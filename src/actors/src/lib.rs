@@ -30,6 +30,7 @@
 //!    ├─ Calendar          advances freeze windows, queues scheduled tasks, assigns runs to targets
 //!    ├─ Instances         moves the instances of lost targets, and replaces unhealthy ones
 //!    ├─ Certificates      orders and renews the certificates of hosts
+//!    ├─ Conditions        records what has been wrong for a while, and when it is over
 //!    ├─ Notifier × n      delivers notifications to one receiver
 //!    ├─ Pipeline × n      handles pushes, targets that missed a rollout, and warm releases
 //!    ├─ Cron × n          requests the scheduled builds of a pipeline

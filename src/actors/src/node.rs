@@ -21,6 +21,7 @@ use swell_artifacts::store::ContentStore;
 use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
+    condition::Describe,
     interfaces::{CertificateOrders, GateClient, NotificationReceiver},
 };
 use swell_raft::{Leadership, Node};
@@ -47,6 +48,8 @@ pub struct Options {
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     /// Makes the requests of HTTP and Prometheus gates.
     pub gates: Arc<dyn GateClient>,
+    /// Puts conditions into words.
+    pub describe: Describe,
     /// Orders the certificates of hosts. Without it, none are ordered.
     pub certificates: Option<Arc<dyn CertificateOrders>>,
     /// Settings for when events and records are archived.
@@ -258,6 +261,7 @@ impl NodeState {
             receivers: self.options.receivers.clone(),
             gates: Arc::clone(&self.options.gates),
             certificates: self.options.certificates.clone(),
+            describe: self.options.describe,
             archive: self.options.archive,
         };
         let (leader, _) = Actor::spawn_linked(None, Leader, arguments, myself.get_cell()).await?;

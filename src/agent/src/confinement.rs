@@ -77,6 +77,11 @@ impl Confinement {
         Ok(Self { policy, layout, data, target: options.info.name.clone(), hidden, ids })
     }
 
+    /// The directories below which services keep their data.
+    pub fn data_roots(&self) -> Vec<PathBuf> {
+        self.policy.data_roots().chain([&self.layout.service_data]).cloned().collect()
+    }
+
     /// The services of `release` that the policy refuses.
     pub fn refusals(&self, release: &DesiredRelease) -> BTreeMap<ServiceName, Refusal> {
         let id = release.deployment_id();

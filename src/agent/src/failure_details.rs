@@ -24,6 +24,10 @@ const OUTPUT_EVERY: Millis = Millis::from_secs(600);
 /// Maximum length of each text in a report, in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
+/// A full disk can cause any failure, so this hint replaces all others.
+const DISK_FULL_HINT: &str =
+    "the disk is full: free some space on this target, or give it a larger disk";
+
 /// The last observations of an instance, from which a failure is explained.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSeen {
@@ -31,7 +35,7 @@ pub(super) struct LastSeen {
     pub exit: Option<ExitRecord>,
     /// The result of the last failed probe.
     pub probe: Option<String>,
-    /// Whether the disk was full when the process vanished without an exit record.
+    /// Whether the disk was full when the process ended, or failed to start.
     pub disk_full: bool,
     /// The reason why the instance was never started.
     pub refusal: Option<Refusal>,
@@ -115,6 +119,7 @@ pub(super) fn exit_text(record: &ExitRecord) -> String {
 /// Builds the failure to report for an instance's fault.
 pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> TargetFailure {
     let (reason, hint) = explain(instance, fault, seen);
+    let hint = if seen.disk_full { DISK_FULL_HINT.to_owned() } else { hint };
     TargetFailure {
         service: Some(instance.service.clone()),
         reason: cut(reason),
@@ -187,7 +192,7 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
             format!(
                 "service {service} of {release} ended, and how could not be kept: this target's disk is full"
             ),
-            "free some space on this target, or give it a larger disk".to_owned(),
+            DISK_FULL_HINT.to_owned(),
         ),
         (Fault::Died, None, None) => (
             format!("service {service} of {release} vanished: it or its supervisor was killed"),

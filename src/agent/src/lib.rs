@@ -79,6 +79,7 @@ mod data_folder;
 mod decide;
 mod deliver;
 mod disk;
+mod disk_watch;
 mod drain;
 mod exclusive;
 mod failed_steps;

@@ -384,9 +384,8 @@ impl Pipeline {
             return;
         }
         let dir = self.dir_of(&instance);
-        let vanished = record.is_none();
-        let looked =
-            move || (failure_details::output_tail(&dir), vanished && runtime::is_disk_full(&dir));
+        let data_dir = self.context.data_dir.clone();
+        let looked = move || (failure_details::output_tail(&dir), runtime::is_disk_full(&data_dir));
         let (output, disk_full) = tokio::task::spawn_blocking(looked).await.unwrap_or_default();
         let last = self.last.entry(id).or_default();
         (last.exit, last.output, last.disk_full) = (record, output, disk_full);

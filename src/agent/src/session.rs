@@ -10,7 +10,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    context::Context, log_answers::LogAnswers, options::Timing, session_error::SessionEnd,
+    context::Context, disk_watch, log_answers::LogAnswers, options::Timing,
+    session_error::SessionEnd,
 };
 use swell_model::{
     digest::Digest,
@@ -41,12 +42,17 @@ pub(super) async fn keep(
     offers: mpsc::Sender<DesiredTarget>,
     stop: CancellationToken,
 ) {
+    let mut folders = context.host.confinement.data_roots();
+    folders.push(context.data_dir.clone());
+    let disk_full = disk_watch::start(folders);
+
     let mut lost_at = Instant::now();
     loop {
         let mut welcomed = false;
+        let session = one_session(&context, &following, &offers, disk_full.clone(), &mut welcomed);
         let ended = tokio::select! {
             () = stop.cancelled() => return,
-            ended = one_session(&context, &following, &offers, &mut welcomed) => ended,
+            ended = session => ended,
         };
         context.server.send_replace(None);
         let Err(error) = ended;
@@ -87,6 +93,7 @@ async fn one_session(
     context: &Arc<Context>,
     following: &watch::Receiver<Option<Following>>,
     offers: &mpsc::Sender<DesiredTarget>,
+    mut disk_full: watch::Receiver<bool>,
     welcomed: &mut bool,
 ) -> Result<Infallible, SessionEnd> {
     let mut session =
@@ -97,6 +104,9 @@ async fn one_session(
     let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
     let (mut report_at, mut fetch_report_at) = (Instant::now(), Instant::now());
     let mut desired = following.map(|following| following.desired);
+    if *disk_full.borrow_and_update() {
+        disk_full.mark_changed();
+    }
     loop {
         tokio::select! {
             (sequence, reports) = async { sleep_until(report_at).await; context.reports.take().await }, if *welcomed => {
@@ -106,6 +116,10 @@ async fn one_session(
             reports = async { sleep_until(fetch_report_at).await; context.distributor.reports().await }, if *welcomed => {
                 session.send(&AgentToServer::Fetched(reports)).await?;
                 fetch_report_at = Instant::now() + FETCH_REPORT_PAUSE;
+            }
+            Ok(()) = disk_full.changed(), if *welcomed => {
+                let is_full = *disk_full.borrow_and_update();
+                session.send(&AgentToServer::DiskFull(is_full)).await?;
             }
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),

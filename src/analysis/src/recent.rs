@@ -20,6 +20,19 @@ impl Recent {
     /// Counts a request that ended in `second`. If the clock has jumped backward, the history is
     /// shifted by the same amount.
     pub fn record(&mut self, second: u64, outcome: Outcome) {
+        if let Some(totals) = self.totals_at(second) {
+            totals.record(outcome);
+        }
+    }
+
+    /// Counts the failure in `second` of a request that was already counted as a success.
+    pub fn record_late_failure(&mut self, second: u64) {
+        if let Some(totals) = self.totals_at(second) {
+            totals.errors = totals.errors.saturating_add(1);
+        }
+    }
+
+    fn totals_at(&mut self, second: u64) -> Option<&mut Totals> {
         let slot = second / SLOT_SECONDS;
         let newest = self.slots.back().map(|(newest, _)| *newest);
         match newest {
@@ -32,9 +45,7 @@ impl Recent {
                 self.slots.push_back((slot, Totals::default()));
             }
         }
-        if let Some((_, totals)) = self.slots.back_mut() {
-            totals.record(outcome);
-        }
+        self.slots.back_mut().map(|(_, totals)| totals)
     }
 
     /// The totals of the last `seconds`, five minutes at most. Up to four earlier seconds may be

@@ -73,3 +73,12 @@ impl CertificateView {
         }
     }
 }
+
+const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell cert add`";
+
+const AUTHORITY_HINT: &str = "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
+
+/// The hint for an order that failed with the message `why`.
+pub fn order_hint(why: &str) -> &'static str {
+    if why.starts_with("failed to reach the authority") { AUTHORITY_HINT } else { ORDER_HINT }
+}

@@ -425,11 +425,25 @@ impl RunnerView {
 pub struct GatewayView {
     /// Name of the gateway. Several gateways may share a name.
     pub name: String,
-    /// Whether the gateway has a session with a server. A disconnected gateway stays listed for a
-    /// minute.
+    /// Whether the gateway has a session with a server.
     pub connected: bool,
+    /// Whether rollouts wait for the gateway.
+    pub state: GatewayState,
+    /// Time at which the gateway was found disconnected. Null for the first few seconds.
+    pub disconnected_at: Option<u64>,
     /// The services that the gateway routes to, in a phrase.
     pub serves: String,
+}
+
+/// Presence of a gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum GatewayState {
+    Connected,
+    /// The gateway has no session. It may still serve by its last routes, so rollouts wait for it.
+    Disconnected,
+    /// The gateway has been away for a minute, or its token was revoked. Nothing waits for it.
+    Lost,
 }
 
 impl GatewayView {
@@ -444,6 +458,19 @@ impl GatewayView {
         };
         let more = names.drain(names.len().min(SERVED_NAMED_MAX)..).count();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        Self { name: gateway.name, connected, serves: names.join(", ") + &more }
+
+        let state = match (connected, gateway.is_lost) {
+            (true, _) => GatewayState::Connected,
+            (false, false) => GatewayState::Disconnected,
+            (false, true) => GatewayState::Lost,
+        };
+        let disconnected_at = gateway.disconnected_at.filter(|_| !connected).map(|at| at.0);
+        Self {
+            name: gateway.name,
+            connected,
+            state,
+            disconnected_at,
+            serves: names.join(", ") + &more,
+        }
     }
 }

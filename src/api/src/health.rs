@@ -5,12 +5,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
+    condition,
     failure::FailedTargetView,
     judgment, reason,
     services::ServiceHealthView,
     targets::{TargetSet, name_of},
 };
 use swell_model::{
+    failing_requests::Advice,
     fleet::{
         ObservedTargets, connected,
         observation::{Observation, observation_key},
@@ -32,10 +34,10 @@ pub struct HealthView {
     pub state: HealthState,
     /// The overall health, in a phrase.
     pub summary: String,
-    /// Advice, set while the deployment is failing its users' requests.
+    /// What to do about missing instances, missing gateways or failing requests.
     pub hint: Option<String>,
     /// Whether the release itself looks broken, so that a rollback may help. False if targets are
-    /// only unreachable.
+    /// only unreachable, or if an irreversible release is in the way.
     pub blames_release: bool,
     /// The instances of each service, by name.
     #[serde(default)]
@@ -108,18 +110,16 @@ impl HealthView {
                 if health.restarts == 1 { "" } else { "s" }
             );
         }
-        if let Some(FailingRequests { requests, errors }) = health.failing {
+        if let Some(FailingRequests { requests, errors, .. }) = health.failing {
             summary += &format!(
                 "; it fails its users, beginning with {} in one minute",
                 judgment::failed_of(errors, requests)
             );
         }
-        let Deployment { pipeline, environment, .. } = deployment;
-        let hint = health.failing.map(|_| {
-            format!(
-                "if the release is at fault, run `swell rollback {pipeline} --env {environment}`"
-            )
-        });
+        if health.lacks_gateway {
+            summary += "; none of its gateways is connected";
+        }
+        let advice = health.blames_release().then(|| Advice::of(tables, deployment)).transpose()?;
         let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
             release: release.to_string(),
             targets: of.targets,
@@ -128,9 +128,9 @@ impl HealthView {
         Ok(Self {
             state: health.state(),
             summary,
-            hint: services.iter().find_map(|service| service.remedy.clone()).or(hint),
+            hint: hint(deployment, &health, &services, advice.as_ref()),
             services,
-            blames_release: health.blames_release(),
+            blames_release: advice == Some(Advice::RollBack),
             total,
             healthy,
             starting,
@@ -162,6 +162,24 @@ impl HealthView {
         });
         present.map(|deployment| Self::of(tables, &deployment, &connected(tables)?)).transpose()
     }
+}
+
+/// One remedy for each problem of a deployment.
+fn hint(
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+    services: &[ServiceHealthView],
+    advice: Option<&Advice>,
+) -> Option<String> {
+    let mut hints = Vec::from_iter(services.iter().find_map(|service| service.remedy.clone()));
+    let is_said = !hints.is_empty() && advice == Some(&Advice::RestoreInstances);
+    if let Some(advice) = advice.filter(|_| health.failing.is_some() && !is_said) {
+        hints.push(condition::advice(advice, &deployment.id()));
+    }
+    if health.lacks_gateway {
+        hints.push(condition::NO_GATEWAY_REMEDY.to_owned());
+    }
+    (!hints.is_empty()).then(|| hints.join("; "))
 }
 
 fn first_failure<T: ReadTables>(

@@ -249,7 +249,7 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         },
         Evidence::Fuse(fuse) => format!("look for the errors of service {} with {logs}", fuse.service),
         Evidence::GatewaysSilent { .. } => {
-            "start or reconnect the gateway; one that stays away is forgotten after a minute, and then a bake can pass without it"
+            "start or reconnect the gateway, or remove it with `swell gateway rm NAME`; after a minute away, a bake can pass without it"
                 .to_owned()
         }
         Evidence::Http { .. } => format!("check the gate's path in the pipeline file, and the service's output with {logs}"),

@@ -11,6 +11,7 @@ pub mod build_reason;
 pub mod cache;
 pub mod certificate;
 pub mod cluster;
+pub mod condition;
 pub mod distribution;
 pub mod egress;
 pub mod event;
@@ -47,5 +48,3 @@ pub mod token;
 pub mod traffic;
 pub mod wait;
 pub mod why;
-
-pub use self::services::{shortfall_remedy, shortfall_why};

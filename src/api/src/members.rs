@@ -113,7 +113,13 @@ fn member(
     }
 }
 
-fn explain(id: u64, address: &str, problem: ServerProblem, has_majority: bool) -> (String, String) {
+/// The problem of a server as a phrase, and its remedy.
+pub(crate) fn explain(
+    id: u64,
+    address: &str,
+    problem: ServerProblem,
+    has_majority: bool,
+) -> (String, String) {
     match problem {
         ServerProblem::Diverged => (
             "has other events than the rest, so its state cannot be trusted".into(),
@@ -123,7 +129,9 @@ fn explain(id: u64, address: &str, problem: ServerProblem, has_majority: bool) -
         ),
         ServerProblem::OutOfSpace => (
             "stepped aside: its disk is full".into(),
-            "free space there; it returns by itself".into(),
+            "free space there; it returns by itself. If the others need it for a majority before \
+             that, restart it"
+                .into(),
         ),
         ServerProblem::Unreachable(cause) => {
             let removal = if has_majority {
@@ -142,9 +150,12 @@ fn explain(id: u64, address: &str, problem: ServerProblem, has_majority: bool) -
         ServerProblem::NoLeader => {
             ("knows no leader".into(), "it needs to reach a majority of the voters".into())
         }
-        ServerProblem::Behind(entries) => {
-            (format!("is {entries} log entries behind"), "wait until it has caught up".into())
-        }
+        ServerProblem::Behind(entries) => (
+            format!("is {entries} log entries behind"),
+            "wait until it has caught up; if it does not, pause builds and deploys, or give it a \
+             faster link"
+                .into(),
+        ),
     }
 }
 

@@ -490,6 +490,9 @@ fn event_sentence(event: &Event) -> Option<String> {
 /// The reason for an event. It combines the event's coded reason and numbers with any text that a
 /// person or an agent wrote.
 pub fn event_why(event: &Event) -> Option<String> {
+    if let Some(remedy) = event.data.get(&DataKey::Remedy) {
+        return Some(event.why.as_ref().map_or(remedy.clone(), |why| format!("{why}; {remedy}")));
+    }
     if let Some(rejection) = &event.rejection {
         return Some(format!("{rejection}: {}", rejection.hint()));
     }

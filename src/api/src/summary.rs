@@ -132,6 +132,10 @@ pub fn summary(event: &Event) -> String {
             format!("{pipeline} began to fail its users in {name}")
         }
         EventKind::EnvironmentRequestsRecovered => format!("{pipeline} recovered in {name}"),
+        EventKind::ConditionBegun | EventKind::ConditionWorsened => {
+            data(DataKey::Summary).to_owned()
+        }
+        EventKind::ConditionEnded => format!("Resolved: {}", data(DataKey::Summary)),
         EventKind::FleetPresenceChanged => "Agents connected or disconnected".to_owned(),
         EventKind::FleetLostTargetsChanged if data(DataKey::Lost) == "0" => {
             "Lost targets returned".to_owned()

@@ -50,7 +50,7 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// The source of a server's backups. Cheap to clone.
 #[derive(Clone)]
 pub struct Backups {
-    node: Node,
+    pub(crate) node: Node,
     content: Arc<dyn ContentStore>,
     seal_key: Arc<Zeroizing<String>>,
     /// Allows one stream at a time, because each occupies a processor.

@@ -18,7 +18,13 @@ use crate::{
     error::{BackupError, Result},
     keys::Recipients,
 };
-use swell_model::{backup::BackupManifest, principal::Principal, units::Millis};
+use swell_model::{
+    backup::{BackupManifest, BackupSchedule, BackupStatus},
+    command::ClusterAction,
+    interfaces::{Proposal, Proposer as _},
+    principal::Principal,
+    units::Millis,
+};
 use swell_storage::View;
 use swell_system::{
     clock::unix_ms,
@@ -32,6 +38,7 @@ const NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.backup";
 const INCOMPLETE_NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.incomplete.backup";
 const UNFINISHED: &str = "swell-unfinished";
 const RETRY_AFTER: Duration = Duration::from_secs(600);
+const RECORD_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Bytes written between two checks of the free space.
 const WRITE_BYTES: usize = 1 << 20;
 
@@ -74,16 +81,32 @@ impl Schedule {
         })
     }
 
-    /// Writes backups until it is dropped. A restart neither delays the next one nor brings it
-    /// forward.
-    pub async fn run(self, backups: Backups) {
+    /// Follows this server's schedule until it is dropped. Without one, it withdraws the schedule
+    /// that the server had before, so that nobody waits for those backups.
+    pub async fn follow(schedule: Option<Self>, backups: Backups) {
+        match schedule {
+            Some(schedule) => schedule.run(backups).await,
+            None if recorded(&backups).is_some() => record(&backups, None).await,
+            None => {}
+        }
+    }
+
+    /// A restart neither delays the next backup nor brings it forward.
+    async fn run(self, backups: Backups) {
         let folder = self.folder.clone();
         let age = spawn_blocking(move || age_of_newest(&folder, now())).await.ok().flatten();
         let mut wait = age.map_or(Duration::ZERO, |age| self.every.saturating_sub(age));
+        let mut failure =
+            recorded(&backups).and_then(|before| before.failure).filter(|_| wait.is_zero());
         loop {
-            sleep(wait).await;
+            let every = Millis(self.every.as_millis() as u64);
+            let due_at = backups.node.now().plus(Millis(wait.as_millis() as u64));
+            let schedule = BackupSchedule { every, due_at, failure: failure.take() };
+            tokio::join!(record(&backups, Some(schedule)), sleep(wait));
+
             wait = self.every;
             if let Err(error) = self.back_up(&backups).await {
+                failure = Some(swell_system::error_chain::chain(&error));
                 wait = wait.min(RETRY_AFTER);
                 tracing::error!(folder = %self.folder.display(), %error, retry_in_s = wait.as_secs(), "scheduled backup failed");
             }
@@ -128,6 +151,21 @@ impl Schedule {
             tracing::warn!(folder = %folder.display(), %error, "failed to list old backups");
         }
         Ok(manifest)
+    }
+}
+
+/// This server's schedule, as the cluster knows it.
+fn recorded(backups: &Backups) -> Option<BackupSchedule> {
+    BackupStatus::load(&backups.node.view()).ok()?.schedules.remove(&backups.node.id())
+}
+
+/// Records this server's schedule. It waits for a leader, without which no backup can begin either.
+async fn record(backups: &Backups, schedule: Option<BackupSchedule>) {
+    let action = ClusterAction::RecordBackupSchedule { server: backups.node.id(), schedule };
+    let proposal = || Proposal::new(action.clone(), Principal::system("backup"));
+    while let Err(error) = backups.node.propose(proposal()).await {
+        tracing::debug!(%error, "failed to record the schedule of backups, retrying");
+        sleep(RECORD_RETRY_AFTER).await;
     }
 }
 

@@ -42,7 +42,7 @@ pub enum Command {
     Runner(RunnerArgs),
     /// Makes this machine a target that releases are deployed to
     Agent(AgentArgs),
-    /// Forwards users' requests to healthy instances
+    /// Forwards users' requests to healthy instances, or manages the gateways of the cluster
     Gateway(GatewayArgs),
 
     /// Writes a commented swell.toml for the current repository

@@ -327,9 +327,23 @@ pub struct AgentArgs {
     pub allow_unisolated: bool,
 }
 
+/// Subcommands of `swell gateway`
+#[derive(Debug, Clone, clap::Subcommand)]
+pub enum GatewayCommand {
+    /// Lists the gateways, including those that are lost
+    Ls,
+    /// Removes a stopped gateway, so that nothing waits for it or reports it as lost
+    Rm {
+        /// Name of the gateway
+        name: String,
+    },
+}
+
 /// Options of `swell gateway`
 #[derive(Debug, Clone, Args)]
 pub struct GatewayArgs {
+    #[command(subcommand)]
+    pub command: Option<GatewayCommand>,
     #[command(flatten)]
     pub upstream: Upstream,
     /// Address to serve requests on, routed by host, such as 0.0.0.0:80; repeat it for each address

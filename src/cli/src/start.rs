@@ -8,10 +8,10 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff,
-        doctor, env, events, fleet, forge, git_credential, git_remote, history, image, init,
-        instances, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback,
-        runner, schema, secret, status, test_results, token, trigger, ui, undeploy, upgrade,
-        validate, version, whoami, why,
+        doctor, env, events, fleet, forge, gateway, git_credential, git_remote, history, image,
+        init, instances, login, logs, pipeline, plan, preview, reconfigure, repo, restart,
+        rollback, runner, schema, secret, status, test_results, token, trigger, ui, undeploy,
+        upgrade, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -19,7 +19,7 @@ use super::{
     help,
     output::Output,
     role_file::{self, RoleFile, RoleSources},
-    roles::RunnerArgs,
+    roles::{GatewayArgs, RunnerArgs},
     suggest::suggest,
 };
 
@@ -99,7 +99,7 @@ pub(super) fn parse_with(
         | Command::Backup(backup::BackupCommand::Restore { .. }) => "server",
         Command::Runner(RunnerArgs { command: None, .. }) => "runner",
         Command::Agent(_) => "agent",
-        Command::Gateway(_) => "gateway",
+        Command::Gateway(GatewayArgs { command: None, .. }) => "gateway",
         Command::Dev(_) if cli.globals.config_file.is_some() => {
             let failure = Failure::usage("`swell dev` reads no configuration file");
             return Err(failure.hint("remove --config; `swell dev --help` lists the flags").into());
@@ -179,6 +179,9 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
             runner::run(context, command).await
         }
         Command::Agent(args) if args.status => crate::commands::agent_status::run(context, &args),
+        Command::Gateway(GatewayArgs { command: Some(command), .. }) => {
+            gateway::run(context, command).await
+        }
         Command::Dev(_)
         | Command::Server(_)
         | Command::Runner(_)

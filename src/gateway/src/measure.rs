@@ -91,9 +91,14 @@ impl ReleaseMeter {
         }
     }
 
-    /// Counts a response whose body was cut off.
-    pub fn broken(&self) {
-        lock(&self.0).total.broken += 1;
+    /// Counts a response whose body was cut off. `fails_user` says that it had counted as a success
+    /// of a user until now.
+    pub fn broken(&self, fails_user: bool) {
+        let mut counted = lock(&self.0);
+        counted.total.broken += 1;
+        if fails_user {
+            counted.recent.record_late_failure(unix_second());
+        }
     }
 
     /// Counts since the gateway started.
@@ -115,6 +120,8 @@ impl ReleaseMeter {
 #[derive(Debug, Default)]
 pub struct Meters {
     releases: Mutex<BTreeMap<(ServiceKey, ReleaseId), Arc<ReleaseMeter>>>,
+    /// Users' requests for which a service had no instance.
+    unserved: Mutex<BTreeMap<ServiceKey, ReleaseMeter>>,
     refused: Mutex<BTreeMap<u16, u64>>,
     /// Number of retries, which are all attempts after a request's first.
     pub retries: AtomicU64,
@@ -136,6 +143,13 @@ impl Meters {
         *lock(&self.refused).entry(status).or_default() += 1;
     }
 
+    /// Counts a user's request for which `service` had no instance.
+    pub fn unserved(&self, service: &ServiceKey) {
+        let mut unserved = lock(&self.unserved);
+        let meter = unserved.entry(service.clone()).or_default();
+        meter.count(unix_second(), Ending::Unanswered, false);
+    }
+
     /// Counts of the responses that the gateway generated itself, by HTTP status.
     pub fn refusals(&self) -> BTreeMap<u16, u64> {
         lock(&self.refused).clone()
@@ -149,22 +163,32 @@ impl Meters {
             .collect()
     }
 
-    /// The releases that had requests from users within [`RECENT_WINDOW`].
+    /// The users' requests within [`RECENT_WINDOW`].
     pub fn recent(&self) -> Vec<RecentTraffic> {
-        let releases = lock(&self.releases);
-        let all = releases.iter().map(|(key, meter)| (key, meter.recent(RECENT_WINDOW)));
-        all.filter(|(_, totals)| totals.requests > 0)
-            .map(|((service, release), totals)| RecentTraffic {
-                service: service.clone(),
-                release: release.clone(),
-                totals,
-            })
-            .collect()
+        let mut recent = Vec::new();
+        let mut add = |service: &ServiceKey, release: Option<&ReleaseId>, totals: Totals| {
+            if totals.requests > 0 {
+                recent.push(RecentTraffic {
+                    service: service.clone(),
+                    release: release.cloned(),
+                    totals,
+                });
+            }
+        };
+
+        for ((service, release), meter) in lock(&self.releases).iter() {
+            add(service, Some(release), meter.recent(RECENT_WINDOW));
+        }
+        for (service, meter) in lock(&self.unserved).iter() {
+            add(service, None, meter.recent(RECENT_WINDOW));
+        }
+        recent
     }
 
     /// Forgets releases that are in no table and had no request for ten minutes.
     pub fn forget_unused(&self, now_second: u64) {
         let long_ago = now_second.saturating_sub(SECONDS_KEPT);
+        lock(&self.unserved).retain(|_, meter| !meter.is_quiet_since(long_ago));
         lock(&self.releases)
             .retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_quiet_since(long_ago));
     }
@@ -187,6 +211,21 @@ mod tests {
         meter.count(now, Ending::Answered { status: 500, latency_us: 1 }, false);
         let totals = &meters.recent()[0].totals;
         assert_eq!((totals.requests, totals.errors, meter.total().requests()), (2, 1, 4));
+    }
+
+    #[test]
+    fn broken_bodies_and_requests_without_an_instance_are_errors() {
+        let meters = Meters::default();
+        let service = "shop/prod/web".parse().unwrap();
+        let meter = meters.of(&service, &"shop@1".parse().unwrap());
+        meter.count(unix_second(), Ending::Answered { status: 200, latency_us: 1 }, false);
+        meter.broken(true);
+        meters.unserved(&service);
+
+        let figures =
+            |one: RecentTraffic| (one.release.is_some(), one.totals.requests, one.totals.errors);
+        let recent: Vec<_> = meters.recent().into_iter().map(figures).collect();
+        assert_eq!(recent, [(true, 1, 1), (false, 1, 1)]);
     }
 
     #[test]

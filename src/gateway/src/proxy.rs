@@ -413,6 +413,10 @@ impl Proxy {
             (_, instance) = self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
         }
         let key = &service.key;
+        // A request with a failed attempt has already counted against that release.
+        if tried.is_empty() && wanted != Wanted::Preview {
+            self.meters.unserved(key);
+        }
         let detail = match wanted {
             Wanted::Preview => {
                 format!(

@@ -91,7 +91,7 @@ impl Tally {
         if self.upload.as_ref().is_some_and(|upload| upload.failure().is_some()) {
             return;
         }
-        instance.meter.broken();
+        instance.meter.broken(!self.is_tester && !self.outcome.failed);
         if let Some((trial, user)) = self.judged.as_ref().filter(|_| !self.outcome.failed) {
             trial.record_broken(*user, unix_ms());
         }

@@ -190,6 +190,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Protection(_)
         | Rejection::Illegal { .. }
         | Rejection::RunnerInUse(_)
+        | Rejection::GatewayConnected(_)
         | Rejection::StaleEpoch { .. }
         | Rejection::Server(_)
         | Rejection::StaleAttempt(..)

@@ -33,6 +33,7 @@ fn page(event: &Value) -> String {
     match (subject.split_once('/').unwrap_or((subject, "")), event["pipeline"].as_str()) {
         ((kind @ ("build" | "rollout" | "task" | "target"), name), _) => format!("/{kind}s/{name}"),
         (("environment", name), Some(pipeline)) => format!("/deployments/{pipeline}/{name}"),
+        (("gateway", _), _) => "/cluster".to_owned(),
         _ => "/activity".to_owned(),
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     rollout::assignment::StateVersion,
     server::Servers,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError},
-    units::Timestamp,
+    units::{Millis, Timestamp},
 };
 
 /// The point in a cluster's history that a backup or a data directory holds.
@@ -81,6 +81,27 @@ pub struct BackupStatus {
     pub missing_objects: u64,
     /// Time at which the seal key was last exported, alone or in a backup.
     pub seal_key_exported_at: Option<Timestamp>,
+    /// The schedules of the servers that have one, by server.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub schedules: BTreeMap<u64, BackupSchedule>,
+}
+
+/// How the scheduled backups of one server are going.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSchedule {
+    pub every: Millis,
+    /// Wall-clock time at which the next attempt begins.
+    pub due_at: Timestamp,
+    /// Why the last attempt failed, if it did.
+    pub failure: Option<String>,
+}
+
+impl BackupSchedule {
+    /// Whether the attempt should long have ended. It may take a quarter of the interval, and at
+    /// least ten minutes.
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        now.since(self.due_at) > Millis(self.every.0 / 4).max(Millis::from_secs(600))
+    }
 }
 
 impl BackupStatus {
@@ -252,6 +273,7 @@ mod tests {
             created_at: Some(backup),
             missing_objects: 2,
             seal_key_exported_at: Some(export),
+            schedules: BTreeMap::new(),
         };
         assert_eq!(BackupStatus::load(&world.tables).unwrap(), expected);
     }

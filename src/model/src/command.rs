@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     archive::{ArchiveEntry, SealedEntry, SegmentSummary},
+    backup::BackupSchedule,
     build::{AttemptEnd, Cause, PhaseRecord, Resources, cache::CacheAction, messages::RunnerInfo},
     certificate::CertificateAction,
     clock::MonotonicTime,
+    condition::Condition,
     digest::Digest,
     event::{EventSeq, Subject},
     flag::FlagAction,
@@ -133,6 +135,12 @@ pub enum ClusterAction {
     BeginBackup,
     /// Records a finished backup by the digest of its manifest: `backup.created`.
     RecordBackup { manifest: Digest, missing_objects: u64 },
+    /// Records how a server's scheduled backups are going, or that it has no schedule. Appends no
+    /// event. Proposed by that server when it starts, and after each attempt.
+    RecordBackupSchedule { server: u64, schedule: Option<BackupSchedule> },
+    /// Records conditions that have lasted, and the ids of those that are over: `condition.begun`,
+    /// `condition.worsened`, `condition.ended`. Proposed by the leader.
+    RecordConditions { present: Vec<Condition>, ended: Vec<String> },
     /// Records that an admin exports the seal key: `cluster.seal-key-exported`.
     ExportSealKey,
     /// Removes the events up to and including `up_to` from the servers' event logs, after they were
@@ -533,8 +541,14 @@ pub enum FleetAction {
     /// drain. Appends no event. The gateway's server proposes this action before it sends routes to
     /// the gateway.
     RegisterGateway { id: GatewayId, name: String, serves: ServedServices },
-    /// Stops waiting for gateways that have had no session for their grace period. Appends no
+    /// Records that gateways have a session again, or have had none for a few seconds. Appends no
     /// event. Proposed by the leader.
+    RecordGatewayPresence { gateways: Vec<GatewayId>, is_connected: bool },
+    /// Removes the gateways of this name, so that nothing waits for them or misses them:
+    /// `gateway.removed`. Proposed by admins.
+    RemoveGateway { name: String },
+    /// Stops waiting for gateways that have had no session for their grace period. They stay listed
+    /// as lost. Appends no event. Proposed by the leader.
     ForgetGateways { gateways: Vec<GatewayId> },
 }
 

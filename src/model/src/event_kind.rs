@@ -130,6 +130,12 @@ names! {
     ActorFailed => "actor.failed",
     /// The leader works on the subject again after repeated failures.
     ActorRecovered => "actor.recovered",
+    /// Something has been broken for longer than an ordinary restart takes.
+    ConditionBegun => "condition.begun",
+    /// A condition became more severe, or affects more than before.
+    ConditionWorsened => "condition.worsened",
+    /// A condition is over.
+    ConditionEnded => "condition.ended",
     /// A hosted repository was created.
     RepositoryCreated => "repository.created",
     /// The default branch of a hosted repository changed.
@@ -312,6 +318,8 @@ names! {
     RunnerEdited => "runner.edited",
     /// A runner was removed from the cluster.
     RunnerRemoved => "runner.removed",
+    /// A gateway was removed.
+    GatewayRemoved => "gateway.removed",
     /// Agents connected or disconnected.
     FleetPresenceChanged => "fleet.presence-changed",
     /// Targets were declared lost, or lost targets connected again.
@@ -394,6 +402,8 @@ names! {
     Changed => "changed",
     Command => "command",
     Commit => "commit",
+    /// Id of a condition, which is the same in all of its events.
+    Condition => "condition",
     Connected => "connected",
     Count => "count",
     DeadlineMs => "deadline_ms",
@@ -412,6 +422,8 @@ names! {
     Healthy => "healthy",
     Holder => "holder",
     Image => "image",
+    /// Kind of a condition, such as `service-down`.
+    Kind => "kind",
     Labels => "labels",
     /// The uses of a join token, and what joiners may claim.
     Terms => "terms",
@@ -426,6 +438,8 @@ names! {
     Ref => "ref",
     Region => "region",
     Release => "release",
+    /// What to do about a condition.
+    Remedy => "remedy",
     Request => "request",
     Requests => "requests",
     Restarts => "restarts",
@@ -441,6 +455,8 @@ names! {
     Setting => "setting",
     SizeBytes => "size_bytes",
     Skipped => "skipped",
+    /// A condition in a sentence.
+    Summary => "summary",
     Target => "target",
     Targets => "targets",
     Task => "task",

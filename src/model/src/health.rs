@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 pub use crate::rollout::FailingRequests;
 use crate::{
     check::{Check, is_enforced},
-    command::EnvironmentAction,
     fleet::{
         ObservedTargets,
         chunk::{TargetChunk, chunks_of},
@@ -21,7 +20,7 @@ use crate::{
     ids::{ReleaseId, ServiceName},
     placement::{AssignedInstances, AssignedService, Counts, Reported, Shortfall},
     rollout::Deployment,
-    routing::traffic::RecentTotals,
+    routing::coverage::lacks_gateway,
     tables::{ReadTables, TablesError},
 };
 
@@ -91,7 +90,7 @@ pub enum HealthState {
     Degraded,
     /// A service has no instance that serves.
     Down,
-    /// Every target is unreachable.
+    /// Every target is unreachable, or no gateway is connected.
     Unknown,
 }
 
@@ -112,23 +111,6 @@ impl HealthState {
     pub const fn is_broken(self) -> bool {
         matches!(self, Self::Degraded | Self::Down | Self::Unknown)
     }
-}
-
-/// Returns the action which records that too many requests to `deployment` have begun or ceased to
-/// fail, judged by the last minute. Returns `None` if state is already up to date.
-pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<EnvironmentAction> {
-    let (figures, was_failing) =
-        (recent.of_serving_releases(deployment).figures(), deployment.failing.is_some());
-    let is_failing = deployment.is_in_use()
-        // A lack of requests does not mean recovery: gateways may not be reporting, or may have no
-        // instance to send requests to.
-        && if figures.requests == 0 { was_failing } else { swell_analysis::is_failing(figures, was_failing) };
-    (is_failing != was_failing).then(|| EnvironmentAction::RecordFailingRequests {
-        name: deployment.environment.clone(),
-        pipeline: deployment.pipeline.clone(),
-        failing: is_failing
-            .then_some(FailingRequests { requests: figures.requests, errors: figures.errors }),
-    })
 }
 
 /// Counts of the targets that report one particular release.
@@ -184,6 +166,8 @@ pub struct DeploymentHealth {
     pub services: BTreeMap<ServiceName, ServiceHealth>,
     /// Set while too many of the users' requests fail.
     pub failing: Option<FailingRequests>,
+    /// Whether a service has gateways, of which none is connected.
+    pub lacks_gateway: bool,
 }
 
 impl DeploymentHealth {
@@ -200,7 +184,11 @@ impl DeploymentHealth {
         let away = &assigned.targets - connected;
         let reachable = &assigned.targets & connected;
 
-        let mut health = Self { failing: deployment.failing, ..Self::default() };
+        let mut health = Self {
+            failing: deployment.current_failing(),
+            lacks_gateway: lacks_gateway(tables, deployment)?,
+            ..Self::default()
+        };
         let mut reported = Reported::default();
         for (chunk, targets) in chunks_of(&assigned.targets) {
             let observed = ObservedTargets::load(tables, chunk, &deployment.id())?;
@@ -303,6 +291,8 @@ impl DeploymentHealth {
             }
             _ if any_service(ServiceHealth::is_short) => HealthState::Degraded,
             _ if unhealthy + unreachable > 0 || self.failing.is_some() => HealthState::Degraded,
+            // A gateway without a session may be off, or may still serve by its last routes.
+            _ if self.lacks_gateway => HealthState::Unknown,
             _ if self.count(TargetHealth::Starting) > 0 => HealthState::Starting,
             _ if any_service(|service| service.starting > 0) => HealthState::Starting,
             _ => HealthState::Healthy,

@@ -10,7 +10,8 @@
 //! - `flag`: feature flags
 //! - `trigger`: forges, their webhook deliveries, and pipelines that follow an external repository
 //! - `health`: the current health of a deployment, from the last reports of its targets
-//! - `attention`: the deployments and builds that need a person's attention
+//! - `failing_requests`: whether a deployment fails its users, and what would help
+//! - `condition`: the one list of what is wrong now
 //! - `distribution`: how an artifact reaches thousands of targets
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
@@ -31,7 +32,6 @@
 pub mod actor_failure;
 pub mod apply;
 pub mod archive;
-pub mod attention;
 pub mod backup;
 pub mod build;
 pub mod certificate;
@@ -40,12 +40,14 @@ mod check;
 pub mod clock;
 pub mod cluster;
 pub mod command;
+pub mod condition;
 pub mod content;
 pub mod digest;
 pub mod distribution;
 pub mod event;
 mod event_kind;
 mod event_seq;
+pub mod failing_requests;
 pub mod flag;
 pub mod fleet;
 pub mod health;

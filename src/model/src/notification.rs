@@ -52,11 +52,13 @@ pub enum Topic {
     FailedTask,
     /// A rollout has deployed its release.
     Deploy,
+    /// A condition began, became worse, or ended.
+    Condition,
 }
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::FailedBuild,
         Self::Rollback,
         Self::Restart,
@@ -67,6 +69,7 @@ impl Topic {
         Self::Approval,
         Self::FailedTask,
         Self::Deploy,
+        Self::Condition,
     ];
 
     fn of(event: &Event) -> &'static [Self] {
@@ -110,6 +113,9 @@ impl Topic {
             EventKind::TaskFailed | EventKind::TaskUnknown if !says(DataKey::Task, "run") => {
                 &[Self::FailedTask]
             }
+            EventKind::ConditionBegun
+            | EventKind::ConditionWorsened
+            | EventKind::ConditionEnded => &[Self::Condition],
             EventKind::RolloutDeployed => &[Self::Deploy],
             EventKind::EnvironmentRequestsFailing => &[Self::FailingRequests],
             _ => &[],

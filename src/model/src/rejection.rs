@@ -142,6 +142,9 @@ pub enum Rejection {
     /// A runner can be removed only after it is stopped and its attempts have ended.
     #[error("{0} is connected, or has builds that have not ended")]
     RunnerInUse(Subject),
+    /// A gateway can be removed only after it is stopped.
+    #[error("{0} is connected")]
+    GatewayConnected(Subject),
     /// The token was revoked. It never becomes valid again, and cannot be used to change other
     /// tokens.
     #[error("{0} was revoked")]
@@ -316,6 +319,7 @@ impl Rejection {
             Rejection::Invalid { .. } => "invalid",
             Rejection::Illegal { .. } => "illegal_transition",
             Rejection::RunnerInUse(_) => "runner_in_use",
+            Rejection::GatewayConnected(_) => "gateway_connected",
             Rejection::Secret(rejection) => rejection.code(),
             Rejection::Task(rejection) => rejection.code(),
             Rejection::Placement(rejection) => rejection.code(),
@@ -382,6 +386,8 @@ Rejection::Protection(rejection) => rejection.hint(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
             Rejection::NotFound(Subject::Repository(_)) => "`swell repo ls` lists them; `swell repo create` makes one".into(),
             Rejection::NotFound(Subject::Runner(_)) => "`swell runner ls` lists them".into(),
+            Rejection::NotFound(Subject::Gateway(_)) => "`swell gateway ls` lists them".into(),
+            Rejection::GatewayConnected(_) => "stop the gateway, or revoke its token".into(),
 Rejection::NotFound(Subject::Task(_)) => "`swell task ls PIPELINE` lists the runs that are kept".into(),
             Rejection::NotFound(_) => "`swell status` and `swell history` list what there is".into(),
             Rejection::Exists(_) => "choose another name, or use what is there".into(),

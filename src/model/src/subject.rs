@@ -35,6 +35,8 @@ pub enum Subject {
     Environment(EnvironmentName),
     Target(TargetName),
     Runner(RunnerName),
+    /// The gateways of this name.
+    Gateway(String),
     Rollout(RolloutId),
     /// One run of a task.
     Task(TaskId),
@@ -61,6 +63,7 @@ impl fmt::Display for Subject {
             Subject::Environment(name) => write!(f, "environment/{name}"),
             Subject::Target(name) => write!(f, "target/{name}"),
             Subject::Runner(name) => write!(f, "runner/{name}"),
+            Subject::Gateway(name) => write!(f, "gateway/{name}"),
             Subject::Task(id) => write!(f, "task/{id}"),
             Subject::Rollout(id) => write!(f, "rollout/{id}"),
         }
@@ -102,6 +105,7 @@ fn parse(text: &str) -> Option<Subject> {
         ("release", id) => Subject::Release(id.parse().ok()?),
         ("environment", name) => Subject::Environment(name.parse().ok()?),
         ("target", name) => Subject::Target(name.parse().ok()?),
+        ("gateway", name) => Subject::Gateway(name.to_owned()),
         ("runner", name) => Subject::Runner(name.parse().ok()?),
         ("task", id) => Subject::Task(id.parse().ok()?),
         ("rollout", id) => Subject::Rollout(id.parse().ok()?),

@@ -122,6 +122,8 @@ pub enum Table {
     OutdatedMachines,
     /// Actors that keep failing, by subject.
     ActorFailures,
+    /// Conditions of which people were notified, by id.
+    Conditions,
     /// Positions of receivers of notifications in the event log.
     NotificationCursors,
     /// Answers to commands that carried an idempotency key.
@@ -169,7 +171,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 78] = [
+    pub const ALL: [Table; 79] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -226,6 +228,7 @@ impl Table {
         Table::Gateways,
         Table::OutdatedMachines,
         Table::ActorFailures,
+        Table::Conditions,
         Table::NotificationCursors,
         Table::IdempotencyKeys,
         Table::IdempotencyKeysByTime,
@@ -309,6 +312,7 @@ impl Table {
             Table::Gateways => "gateways",
             Table::OutdatedMachines => "outdated_machines",
             Table::ActorFailures => "actor_failures",
+            Table::Conditions => "conditions",
             Table::NotificationCursors => "notification_cursors",
             Table::IdempotencyKeys => "idempotency_keys",
             Table::IdempotencyKeysByTime => "idempotency_keys_by_time",

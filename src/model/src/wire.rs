@@ -70,6 +70,8 @@ pub enum AgentToServer {
     /// Progress of the artifacts that the agent fetches. This message is not acknowledged, and is
     /// not sent again if it is lost.
     Fetched(Vec<FetchReport>),
+    /// Whether a disk of the target is full. Sent when that changes; a session begins with false.
+    DiskFull(bool),
     /// The agent's answer to each [`ServerToAgent::Heartbeat`]. Because agents answer instead of
     /// using their own timers, a fleet's heartbeats arrive together, and the server wakes up once
     /// for all of them.

@@ -70,6 +70,8 @@ pub struct Network {
     pub metrics: Arc<OnceLock<WatchReceiverOf<Types, Metrics>>>,
     /// Servers whose failure was logged, and that have not answered since.
     failing: Arc<Mutex<BTreeSet<u64>>>,
+    /// Log index of the last local snapshot that was found damaged.
+    pub damaged_snapshot: watch::Sender<Option<u64>>,
 }
 
 impl Network {
@@ -78,7 +80,14 @@ impl Network {
         election_timeout: Duration,
         log_end: watch::Sender<u64>,
     ) -> Self {
-        Self { peers, election_timeout, log_end, metrics: Arc::default(), failing: Arc::default() }
+        Self {
+            peers,
+            election_timeout,
+            log_end,
+            metrics: Arc::default(),
+            failing: Arc::default(),
+            damaged_snapshot: watch::Sender::new(None),
+        }
     }
 }
 
@@ -205,8 +214,11 @@ impl Link {
             .await
             .map_err(io::Error::other)?;
         if installed.is_err() {
-            if self.verified.replace(offer.manifest.applied) != Some(offer.manifest.applied) {
-                snapshot_files::log_damage(snapshot).await;
+            let index = offer.manifest.applied;
+            if self.verified.replace(index) != Some(index)
+                && snapshot_files::is_damaged(snapshot).await
+            {
+                self.network.damaged_snapshot.send_replace(Some(index));
             }
             tokio::time::sleep(SNAPSHOT_RETRY).await;
         }

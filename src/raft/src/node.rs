@@ -52,6 +52,7 @@ struct Shared {
     clocks: Arc<Clocks>,
     reads: Arc<Reads>,
     elections: Arc<Elections>,
+    damaged_snapshot: watch::Receiver<Option<u64>>,
     /// The databases that the backfill and its handlers hold. The shutdown waits until these are
     /// released.
     history: Weak<History>,
@@ -133,13 +134,13 @@ impl Node {
         let (its_machine, flushed, its_history) =
             (machine.clone(), log.flushed(), Arc::new(History { events, state }));
         let history = Arc::downgrade(&its_history);
+        let network = Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
+        let damaged_snapshot = network.damaged_snapshot.subscribe();
         let starting = async move {
             let (machine, node_id) = (its_machine, options.node_id);
             if let Some(peers) = &peers {
                 peers.set_consensus_threads(tokio::runtime::Handle::current());
             }
-            let network =
-                Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
             let raft = Raft::new(node_id, config, network.clone(), store, machine.clone())
                 .await
                 .map_err(Error::stopped)?;
@@ -183,6 +184,7 @@ impl Node {
             clocks,
             reads,
             elections,
+            damaged_snapshot,
             history,
             log,
             verifier,
@@ -244,6 +246,12 @@ impl Node {
     /// neither expire nor revive a token.
     pub fn now(&self) -> Timestamp {
         self.shared.clocks.now().0
+    }
+
+    /// Whether the snapshot that this server sends to lagging servers was found damaged. Blocking.
+    pub fn is_snapshot_damaged(&self) -> bool {
+        let damaged = *self.shared.damaged_snapshot.borrow();
+        damaged.is_some() && damaged >= self.status().snapshot
     }
 
     /// The id of this server.

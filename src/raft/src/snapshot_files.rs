@@ -59,13 +59,15 @@ pub async fn write(
 
 /// Verifies the checksums of a local snapshot, and logs a file that differs. A snapshot that a
 /// newer one has replaced does not count as damaged.
-pub async fn log_damage(snapshot: SnapshotDir) {
+pub async fn is_damaged(snapshot: SnapshotDir) -> bool {
     if let Ok(Err(StorageError::Damaged { path, cause })) =
         spawn_blocking(move || snapshot.verify()).await
     {
         let hint = "check this server's disk, and let another voter send its snapshot: `swell cluster transfer-leader`";
         tracing::error!(file = %path.display(), %cause, hint, "snapshot is damaged, no server can catch up from it");
+        return true;
     }
+    false
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-// The actions on environments, targets and secrets.
-import { Ban, CircleCheck, Eye, ShieldOff, Snowflake, Sun } from "lucide";
+// The actions on environments, targets, gateways and secrets.
+import { Ban, CircleCheck, Eye, ShieldOff, Snowflake, Sun, Trash2 } from "lucide";
 import { api, body } from "../api/client";
 import { fromBase64 } from "../text/format";
 import { type Action, flag } from "./action.svelte";
@@ -68,6 +68,19 @@ export const uncordon = (name: string): Action => ({
   async run(_, headers) {
     await api.POST("/v1/targets/{name}/uncordon", { params: { path: { name } }, headers });
     return { done: `${name} is back in service.` };
+  },
+});
+
+export const removeGateway = (gateway: string): Action => ({
+  label: "Remove",
+  icon: Trash2,
+  title: `Remove gateway ${gateway}`,
+  effect: `Nothing will wait for ${gateway} or report it as lost. It returns if it connects again, unless you revoke its token.`,
+  operation: "delete /v1/gateways/{gateway}",
+  command: () => ["gateway", "rm", gateway],
+  async run(_, headers) {
+    await api.DELETE("/v1/gateways/{gateway}", { params: { path: { gateway } }, headers });
+    return { done: `${gateway} is removed.` };
   },
 });
 

@@ -32,7 +32,7 @@ export type Whoami = Schemas["WhoamiView"];
 export type Why = Schemas["WhyView"];
 
 export type Overview = Answer<"/v1/overview">;
-export type Attention = Overview["attention"][number];
+export type Condition = Overview["conditions"][number];
 export type Commit = Answer<"/v1/pipelines/{name}/commits">["commits"][number];
 export type EventPage = Answer<"/v1/events">;
 export type FleetLayout = Answer<"/v1/fleet/layout">;

@@ -2,7 +2,7 @@
 //!
 //! - It marks the agents of unresponsive servers as disconnected.
 //! - It declares targets lost that have been disconnected for too long.
-//! - It forgets gateways that have been disconnected for too long.
+//! - It records which gateways are disconnected, and which are lost.
 //! - It confirms a clock that is steadily ahead of the cluster's time.
 //!
 //! The check runs in its own task, so that no actor waits for its proposals.
@@ -73,7 +73,7 @@ impl FleetCheck {
     async fn check(&mut self) -> Result<(), TablesError> {
         self.clear_silent_servers().await;
         self.declare_lost().await?;
-        self.forget_gateways().await?;
+        self.record_gateways().await?;
         self.confirm_time().await
     }
 
@@ -105,15 +105,13 @@ impl FleetCheck {
         }
     }
 
-    async fn forget_gateways(&self) -> Result<(), TablesError> {
+    async fn record_gateways(&self) -> Result<(), TablesError> {
         let sessions = self.sessions.clone();
-        let gateways =
-            blocking(move || sessions.departed_gateways()).await.transpose()?.unwrap_or_default();
-        if !gateways.is_empty()
-            && let Err(error) =
-                self.context.propose("leader", FleetAction::ForgetGateways { gateways }).await
-        {
-            tracing::warn!(%error, "failed to forget gateways that are gone, trying again");
+        let changes = blocking(move || sessions.gateway_changes()).await.transpose()?;
+        for action in changes.unwrap_or_default() {
+            if let Err(error) = self.context.propose("leader", action).await {
+                tracing::warn!(%error, "failed to record the presence of gateways, trying again");
+            }
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use tokio::{
 use swell_model::{
     backup::first_routes,
     change::Change,
+    command::FleetAction,
     ids::PipelineName,
     interfaces::Link,
     rollout::assignment::StateVersion,
@@ -27,7 +28,7 @@ use swell_model::{
         messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
         traffic::{RecentTotals, TrialKey, TrialTraffic},
     },
-    tables::TablesError,
+    tables::{KeyPart, Table, TablesError},
     units::Millis,
     wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX, awaits_upgrade},
 };
@@ -75,6 +76,10 @@ const BEHIND_EVERY: Duration = Duration::from_millis(100);
 
 /// Interval at which the grace periods of lost gateways are checked.
 const EXPIRY_EVERY: Duration = Duration::from_secs(1);
+
+/// Time without a session after which a gateway is recorded as disconnected. Moving to another
+/// server takes less.
+const DISCONNECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// Retry delay for a gateway that this server cannot serve now.
 const RETRY_AFTER: Millis = Millis::from_secs(5);
@@ -148,9 +153,39 @@ impl GatewaySessions {
         self.0.gateways().renew_grace(awake_clock::now());
     }
 
+    /// The actions that bring the records of gateways in line with their sessions. Blocking.
+    pub fn presence_changes(&self, view: &View) -> Result<Vec<FleetAction>, TablesError> {
+        let followed = self.0.published.borrow().index;
+        let connected = self.connected_ids();
+        let recent = self.0.gateways().seen_within(DISCONNECTED_AFTER, awake_clock::now());
+
+        let mut returned = Vec::new();
+        let mut left = Vec::new();
+        for gateway in known::registered(view)?.into_iter().filter(|one| one.revision <= followed) {
+            if gateway.is_connected() && !recent.contains(&gateway.id) {
+                left.push(gateway.id);
+            } else if !gateway.is_connected() && connected.contains(&gateway.id) {
+                returned.push(gateway.id);
+            }
+        }
+
+        let mut actions = Vec::new();
+        for (mut gateways, is_connected) in [(returned, true), (left, false)] {
+            gateways.truncate(GATEWAYS_MAX);
+            if !gateways.is_empty() {
+                actions.push(FleetAction::RecordGatewayPresence { gateways, is_connected });
+            }
+        }
+        let gateways = self.departed(view)?;
+        if !gateways.is_empty() {
+            actions.push(FleetAction::ForgetGateways { gateways });
+        }
+        Ok(actions)
+    }
+
     /// Returns the registered gateways that have had no session for their grace period, at most as
     /// many as fit in one command. Blocking.
-    pub fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
+    fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
         let followed = self.0.published.borrow().index;
         let known = self.0.gateways().known(awake_clock::now());
         let noted =
@@ -246,7 +281,7 @@ impl Shared {
     }
 
     /// Starts tracking the gateways that any server has registered since the last item, so that
-    /// departures wait for them. Blocking.
+    /// departures wait for them, and stops waiting for those that are lost or removed. Blocking.
     fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
         let (followed, now) = (self.published.borrow().index, awake_clock::now());
         match item {
@@ -259,8 +294,19 @@ impl Shared {
             }
             FeedItem::Applied(batch) => {
                 for change in &batch.changes {
-                    if let Change::Gateway(gateway) = change {
-                        self.gateways().remember(&gateway.id, &gateway.name, now);
+                    match change {
+                        Change::Gateway(gateway) if gateway.is_lost => {
+                            self.gateways().exclude(&gateway.id.0)
+                        }
+                        Change::Gateway(gateway) if gateway.revision > followed => {
+                            self.gateways().remember(&gateway.id, &gateway.name, now);
+                        }
+                        Change::Removed(Table::Gateways, key) => {
+                            if let [KeyPart::Text(id)] = key.0.as_slice() {
+                                self.gateways().exclude(id);
+                            }
+                        }
+                        _ => {}
                     }
                 }
             }

@@ -37,6 +37,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use roaring::RoaringBitmap;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -57,6 +58,7 @@ use shared::Shared;
 use swell_artifacts::store::ContentStore;
 use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
+    command::FleetAction,
     distribution::{FetchTotals, Spread},
     ids::{PipelineName, RolloutId, RunnerName},
     interfaces::{Link, LogSource, Proposer, SessionSink},
@@ -211,9 +213,14 @@ impl Sessions {
         self.agents.others.answering().clone()
     }
 
-    /// The registered gateways that have had no session with any server for their grace. Blocking.
-    pub(crate) fn departed_gateways(&self) -> Result<Vec<GatewayId>, TablesError> {
-        self.gateways.departed(&self.agents.node.view())
+    /// The actions that bring the records of gateways in line with their sessions. Blocking.
+    pub(crate) fn gateway_changes(&self) -> Result<Vec<FleetAction>, TablesError> {
+        self.gateways.presence_changes(&self.agents.node.view())
+    }
+
+    /// The targets whose agents tell any server that a disk is full.
+    pub(crate) async fn full_disks(&self) -> RoaringBitmap {
+        self.agents.others.full_disks().await
     }
 
     /// Immediately records which agents are connected to this server, whose number is `server`.

@@ -1,5 +1,5 @@
 //! Records which deployments fail their users' requests, based on the last minute at every gateway.
-//! `model::health::failing_change` makes the decision.
+//! `model::failing_requests::failing_change` makes the decision.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,7 +7,7 @@ use crate::supervision::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
 use swell_model::{
-    health::failing_change,
+    failing_requests::failing_change,
     ids::{EnvironmentName, PipelineName},
     interfaces::SessionSink as _,
     rollout::{Deployment, deployment_key},
@@ -48,7 +48,7 @@ impl PeriodicTask for FailingRequestsTask {
             else {
                 continue;
             };
-            let change = failing_change(&deployment, &recent);
+            let change = failing_change(&deployment, &recent, context.node.now());
             if deployment.failing.is_some() || change.is_some() {
                 failing.insert((pipeline, environment));
             }

@@ -10,6 +10,7 @@ use crate::{
         scheduler::SchedulerReconciler,
     },
     cluster::{
+        conditions::ConditionsTask,
         membership::{ChainsTask, MembershipReconciler},
         notifier::NotifierTask,
     },
@@ -50,6 +51,7 @@ pub(crate) enum Controller {
     Instances,
     Calendar,
     Certificates,
+    Conditions,
     /// The notifier for the receiver at this index in [`LeaderContext::receivers`].
     Notifier(usize),
     Pipeline(PipelineName),
@@ -77,6 +79,7 @@ impl Controller {
             | Controller::Instances
             | Controller::Calendar
             | Controller::Certificates
+            | Controller::Conditions
             | Controller::Notifier(_) => Subject::Cluster,
             Controller::Cron(name)
             | Controller::Pipeline(name)
@@ -143,6 +146,10 @@ impl Controller {
             }
             Controller::Certificates => {
                 reconciler::spawn(Periodic::new(CertificatesTask::default()), context, supervisor)
+                    .await
+            }
+            Controller::Conditions => {
+                reconciler::spawn(Periodic::new(ConditionsTask::default()), context, supervisor)
                     .await
             }
             Controller::Notifier(place) => {

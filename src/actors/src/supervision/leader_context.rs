@@ -22,6 +22,7 @@ use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
+    condition::Describe,
     interfaces::{
         CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer,
     },
@@ -56,6 +57,7 @@ pub(crate) struct LeaderArguments {
     pub remotes: Arc<Remotes>,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub gates: Arc<dyn GateClient>,
+    pub describe: Describe,
     pub certificates: Option<Arc<dyn CertificateOrders>>,
     pub archive: ArchiveSettings,
 }
@@ -84,6 +86,7 @@ pub(crate) struct LeaderContext {
     pub archive: ArchiveSettings,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub gates: Arc<dyn GateClient>,
+    pub describe: Describe,
     pub certificates: Option<Arc<dyn CertificateOrders>>,
     projections: RwLock<LeaderProjections>,
     /// Log index of the projections.
@@ -105,6 +108,7 @@ impl LeaderContext {
             commits,
             receivers,
             gates,
+            describe,
             certificates,
             archive,
         } = arguments;
@@ -129,6 +133,7 @@ impl LeaderContext {
             archive,
             receivers,
             gates,
+            describe,
             certificates,
         })
     }
@@ -274,6 +279,16 @@ pub(crate) mod tests {
             receivers: Vec::new(),
             gates: Arc::new(NoGates),
             certificates: None,
+            describe: |finding, _| swell_model::condition::Condition {
+                summary: finding.id.clone(),
+                id: finding.id,
+                kind: finding.kind,
+                subject: finding.subject,
+                pipeline: finding.pipeline,
+                count: finding.count,
+                detail: None,
+                remedy: String::new(),
+            },
             content,
             node,
         }

@@ -263,11 +263,6 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
     let newest = |at| format!("the newest was created {}", human::ago(at, now));
     let backup = match status.created_at {
         None => Check::warned("backup", "none was created", hint),
-        Some(_) if status.missing_objects > 0 => Check::failed(
-            "backup",
-            format!("the newest {}", lacks(status.missing_objects)),
-            "the server's log names them",
-        ),
         Some(at) if now.saturating_sub(at) > BACKUP_AGE_MS_MAX => {
             Check::warned("backup", newest(at), hint)
         }

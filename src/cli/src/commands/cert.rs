@@ -6,7 +6,6 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    check::Check,
     client::Client,
     context::Context,
     failure::{Exit, Failure, Result, file_error},
@@ -14,20 +13,11 @@ use crate::{
     output::table,
     views,
 };
-use swell_api::certificate::{CertificateState, CertificateView};
+use swell_api::certificate::{CertificateState, CertificateView, order_hint};
 use swell_model::certificate::HostName;
 
 /// The longest wait for an order, in seconds.
 const WAIT_MAX_S: u32 = 600;
-
-const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell cert add`";
-
-const AUTHORITY_HINT: &str = "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
-
-/// The hint for an order that failed with the message `why`.
-fn hint(why: &str) -> &'static str {
-    if why.starts_with("failed to reach the authority") { AUTHORITY_HINT } else { ORDER_HINT }
-}
 
 /// Subcommands of `swell cert`
 #[derive(Debug, clap::Subcommand)]
@@ -135,7 +125,7 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
         match views::read(&value)? {
             CertificateView { failure: Some(why), .. } => {
                 return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why))
-                    .hint(hint(&why)));
+                    .hint(order_hint(&why)));
             }
             CertificateView { state: CertificateState::Ordering, .. } if !args.detach => {
                 tokio::time::sleep(Duration::from_secs(1)).await
@@ -146,18 +136,4 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
     }
     Err(Failure::new(Exit::Failed, "order_pending", "the order still waits for its turn")
         .hint("`swell cert ls` shows its end"))
-}
-
-/// A warning of `swell doctor` for each certificate whose last order failed.
-pub async fn checks(client: &Client) -> Vec<Check> {
-    let items = client.list_all(&["v1", "certificates"], &[]).await.unwrap_or_default();
-    let warning = |one: CertificateView| {
-        let why = one.failure?;
-        Some(Check::warned(
-            "certificates",
-            format!("the order for {} failed: {}", one.host, human::printable(&why)),
-            hint(&why),
-        ))
-    };
-    views::read_all(&items).unwrap_or_default().into_iter().filter_map(warning).collect()
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{backup, choose, distribution, health, members, whoami};
+use super::{backup, distribution, members, whoami};
 use crate::{
     check::Check,
     client::Client,
@@ -14,10 +14,9 @@ use crate::{
 };
 use swell_api::{
     cluster::{CheckView, ClusterView, ReadyView},
-    fleet::DeploymentView,
+    condition::{ConditionView, ConditionsView},
     token::WhoamiView,
 };
-use swell_model::token::EXPIRY_WARNING;
 
 /// Runs `swell doctor`, which exits with code 1 if a check failed. The machine's requirements for
 /// builds and services count only when root runs the command, because no other user can run builds
@@ -93,25 +92,8 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     {
         checks.push(version(&cluster.version));
         checks.extend(members::checks(client).await);
-        checks.extend(
-            cluster
-                .machine_token_expires_at
-                .map(|at| machine_tokens(at.saturating_sub(context.now_ms()))),
-        );
-        let (targets, connected) = (u64::from(cluster.targets), cluster.targets_connected);
-        let seen = format!("{connected} of {targets} connected");
-        checks.push(if connected < targets {
-            Check::failed(
-                "targets",
-                seen,
-                "`swell fleet ls --connected false` lists the others; check `swell agent` there",
-            )
-        } else {
-            Check::passed("targets", seen)
-        });
+        checks.extend(conditions(client).await);
         checks.extend(distribution::checks(client).await);
-        checks.extend(super::cert::checks(client).await);
-        checks.extend(services(client).await);
         checks.extend(backup::checks(context, client).await);
         let runners = cluster.runners;
         checks.push(if runners == 0 {
@@ -127,36 +109,34 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     checks
 }
 
-/// One failed check for each deployment that is broken or whose first deploy failed, or a single
-/// passed check if there is none.
-async fn services(client: &Client) -> Vec<Check> {
-    let deployments = match choose::deployments(client, None).await {
-        Ok(deployments) => deployments,
-        Err(failure) => return vec![Check::from_failure("services", &failure)],
+/// One failed check for each condition that is a failure, or one passed check if there is none.
+async fn conditions(client: &Client) -> Vec<Check> {
+    let answer = client.get_once(&["v1", "conditions"]).await;
+    let mut conditions = match answer.and_then(|value| views::read::<ConditionsView>(&value)) {
+        Ok(conditions) => conditions.items,
+        Err(failure) => return vec![Check::from_failure("conditions", &failure)],
     };
-    let failed: Vec<Check> =
-        deployments.iter().filter_map(|(deployment, _)| failed_service(deployment)).collect();
-    if failed.is_empty() {
-        vec![Check::passed("services", format!("{} deployed, none broken", deployments.len()))]
-    } else {
-        failed
+
+    conditions.retain(|condition| condition.failure);
+    if conditions.is_empty() {
+        return vec![Check::passed("conditions", "nothing is known to be broken")];
     }
+
+    // The servers were just asked directly, which works without a leader too.
+    conditions.retain(|condition| !condition.kind.is_part_of_survey());
+    conditions.iter().map(failed_check).collect()
 }
 
-fn failed_service(deployment: &DeploymentView) -> Option<Check> {
-    let DeploymentView { pipeline, environment, .. } = deployment;
-    if deployment.health.state.is_broken() {
-        return Some(Check::failed(
-            "services",
-            health::sentence(deployment),
-            format!("run `swell why {pipeline}`"),
-        ));
-    }
-    let (detail, rollout) = health::failed_first_deploy(deployment)?;
-    let hint = format!(
-        "run `swell why {rollout}`; if it is not to run there, `swell undeploy {pipeline} --env {environment}`"
-    );
-    Some(Check::failed("services", detail, hint))
+fn failed_check(condition: &ConditionView) -> Check {
+    let text = match &condition.detail {
+        Some(detail) => format!("{}: {detail}", condition.summary),
+        None => condition.summary.clone(),
+    };
+    Check::failed(
+        condition.kind.name(),
+        human::one_line(&text, 400),
+        human::printable(&condition.remedy),
+    )
 }
 
 async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
@@ -201,17 +181,6 @@ async fn token(context: &Context, client: &Client) -> Check {
         ),
         Err(failure) => Check::from_failure("token", &failure),
     }
-}
-
-/// Checks when the next machine token expires. The check fails ahead of the expiry, so that a fleet
-/// does not lose its access unnoticed.
-fn machine_tokens(left_ms: u64) -> Check {
-    let detail = format!("the next one expires in {}", human::duration(left_ms));
-    if left_ms > EXPIRY_WARNING.0 {
-        return Check::passed("tokens of machines", detail);
-    }
-    let hint = "`swell token ls --state expiring` lists them; renew them with `swell token renew`, and revoke those that were replaced";
-    Check::failed("tokens of machines", detail, hint)
 }
 
 fn version(server: &str) -> Check {

@@ -47,6 +47,7 @@ pub mod env;
 pub mod flag;
 pub mod fleet;
 pub mod forge;
+pub mod gateway;
 pub mod image;
 mod members;
 pub mod pipeline;

@@ -16,12 +16,13 @@ use crate::{
 };
 use swell_api::{
     build::BuildView,
+    condition::ConditionView,
     fleet::{DeploymentView, EnvironmentView},
-    overview::{AttentionView, OverviewView},
+    overview::OverviewView,
     rollout::RolloutView,
 };
 use swell_model::{
-    attention::AttentionKind,
+    condition::ConditionKind,
     ids::ReleaseId,
     rollout::{RestartState, RolloutState},
     units::Millis,
@@ -120,7 +121,7 @@ fn without_figures(mut overview: Value) -> Value {
         ("rollouts", "traffic"),
         ("rollouts", "gate"),
         ("rollouts", "next_step"),
-        ("attention", "detail"),
+        ("conditions", "detail"),
     ];
     for (list, field) in figures {
         for item in
@@ -183,7 +184,8 @@ impl Overview {
         let json = json!({
             "deployments": raw, "frozen": frozen, "rollouts": rollouts, "builds": answer["builds"],
             "more_builds": view.build_count > view.builds.len(), "more_pipelines": view.next.is_some(),
-            "attention": answer["attention"], "more_attention": view.attention_count > view.attention.len(),
+            "conditions": answer["conditions"],
+            "more_conditions": view.condition_count > view.conditions.len(),
         });
         Ok(Self { json, view, deployments, nothing })
     }
@@ -205,11 +207,16 @@ impl Overview {
             Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))
         }));
         out += &health::alerts(deployments);
-        out.extend(view.attention.iter().filter(|item| !self.says(item)).map(attention_text));
-        if view.attention_count > view.attention.len() {
-            let (listed, all) = (view.attention.len(), view.attention_count);
+        out.extend(
+            view.conditions
+                .iter()
+                .filter(|item| !self.says(item))
+                .map(|item| condition_text(item, context.now_ms())),
+        );
+        if view.condition_count > view.conditions.len() {
+            let (listed, all) = (view.conditions.len(), view.condition_count);
             out += &format!(
-                "\nonly {listed} of {all} things that need attention were read; find others with --search TEXT\n"
+                "\nonly {listed} of {all} conditions were read; find others with --search TEXT\n"
             );
         }
         for EnvironmentView { name, frozen, .. } in &view.environments {
@@ -234,20 +241,20 @@ impl Overview {
     }
 
     /// Whether the table of deployments, or an alert below it, already reports `item`.
-    fn says(&self, item: &AttentionView) -> bool {
+    fn says(&self, item: &ConditionView) -> bool {
         let is_its = |one: &&DeploymentView| {
-            one.pipeline == item.pipeline && Some(&one.environment) == item.environment.as_ref()
+            Some(&one.pipeline) == item.pipeline.as_ref()
+                && Some(&one.environment) == item.environment.as_ref()
         };
         let Some(deployment) = self.deployments.iter().find(is_its) else { return false };
         match item.kind {
-            AttentionKind::Broken => true,
+            ConditionKind::FirstDeployFailed => true,
             // The row of an open rollout shows why it waits. For an ended rollout, the table does
             // not show the cause.
-            AttentionKind::NeedsDecision => {
-                self.view.rollouts.iter().any(|open| Some(&open.id) == item.rollout.as_ref())
+            ConditionKind::NeedsDecision => {
+                self.view.rollouts.iter().any(|open| item.subject == format!("rollout/{}", open.id))
             }
-            AttentionKind::RolledBack => health::failed_first_deploy(deployment).is_some(),
-            AttentionKind::BuildFailed => false,
+            kind => kind.is_part_of_health(),
         }
     }
 
@@ -344,14 +351,15 @@ async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Valu
     Ok(open)
 }
 
-fn attention_text(item: &AttentionView) -> String {
-    let detail = item
-        .detail
-        .as_ref()
-        .map(|detail| format!("  {}\n", human::one_line(detail, 200)))
-        .unwrap_or_default();
-    let id = item.rollout.as_ref().or(item.build.as_ref()).unwrap_or(&item.pipeline);
-    format!("\n{}\n{detail}  details: swell why {id}\n", human::one_line(&item.summary, 200))
+fn condition_text(condition: &ConditionView, now_ms: u64) -> String {
+    let mut out = format!("\n{}", human::one_line(&condition.summary, 200));
+    if let Some(since) = condition.since.filter(|_| condition.failure) {
+        out += &format!(" (began {})", human::ago(since, now_ms));
+    }
+    if let Some(detail) = &condition.detail {
+        out += &format!("\n  {}", human::one_line(detail, 200));
+    }
+    out + &format!("\n  hint: {}\n", human::printable(&condition.remedy))
 }
 
 fn builds_table(builds: &[BuildView], now_ms: u64) -> String {

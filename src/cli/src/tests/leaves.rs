@@ -50,7 +50,9 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "pipelines", _, "tasks"]) => json!({ "items": [], "schedules": [] }),
         (_, ["v1", "pipelines", _, "flags", ..]) => json!({ "items": [] }),
         (_, ["v1", "environments", _, "deployments", _, "hold"]) => json!({ "name": "production" }),
-        ("GET", ["v1", "certificates"]) => json!({ "items": [], "next": null }),
+        ("GET", ["v1", "certificates" | "conditions" | "gateways"]) => {
+            json!({ "items": [], "next": null })
+        }
         (_, ["v1", "certificates", ..]) => {
             json!({ "host": "shop.example.com", "environment": "production", "gateways": [], "authority": "", "state": "valid", "next_order_at": 1 })
         }
@@ -300,6 +302,8 @@ const RUNS: &[&[&str]] = &[
     &["runner", "drain", "r1"],
     &["runner", "resume", "r1"],
     &["runner", "rm", "r1"],
+    &["gateway", "ls"],
+    &["gateway", "rm", "edge-1"],
     &["fleet", "ls"],
     &["fleet", "show", "web-1"],
     &["fleet", "cordon", "web-1", "--why", "disk"],
@@ -350,16 +354,8 @@ const RUNS: &[&[&str]] = &[
 
 /// Commands that print no JSON result. Roles have no result, `completion` prints for a shell, and
 /// `git-credential` and `git-remote` print for git.
-const WITHOUT_RESULT: &[&str] = &[
-    "dev",
-    "cluster init",
-    "server",
-    "agent",
-    "gateway",
-    "completion",
-    "git-credential",
-    "git-remote",
-];
+const WITHOUT_RESULT: &[&str] =
+    &["dev", "cluster init", "server", "agent", "completion", "git-credential", "git-remote"];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;

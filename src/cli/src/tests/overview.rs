@@ -1,5 +1,5 @@
-//! Tests how `swell status` shows the response of `/v1/overview`: its limits, the items that need
-//! attention, and `--watch`.
+//! Tests how `swell status` shows the response of `/v1/overview`: its limits, the conditions, and
+//! `--watch`.
 
 use serde_json::{Value, json};
 
@@ -10,37 +10,39 @@ use super::{
 };
 
 #[tokio::test]
-async fn attention_is_printed_unless_the_rest_says_it() {
+async fn condition_is_printed_unless_the_rest_says_it() {
     let deployments = json!([
         { "pipeline": "blog", "environment": "production", "health": { "state": "down", "summary": "0 of 2 targets healthy" } },
         { "pipeline": "chat", "environment": "production", "history": [{ "rollout": "r5", "end": "rolled-back" }] },
         { "pipeline": "mail", "environment": "production", "stable": "mail@1" },
         { "pipeline": "shop", "environment": "production", "rollout": "r7" },
     ]);
-    let item = |kind, pipeline, rollout: Option<&str>, summary| json!({ "kind": kind, "pipeline": pipeline, "environment": "production", "rollout": rollout, "summary": summary });
-    let attention = json!([
-        item("broken", "blog", None, "repeated"),
-        item("needs-decision", "shop", Some("r7"), "repeated"),
-        item("rolled-back", "chat", Some("r5"), "repeated"),
-        item("broken", "wiki", None, "wiki is down in production"),
-        item("rolled-back", "mail", Some("r6"), "mail@2 was rolled back in production"),
-        { "kind": "build-failed", "pipeline": "shop", "build": "b9", "summary": "The last build failed", "detail": "exit 2" },
+    let item = |kind, pipeline, subject, summary| {
+        json!({
+            "id": "", "kind": kind, "failure": false, "subject": subject, "pipeline": pipeline,
+            "environment": "production", "summary": summary, "detail": "why", "remedy": "act",
+        })
+    };
+    let conditions = json!([
+        item("service-down", Some("blog"), "environment/production", "repeated"),
+        item("needs-decision", Some("shop"), "rollout/r7", "repeated"),
+        item("first-deploy-failed", Some("chat"), "environment/production", "repeated"),
+        item("service-down", Some("wiki"), "environment/production", "wiki is down"),
+        item("rolled-back", Some("mail"), "rollout/r6", "mail@2 was rolled back"),
+        item("gateway-lost", None, "gateway/edge", "edge is lost"),
     ]);
     let answer =
-        overview(&deployments, json!({ "attention": attention, "rollouts": [{ "id": "r7" }] }));
+        overview(&deployments, json!({ "conditions": conditions, "rollouts": [{ "id": "r7" }] }));
     let server = answering(vec![("/v1/overview", answer)]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(!said.out.contains("repeated"), "{}", said.out);
-    for expected in [
-        "wiki is down in production\n  details: swell why wiki\n",
-        "mail@2 was rolled back in production\n  details: swell why r6\n",
-        "The last build failed\n  exit 2\n  details: swell why b9\n",
-    ] {
+    for summary in ["wiki is down", "mail@2 was rolled back", "edge is lost"] {
+        let expected = &format!("{summary}\n  why\n  hint: act\n");
         assert!(said.out.contains(expected), "{expected}: {}", said.out);
     }
     assert_eq!(
-        typed(&server.addr, &["status", "--json"]).run().await.json()["attention"],
-        attention
+        typed(&server.addr, &["status", "--json"]).run().await.json()["conditions"],
+        conditions
     );
 }
 
@@ -91,7 +93,7 @@ async fn watched_overview_is_not_repeated_for_figures_alone() {
         let stable = if turn < 5 { "shop@11" } else { "shop@12" };
         let rest = json!({
             "as_of": turn, "rollouts": [{ "gate": { "elapsed_ms": turn }, "next_step": format!("in {turn}s") }],
-            "attention": [{ "detail": format!("{turn}% fail") }],
+            "conditions": [{ "detail": format!("{turn}% fail") }],
         });
         Reply::Json(200, overview(&json!([{ "pipeline": "shop", "stable": stable, "traffic": { "requests": turn } }]), rest))
     })

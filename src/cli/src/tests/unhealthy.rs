@@ -54,7 +54,12 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
         "environment": "production", "pipeline": "shop", "health": { "state": "stopped", "summary": "0 of 0 targets healthy" },
         "history": [{ "release": "shop@1", "rollout": "r7", "end": "rolled-back" }],
     }] });
+    let conditions = json!({ "items": [{
+        "kind": "first-deploy-failed", "failure": true,
+        "summary": "shop does not run in production", "remedy": "run `swell why r7`",
+    }] });
     let server = answering(vec![
+        ("/v1/conditions", conditions),
         ("/v1/overview", overview(&deployments["items"], json!({}))),
         ("/v1/deployments", deployments),
     ])
@@ -67,7 +72,7 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
     let said = typed(&server.addr, &["doctor"]).run().await;
     assert_eq!(said.exit, Exit::Failed);
     assert!(
-        said.out.contains("services: shop does not run in production")
+        said.out.contains("first-deploy-failed: shop does not run in production")
             && said.out.contains("`swell why r7`"),
         "{said:?}"
     );

@@ -592,7 +592,11 @@ async fn servers_hear_of_every_trial_of_a_blown_fuse_and_of_recent_traffic() {
                     recent = all
                         .iter()
                         .map(|one| {
-                            (one.release.to_string(), one.totals.requests, one.totals.errors)
+                            (
+                                one.release.as_ref().unwrap().to_string(),
+                                one.totals.requests,
+                                one.totals.errors,
+                            )
                         })
                         .collect();
                 }

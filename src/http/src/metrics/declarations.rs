@@ -18,6 +18,11 @@ swell_system::declare_metrics! {
     EVENTS: COUNTER "swell_events_total" []
         "The number of events since the cluster was created.";
 
+    CONDITIONS: GAUGE "swell_conditions" ["kind"]
+        "The number of failures that have lasted long enough to notify, by kind of condition.";
+    BACKUP_AGE_SECONDS: GAUGE "swell_backup_age_seconds" []
+        "The time since the newest backup was finished. The metric is absent if there is none.";
+
     SERVERS: GAUGE "swell_servers" []
         "The number of servers in the cluster.";
     SERVERS_HEALTHY: GAUGE "swell_servers_healthy" []

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use super::declarations as metric;
 use crate::{app::App, problem::Problem};
 use swell_model::{
+    backup::BackupStatus,
     build::{
         BuildCount, BuildState, Resources,
         cache::{CacheResult, CacheTotals},
         queue::QueueStatus,
     },
     cluster::Cluster,
+    condition::{ConditionKind, RecordedCondition},
     distribution::FetchTotals,
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
@@ -44,6 +46,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
                 out.add(&metric::DISK_BYTES, &[&what], bytes as f64);
             }
             of_state(view, &mut out)?;
+            of_conditions(view, node.now(), &mut out)?;
             of_queue(&*waits.queue(view, 0)?, &mut out);
             Ok(out)
         })
@@ -103,6 +106,19 @@ fn of_servers(survey: &Survey, out: &mut Scrape) {
     let diverged = servers.members.values().filter(|server| server.has_diverged).count();
     out.add(&metric::SERVERS_DIVERGED, &[], diverged as f64);
     out.add(&metric::FEATURE_LEVEL, &[], f64::from(servers.feature_level));
+}
+
+fn of_conditions(view: &View, now: Timestamp, out: &mut Scrape) -> Result<(), Problem> {
+    let recorded = RecordedCondition::all(view)?;
+    for kind in ConditionKind::ALL.iter().filter(|kind| kind.is_failure()) {
+        let count = recorded.iter().filter(|record| record.condition.kind == *kind).count();
+        out.add(&metric::CONDITIONS, &[&kind.name()], count as f64);
+    }
+
+    if let Some(at) = BackupStatus::load(view)?.created_at {
+        out.add(&metric::BACKUP_AGE_SECONDS, &[], (now.since(at).0 / 1000) as f64);
+    }
+    Ok(())
 }
 
 fn of_state(view: &View, out: &mut Scrape) -> Result<(), Problem> {

@@ -8,18 +8,21 @@ use crate::{
     reads::{memo::Memo, waits::Waits},
 };
 use swell_api::{
-    health::HealthView,
+    condition::ConditionView,
     map::{self, FleetLayoutView, FleetMapView},
-    overview::AttentionView,
     rollout::RolloutView,
 };
 use swell_model::{
-    attention::{AttentionKind, bad_end, failed_build},
-    fleet::{connected, map::FleetMap},
+    condition::{
+        ConditionKind,
+        notices::{bad_end, failed_build},
+    },
+    fleet::map::FleetMap,
     ids::{PipelineName, RolloutId},
     pipeline::Pipeline,
     rollout::{Deployment, Rollout, RolloutHead},
     tables::{ReadTables, Scan, key},
+    units::Timestamp,
 };
 use swell_raft::View;
 
@@ -32,11 +35,17 @@ pub struct Summaries {
     maps: Memo<Option<PipelineName>, (FleetLayoutView, FleetMapView)>,
 }
 
-/// The names of all pipelines, and their issues that need a person's attention, the most severe
-/// first.
+/// The names of all pipelines, and all conditions.
 pub struct AllPipelines {
     pub names: Vec<PipelineName>,
-    pub attention: Vec<AttentionView>,
+    conditions: Vec<ConditionView>,
+}
+
+impl AllPipelines {
+    /// The conditions at `now`, the most severe first.
+    pub fn conditions(&self, now: Timestamp) -> impl Iterator<Item = &ConditionView> {
+        self.conditions.iter().filter(move |one| one.kind.is_current(one.since.map(Timestamp), now))
+    }
 }
 
 impl Default for Summaries {
@@ -47,13 +56,18 @@ impl Default for Summaries {
 
 impl Summaries {
     /// The summary of all pipelines. Blocking.
-    pub fn pipelines(&self, view: &View, waits: &Waits) -> Result<Arc<AllPipelines>, Problem> {
+    pub fn pipelines(
+        &self,
+        view: &View,
+        waits: &Waits,
+        now: Timestamp,
+    ) -> Result<Arc<AllPipelines>, Problem> {
         self.pipelines.get(
             (),
             view.applied(),
             Duration::ZERO,
             |_, _| true,
-            || all_pipelines(view, waits),
+            || all_pipelines(view, waits, now),
         )
     }
 
@@ -68,14 +82,17 @@ impl Summaries {
     }
 }
 
-fn all_pipelines(view: &View, waits: &Waits) -> Result<AllPipelines, Problem> {
-    let (mut names, mut deployments, mut attention) = (Vec::new(), Vec::new(), Vec::new());
+fn all_pipelines(view: &View, waits: &Waits, now: Timestamp) -> Result<AllPipelines, Problem> {
+    let mut conditions = ConditionView::failures(view, now)?;
+
+    let mut names = Vec::new();
     view.for_each(Scan::all(), |pipeline: Pipeline| names.push(pipeline.name))?;
     for name in &names {
-        attention.extend(failed_build(view, name)?.as_ref().map(AttentionView::build));
+        conditions.extend(failed_build(view, name)?.as_ref().map(ConditionView::build));
     }
+
+    let mut deployments = Vec::new();
     view.for_each(Scan::all(), |deployment: Deployment| deployments.push(deployment))?;
-    let connected = connected(view)?;
     let listed = |id: RolloutId| -> Result<Option<(Rollout, RolloutView)>, Problem> {
         let Some(head) = view.get::<RolloutHead>(&key(id.0))? else { return Ok(None) };
         let rollout = Rollout::without_targets(view, head)?;
@@ -83,24 +100,23 @@ fn all_pipelines(view: &View, waits: &Waits) -> Result<AllPipelines, Problem> {
         Ok(Some((rollout, shown)))
     };
     for deployment in &deployments {
-        let health = HealthView::of(view, deployment, &connected)?;
-        if health.state.is_broken() {
-            attention.push(AttentionView::broken(deployment, health));
-        }
-        let ended = bad_end(deployment).map(|(kind, past)| (kind, past.rollout));
+        // A first deploy that was rolled back is already listed as a failure.
+        let ended = bad_end(deployment)
+            .filter(|(kind, _)| *kind != ConditionKind::RolledBack || deployment.is_in_use())
+            .map(|(kind, past)| (kind, past.rollout));
         let open = deployment
             .rollout
             .into_iter()
             .chain(deployment.next)
-            .map(|id| (AttentionKind::NeedsDecision, id));
+            .map(|id| (ConditionKind::NeedsDecision, id));
         for (kind, id) in ended.into_iter().chain(open) {
             if let Some((rollout, shown)) =
                 listed(id)?.filter(|(_, shown)| shown.ended || shown.needs_person)
             {
-                attention.push(AttentionView::rollout(kind, &rollout, shown.waits_for));
+                conditions.push(ConditionView::rollout(kind, &rollout, shown.waits_for));
             }
         }
     }
-    attention.sort_by_key(|item| (item.kind, std::cmp::Reverse(item.at)));
-    Ok(AllPipelines { names, attention })
+    conditions.sort_by_key(|item| (item.kind, std::cmp::Reverse(item.since)));
+    Ok(AllPipelines { names, conditions })
 }

@@ -1,20 +1,25 @@
 //! `/v1/gateways`: the machines that forward users' requests.
 
 use axum::{Json, extract::State};
+use hyper::StatusCode;
 
 use crate::{
     app::App,
-    input::Params,
+    auth::caller::Caller,
+    input::{At, Guards, Params},
     problem::Problem,
     reads::page::{self, Listing, Page},
 };
 use swell_api::fleet::GatewayView;
 use swell_model::{
+    command::FleetAction,
+    event::Subject,
     fleet::RegisteredGateway,
-    tables::{Key, key},
+    rejection::Rejection,
+    tables::{Key, ReadTables as _, Scan, key},
 };
 
-/// Lists the gateways that are connected, or were within the last minute.
+/// Lists the gateways. A lost one stays listed until it returns or is removed.
 #[utoipa::path(
     get, path = "/v1/gateways", operation_id = "listGateways", tag = "cluster",
     params(Listing), responses((status = OK, body = Page<GatewayView>)),
@@ -34,6 +39,41 @@ pub async fn list(
             next: last.map(|last| last.id.0),
             as_of: view.applied(),
         }))
+    })
+    .await
+}
+
+/// Removes a stopped gateway, so that rollouts do not wait for it and nobody is alerted to it.
+/// Unless its token is revoked, the gateway can connect again.
+#[utoipa::path(
+    delete, path = "/v1/gateways/{gateway}", operation_id = "removeGateway", tag = "cluster",
+    params(("gateway" = String, Path)),
+    responses((status = NO_CONTENT, description = "The gateway is removed.")),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<String>,
+) -> Result<StatusCode, Problem> {
+    if connected_names(&app).await?.contains(&name) {
+        return Err(Rejection::GatewayConnected(Subject::Gateway(name)).into());
+    }
+    app.propose(caller, guards, FleetAction::RemoveGateway { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// A gateway whose token was just revoked is already lost, although its session has yet to end.
+async fn connected_names(app: &App) -> Result<Vec<String>, Problem> {
+    let connected = app.sessions.connected_gateways();
+    app.read_latest(move |view| {
+        let mut names = Vec::new();
+        view.for_each(Scan::all(), |gateway: RegisteredGateway| {
+            if connected.contains(&gateway.id) && !gateway.is_lost {
+                names.push(gateway.name);
+            }
+        })?;
+        Ok(names)
     })
     .await
 }

@@ -14,6 +14,7 @@ pub mod caches;
 pub mod certificates;
 pub mod cluster;
 pub mod commits;
+pub mod conditions;
 pub mod dashboard;
 pub mod discovery;
 pub mod distribution;

@@ -11,7 +11,7 @@ use crate::{app::App, input::Params, problem::Problem, reads::page};
 use swell_api::{
     build::BuildView,
     fleet::{DeploymentView, EnvironmentView},
-    overview::{AttentionView, OverviewPipelineView, OverviewView},
+    overview::{OverviewPipelineView, OverviewView},
     rollout::RolloutView,
 };
 use swell_model::{
@@ -23,12 +23,10 @@ use swell_model::{
     rollout::{Gate, OpenRollout, Rollout, RolloutHead, deployments_of},
     routing::traffic::RecentTotals,
     tables::{Key, ReadTables, Scan, key},
-    units::Timestamp,
 };
 use swell_raft::View;
 
-/// Maximum number of items in each list of work in progress, and in the list of issues that need
-/// attention.
+/// Maximum number of items in each list of work in progress, and in the list of conditions.
 const LISTED_MAX: usize = 50;
 
 /// Maximum number of rollouts whose bakes are shown with measurements. Each requires a query to
@@ -59,8 +57,7 @@ impl OverviewQuery {
     }
 }
 
-/// Shows issues that need attention, work in progress, and a page of pipelines with their
-/// deployments.
+/// Shows conditions, work in progress, and a page of pipelines with their deployments.
 #[utoipa::path(
     get, path = "/v1/overview", operation_id = "getOverview", tag = "pipelines",
     params(OverviewQuery), responses((status = OK, body = OverviewView)),
@@ -94,14 +91,13 @@ fn read(
     query: &OverviewQuery,
     recent: &RecentTotals,
 ) -> Result<(OverviewView, Vec<RolloutHead>), Problem> {
-    let all = app.summaries.pipelines(view, &app.waits)?;
+    let now = app.node.now();
+    let all = app.summaries.pipelines(view, &app.waits, now)?;
     let (names, next) = page_of_names(view, query, &all.names)?;
-    let is_listed = |item: &&AttentionView| {
-        query.matches(&item.pipeline)
-            && item.kind.is_current(item.at.map(Timestamp), app.node.now())
-    };
-    let attention =
-        AttentionView::merge_unreachable(all.attention.iter().filter(is_listed).cloned());
+    let conditions: Vec<_> = all
+        .conditions(now)
+        .filter(|one| one.pipeline.as_ref().is_none_or(|name| query.matches(name)))
+        .collect();
 
     let (mut open_rollouts, mut open_builds) = (Vec::new(), Vec::new());
     view.for_each(Scan::all(), |open: OpenRollout| {
@@ -137,8 +133,8 @@ fn read(
     }
     let environments = view.scan::<Environment>(&Scan::all(), page::LIMIT_MAX)?.into_iter();
     let overview = OverviewView {
-        attention_count: attention.len(),
-        attention: attention.into_iter().take(LISTED_MAX).collect(),
+        condition_count: conditions.len(),
+        conditions: conditions.into_iter().take(LISTED_MAX).cloned().collect(),
         rollout_count: open_rollouts.len(),
         rollouts: rollouts.collect::<Result<_, _>>()?,
         build_count: open_builds.len(),

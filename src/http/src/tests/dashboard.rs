@@ -32,11 +32,11 @@ async fn until(server: &Server, path: &str, shown: impl Fn(&Value) -> Value, exp
     }
 }
 
-async fn attention_becomes(server: &Server, expected: Value) {
+async fn conditions_become(server: &Server, expected: Value) {
     until(
         server,
         "/v1/overview",
-        |overview| each(&overview["attention"], "summary").into(),
+        |overview| each(&overview["conditions"], "summary").into(),
         expected,
     )
     .await;
@@ -55,13 +55,14 @@ async fn overview_lists_what_needs_a_person_now_and_forgets_what_was_mended() {
     let server = second_release().await;
     start_or_reject(&server, "r2").await;
     pass_step(&server, "r2").await;
-    attention_becomes(&server, json!([])).await;
+    conditions_become(&server, json!([])).await;
     server.done("/v1/rollouts/r2/pause", json!({ "why": "lunch" })).await;
     let paused = "The rollout of shop@2 to production needs a decision";
     server.apply(away([1])).await;
-    attention_becomes(&server, json!(["web-1 is unreachable", paused])).await;
+    conditions_become(&server, json!(["web-1 is unreachable", paused])).await;
     server.apply(away([0])).await;
-    attention_becomes(&server, json!(["shop is unreachable in production", paused])).await;
+    let unknown = "Service web of shop in production is on unreachable targets only";
+    conditions_become(&server, json!([unknown, "web-0, web-1 are unreachable", paused])).await;
     assert_eq!(server.get("/v1/overview").await.1["rollouts"][0]["next_step"], Value::Null);
     server
         .apply(FleetAction::RecordPresence {
@@ -71,7 +72,7 @@ async fn overview_lists_what_needs_a_person_now_and_forgets_what_was_mended() {
         })
         .await;
     server.done("/v1/rollouts/r2/resume", json!({})).await;
-    attention_becomes(&server, json!([])).await;
+    conditions_become(&server, json!([])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -187,12 +187,12 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
         service: name("web"),
     };
     let recent =
-        RecentTraffic { service, release: "shop@2".parse().unwrap(), totals: totals(471, 245) };
+        RecentTraffic { service, release: "shop@2".parse().ok(), totals: totals(471, 245) };
     server.sessions.recent.lock().unwrap().add(&recent);
     // The previous release gets no traffic any more, so its errors must not count.
-    let replaced = RecentTraffic { release: "shop@1".parse().unwrap(), ..recent };
+    let replaced = RecentTraffic { release: "shop@1".parse().ok(), ..recent };
     server.sessions.recent.lock().unwrap().add(&replaced);
-    let failing = Some(FailingRequests { requests: 471, errors: 245 });
+    let failing = Some(FailingRequests { requests: 471, errors: 245, fault: Default::default() });
     server
         .apply(EnvironmentAction::RecordFailingRequests {
             name: name("production"),

@@ -51,15 +51,29 @@ pub(crate) fn apply<T: Tables>(
         }
         ClusterAction::RecordBackup { manifest, missing_objects } => {
             let now = Some(context.at);
-            context.tables.put(&BackupStatus {
+            let status = BackupStatus {
                 created_at: now,
                 missing_objects: *missing_objects,
                 seal_key_exported_at: now,
-            })?;
+                ..BackupStatus::load(context.tables)?
+            };
+            context.tables.put(&status)?;
             context
                 .event(Subject::Cluster, EventKind::BackupCreated)
                 .data(DataKey::Manifest, manifest);
             Ok(Subject::Cluster)
+        }
+        ClusterAction::RecordBackupSchedule { server, schedule } => {
+            let mut status = BackupStatus::load(context.tables)?;
+            match schedule {
+                Some(schedule) => status.schedules.insert(*server, schedule.clone()),
+                None => status.schedules.remove(server),
+            };
+            context.tables.put(&status)?;
+            Ok(Subject::Cluster)
+        }
+        ClusterAction::RecordConditions { present, ended } => {
+            crate::condition::apply::record(context, present, ended)
         }
         ClusterAction::ExportSealKey => {
             let status = BackupStatus {

@@ -12,11 +12,10 @@ use crate::{
     command::FleetAction,
     event::{DataKey, EventKind, Subject},
     fleet::{
-        Environment, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName,
-        TargetState,
+        Environment, Presence, Target, TargetByAddress, TargetByName, TargetState,
         attributes::{delete_target, put_target},
         chunk::{change_set, chunk_of},
-        connected_of, departures, drains, existing_of,
+        connected_of, departures, drains, existing_of, gateway_apply,
         instance_events::InstanceEvents,
         is_member,
         join_apply::{enter_environments, join},
@@ -59,16 +58,13 @@ pub(crate) fn apply<T: Tables>(
         }
         FleetAction::RecordReports { targets } => report(context, targets),
         FleetAction::RegisterGateway { id, name, serves } => {
-            let (id, name, serves) = (id.clone(), name.clone(), serves.clone());
-            context.tables.put(&RegisteredGateway { id, name, serves, revision: context.index })?;
-            Ok(Subject::Cluster)
+            gateway_apply::register(context, id, name, serves)
         }
-        FleetAction::ForgetGateways { gateways } => {
-            gateways.iter().try_for_each(|id| {
-                context.tables.delete::<RegisteredGateway>(&key(id.0.as_str()))
-            })?;
-            Ok(Subject::Cluster)
+        FleetAction::RecordGatewayPresence { gateways, is_connected } => {
+            gateway_apply::record_presence(context, gateways, *is_connected)
         }
+        FleetAction::ForgetGateways { gateways } => gateway_apply::declare_lost(context, gateways),
+        FleetAction::RemoveGateway { name } => gateway_apply::remove(context, name),
         FleetAction::RegisterRunner { name, info } => runner_apply::register(context, name, info),
         FleetAction::EditRunner { name, labels, is_drained } => {
             runner_apply::edit(context, name, labels.as_ref(), *is_drained)

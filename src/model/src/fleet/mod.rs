@@ -8,6 +8,7 @@ pub(crate) mod departures;
 mod drains;
 pub(crate) mod environment_apply;
 mod environment_changes;
+pub(crate) mod gateway_apply;
 mod instance_events;
 pub(crate) mod join_apply;
 mod label_index;

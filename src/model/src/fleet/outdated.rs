@@ -68,7 +68,8 @@ impl OutdatedMachines {
     ) -> Result<Vec<RegisteredGateway>, TablesError> {
         let mut present = Vec::new();
         for id in &self.gateways {
-            present.extend(tables.get::<RegisteredGateway>(&key(id.0.as_str()))?);
+            let gateway = tables.get::<RegisteredGateway>(&key(id.0.as_str()))?;
+            present.extend(gateway.filter(|gateway| !gateway.is_lost));
         }
         Ok(present)
     }

@@ -226,6 +226,19 @@ pub struct RegisteredGateway {
     pub serves: ServedServices,
     /// Log index of its last registration.
     pub revision: u64,
+    /// Set once the gateway has had no session for a few seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disconnected_at: Option<Timestamp>,
+    /// Whether the gateway has been away for so long that nothing waits for it any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
+}
+
+impl RegisteredGateway {
+    /// Whether the gateway has a session, or had one a few seconds ago.
+    pub fn is_connected(&self) -> bool {
+        self.disconnected_at.is_none()
+    }
 }
 
 impl Record for RegisteredGateway {

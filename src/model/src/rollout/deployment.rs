@@ -160,6 +160,26 @@ impl Deployment {
             && self.quarantine_of_stable().is_none()
     }
 
+    /// Whether `release` may still get requests from users.
+    pub(crate) fn may_serve(&self, release: &ReleaseId) -> bool {
+        if self.split.as_ref().and_then(Split::idle_release) == Some(release) {
+            return false;
+        }
+        let is_retained = self.retained.iter().any(|(kept, _)| kept.as_ref() == Some(release));
+        let may_run = is_retained || self.rollout.is_some() || self.is_detached();
+        self.stable.as_ref() == Some(release) || may_run && !self.is_quarantined(release)
+    }
+
+    /// The record of failing requests, unless the release that caused them gets no more requests.
+    pub(crate) fn current_failing(&self) -> Option<FailingRequests> {
+        self.failing.filter(|failing| match failing.fault {
+            RequestFault::Release { number, .. } => {
+                self.may_serve(&ReleaseId { pipeline: self.pipeline.clone(), number })
+            }
+            RequestFault::Unknown | RequestFault::NoInstance => true,
+        })
+    }
+
     /// Whether `release` may not be deployed here until a person clears it.
     pub fn is_quarantined(&self, release: &ReleaseId) -> bool {
         self.quarantined.iter().any(|quarantined| quarantined.release == *release)
@@ -430,6 +450,24 @@ pub fn deployment_key(environment: &EnvironmentName, pipeline: &PipelineName) ->
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailingRequests {
     pub requests: u64,
-    /// Requests that got a status from 500 to 599, or no answer.
+    /// Requests that got a status from 500 to 599, no answer, or a broken body.
     pub errors: u64,
+    #[serde(default)]
+    pub fault: RequestFault,
+}
+
+/// Where the errors of a deployment come from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RequestFault {
+    /// No single release stands out.
+    #[default]
+    Unknown,
+    /// The gateways had no instance to send the requests to.
+    NoInstance,
+    /// Only the release with this number fails.
+    Release {
+        number: u64,
+        /// Whether another release has answered enough requests to show that it does not fail.
+        is_other_sound: bool,
+    },
 }

@@ -32,8 +32,8 @@ pub use self::{
     deployed::deployments_of,
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, FailingRequests, HISTORY_MAX,
-        PastRollout, Quarantined, Rotation, default_goal, deployment_key, irreversible_since,
-        running_rollback,
+        PastRollout, Quarantined, RequestFault, Rotation, default_goal, deployment_key,
+        irreversible_since, running_rollback,
     },
     reason::{
         BlockReason, BlownFuse, EndReason, Evidence, FailureCause, PauseReason, QueryError,

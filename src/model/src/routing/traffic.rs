@@ -11,7 +11,7 @@ use super::table::ServiceKey;
 pub use crate::rollout::BlownFuse;
 use crate::{
     ids::{EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName},
-    rollout::{Deployment, Split},
+    rollout::Deployment,
     units::Millis,
 };
 
@@ -29,9 +29,9 @@ pub const RECENT_WINDOW: Millis = Millis::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialReport {
     pub service: ServiceKey,
-    /// [`Split::rollout`] of the split in force.
+    /// [`Split::rollout`](crate::rollout::Split::rollout) of the split in force.
     pub rollout: RolloutId,
-    /// [`Split::rounds`] of the split in force.
+    /// [`Split::rounds`](crate::rollout::Split::rounds) of the split in force.
     pub round: u32,
     /// [`GatewayShares::region`](crate::rollout::GatewayShares::region) of the gateway.
     pub region: Option<String>,
@@ -48,7 +48,8 @@ pub struct TrialReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecentTraffic {
     pub service: ServiceKey,
-    pub release: ReleaseId,
+    /// `None` for the requests that the gateway refused, because the service had no instance.
+    pub release: Option<ReleaseId>,
     pub totals: Totals,
 }
 
@@ -134,7 +135,9 @@ impl TrialTraffic {
 
 /// The requests within [`RECENT_WINDOW`] at several gateways, by environment and release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct RecentTotals(BTreeMap<(PipelineName, EnvironmentName), BTreeMap<ReleaseId, Totals>>);
+pub struct RecentTotals(
+    BTreeMap<(PipelineName, EnvironmentName), BTreeMap<Option<ReleaseId>, Totals>>,
+);
 
 impl RecentTotals {
     /// Adds the requests of one service at one gateway.
@@ -163,27 +166,33 @@ impl RecentTotals {
 
     /// The requests of `deployment`.
     pub fn of(&self, deployment: &Deployment) -> Totals {
-        self.sum(deployment, |_| true)
+        let mut sum = Totals::default();
+        self.by_release(deployment).for_each(|(_, totals)| sum.add(totals));
+        sum
     }
 
     /// The requests of `deployment`, excluding releases that no longer get traffic, so that a
-    /// rollback shows its effect at once.
+    /// rollback or a fix shows its effect at once.
     pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {
-        let idle = deployment.split.as_ref().and_then(Split::idle_release);
-        let is_left = |release: &ReleaseId| {
-            deployment.is_quarantined(release) && deployment.stable.as_ref() != Some(release)
-        };
-        self.sum(deployment, |release| Some(release) != idle && !is_left(release))
+        let mut sum = Totals::default();
+        self.by_serving_release(deployment).for_each(|(_, totals)| sum.add(totals));
+        sum
     }
 
-    fn sum(&self, deployment: &Deployment, counts: impl Fn(&ReleaseId) -> bool) -> Totals {
-        let releases = self
-            .0
-            .get(&(deployment.pipeline.clone(), deployment.environment.clone()))
-            .into_iter()
-            .flatten();
-        let mut sum = Totals::default();
-        releases.filter(|(release, _)| counts(release)).for_each(|(_, totals)| sum.add(totals));
-        sum
+    /// The same requests by release. Those that found no instance have none.
+    pub(crate) fn by_serving_release(
+        &self,
+        deployment: &Deployment,
+    ) -> impl Iterator<Item = (Option<&ReleaseId>, &Totals)> {
+        self.by_release(deployment)
+            .filter(move |(release, _)| release.is_none_or(|release| deployment.may_serve(release)))
+    }
+
+    fn by_release(
+        &self,
+        deployment: &Deployment,
+    ) -> impl Iterator<Item = (Option<&ReleaseId>, &Totals)> {
+        let releases = self.0.get(&(deployment.pipeline.clone(), deployment.environment.clone()));
+        releases.into_iter().flatten().map(|(release, totals)| (release.as_ref(), totals))
     }
 }

@@ -137,8 +137,29 @@ pub(crate) fn revoke<T: Tables>(
             Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
         put(context, &revoked)?;
         event(context, &revoked, EventKind::TokenRevoked).why_given(why);
+
+        if revoked.grant.role == Role::Gateway && !has_credential(context, &revoked.grant)? {
+            crate::fleet::gateway_apply::lock_out(context, &revoked.grant.name)?;
+        }
     }
     Ok(())
+}
+
+/// Whether the holder of `grant` still has a secret or a key with which it can keep a session.
+fn has_credential<T: Tables>(context: &Context<'_, T>, grant: &Grant) -> Result<bool, RuleError> {
+    let mut ids = Vec::new();
+    let own = Scan::prefix(key(grant.name.as_str()));
+    context.tables.for_each(own, |listed: TokenByName| ids.push(listed.token))?;
+
+    for id in ids {
+        let token = existing(context, id)?;
+        let is_valid = token.sessions_end(context.wall).is_some();
+        let is_for_joining = matches!(token.credential, Credential::Join { .. });
+        if token.grant.role == grant.role && is_valid && !is_for_joining {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Sets a token to expire after `lifetime` from now.

@@ -18,6 +18,7 @@ pub use self::credential::{Credential, JoinTerms};
 pub use self::downloads::target_of;
 pub use self::downloads::{may_download, may_download_for};
 pub use self::grant::{Grant, TargetGrant, default_lifetime};
+pub(crate) use self::state::expiring_tokens;
 pub use self::state::{
     EXPIRY_WARNING, RENEWAL_GRACE, Token, TokenByExpiry, TokenByName, TokenState,
     next_machine_expiry,

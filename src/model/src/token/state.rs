@@ -13,7 +13,7 @@ use crate::{
     digest::Digest,
     identity::Authority,
     ids::TokenId,
-    principal::Principal,
+    principal::{Principal, Role},
     tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
     units::{Millis, Timestamp},
 };
@@ -230,4 +230,33 @@ pub fn next_machine_expiry<T: ReadTables>(
     let machines = TokenByExpiry::prefix(ExpiryGroup::Machines);
     let later = Scan::prefix(machines.clone()).after(machines.then(now.0).then(u64::MAX));
     Ok(tables.scan::<TokenByExpiry>(&later, 1)?.first().map(|first| first.expires_at))
+}
+
+/// Maximum number of tokens of machines, and of people, that [`expiring_tokens`] reads.
+const EXPIRING_READ_MAX: usize = 1000;
+
+/// The tokens that expire soon and that the cluster depends on: those of machines, and those of
+/// administrators unless they were meant to be short-lived.
+pub(crate) fn expiring_tokens<T: ReadTables>(
+    tables: &T,
+    now: Timestamp,
+) -> Result<Vec<Token>, TablesError> {
+    let mut tokens: Vec<Token> = Vec::new();
+    for group in [ExpiryGroup::Machines, ExpiryGroup::People] {
+        let prefix = TokenByExpiry::prefix(group);
+        let later = Scan::prefix(prefix.clone()).after(prefix.then(now.0).then(u64::MAX));
+        for listed in tables.scan::<TokenByExpiry>(&later, EXPIRING_READ_MAX)? {
+            if listed.expires_at.since(now) > EXPIRY_WARNING {
+                break;
+            }
+            tokens.extend(tables.get::<Token>(&key(listed.token.0))?);
+        }
+    }
+
+    tokens.retain(|token| match token.grant.role {
+        _ if token.is_revoked => false,
+        Role::Admin => token.lifetime > EXPIRY_WARNING,
+        role => !role.is_person(),
+    });
+    Ok(tokens)
 }

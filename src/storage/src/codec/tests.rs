@@ -20,6 +20,7 @@ use swell_model::{
     certificate::{self, CertificateAction, CertificateSettings, HostCertificate},
     cluster::{Cluster, IdempotencyKeyByTime, IdempotencyRecord},
     command::{BuildAction, ClusterAction, Command, RepositoryAction},
+    condition::{Condition, ConditionKind, RecordedCondition},
     event::Subject,
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::{
@@ -127,6 +128,7 @@ macro_rules! of_table {
                 $function::<swell_model::fleet::outdated::OutdatedMachines>($argument)
             }
             Table::BackupStatus => $function::<BackupStatus>($argument),
+            Table::Conditions => $function::<RecordedCondition>($argument),
             Table::ActorFailures => $function::<ActorFailure>($argument),
             Table::NotificationCursors => $function::<NotificationCursor>($argument),
             Table::IdempotencyKeys => $function::<IdempotencyRecord>($argument),
@@ -262,6 +264,8 @@ fn print_golden() {
             name: "edge".into(),
             serves,
             revision: 7,
+            disconnected_at: None,
+            is_lost: false,
         })
         .unwrap();
     world
@@ -276,6 +280,17 @@ fn print_golden() {
         subject: Subject::Cluster,
         why: Some("it fails".into()),
     });
+    let condition = Condition {
+        id: "store-full".into(),
+        kind: ConditionKind::StoreFull,
+        subject: Subject::Cluster,
+        pipeline: None,
+        count: 1,
+        summary: "it is full".into(),
+        detail: None,
+        remedy: "add space".into(),
+    };
+    world.ok(ClusterAction::RecordConditions { present: vec![condition], ended: Vec::new() });
     world.ok(ClusterAction::RecordBackup { manifest: artifact(9).digest, missing_objects: 1 });
     let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };

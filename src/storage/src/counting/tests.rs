@@ -302,6 +302,25 @@ const COMMANDS: &[(&str, Prepare)] = &[
         }
         .into()
     }),
+    ("presence of a gateway", |_, _| {
+        let gateways = vec![GatewayId("5e".into())];
+        FleetAction::RecordGatewayPresence { gateways, is_connected: false }.into()
+    }),
+    ("removal of a gateway", |world, _| {
+        world.ok(FleetAction::RegisterGateway {
+            id: GatewayId("5e".into()),
+            name: "edge".into(),
+            serves: ServedServices::All,
+        });
+        FleetAction::RemoveGateway { name: "edge".into() }.into()
+    }),
+    ("end of a condition", |_, _| {
+        ClusterAction::RecordConditions { present: Vec::new(), ended: vec!["disk-full".into()] }
+            .into()
+    }),
+    ("schedule of backups", |_, _| {
+        ClusterAction::RecordBackupSchedule { server: 1, schedule: None }.into()
+    }),
     ("departure of a gateway", |_, _| {
         FleetAction::ForgetGateways { gateways: vec![GatewayId("5e".into())] }.into()
     }),
@@ -524,7 +543,8 @@ const COMMANDS: &[(&str, Prepare)] = &[
         .into()
     }),
     ("record of failing requests", |_, _| {
-        let failing = Some(FailingRequests { requests: 100, errors: 50 });
+        let failing =
+            Some(FailingRequests { requests: 100, errors: 50, fault: Default::default() });
         EnvironmentAction::RecordFailingRequests {
             name: name("production"),
             pipeline: name("shop"),

@@ -154,7 +154,8 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
         "{refused}"
     );
     assert!(
-        text(&client.swell(&["doctor"]).stdout).contains("the order for shop.example.test failed")
+        text(&client.swell(&["doctor"]).stdout)
+            .contains("certificate for shop.example.test failed")
     );
     authority.point_to(&shop, at(2, http));
     assert!(client.ok(&add).contains("valid"));

@@ -1,5 +1,7 @@
 <!-- Shows the machinery: servers, runners, the queue of builds, and gateways. -->
 <script lang="ts">
+  import ActionButton from "../../actions/ActionButton.svelte";
+  import { removeGateway } from "../../actions/administration";
   import { api } from "../../api/client";
   import { Paging } from "../../api/paging.svelte";
   import { about, query, slowPoll } from "../../api/query.svelte";
@@ -24,7 +26,10 @@
   const changes = { on: about("build/", "runner/"), every: slowPoll };
   const runners = query(() => api.GET("/v1/runners", { params: { query: page(runnerPaging) } }), changes);
   const queue = query(() => api.GET("/v1/builds", { params: { query: { state: "queued", ...page(queuePaging) } } }), changes);
-  const gateways = query(() => api.GET("/v1/gateways", { params: { query: page(gatewayPaging) } }), { every: slowPoll });
+  const gateways = query(() => api.GET("/v1/gateways", { params: { query: page(gatewayPaging) } }), {
+    on: about("gateway/"),
+    every: slowPoll,
+  });
 </script>
 
 <Page title="Cluster">
@@ -94,13 +99,15 @@
         {#snippet children({ items, next })}
           {#if items.length > 0}
             <ul class="rows">
-              {#each items as { name, connected, serves }}
+              {#each items as { name, connected, state, disconnected_at, serves }}
                 <li class="row">
                   <div class="grow">
                     <p><strong>{name}</strong></p>
                     <p class="muted small clamp">Serves {serves}</p>
                   </div>
-                  <Status state={connected ? "connected" : "disconnected"} />
+                  {#if disconnected_at}<span class="muted small"><Time at={disconnected_at} /></span>{/if}
+                  <Status {state} />
+                  {#if !connected}<ActionButton action={removeGateway(name)} small />{/if}
                 </li>
               {/each}
             </ul>

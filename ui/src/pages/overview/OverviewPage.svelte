@@ -13,8 +13,8 @@
   import SearchField from "../../components/SearchField.svelte";
   import { router } from "../../shell/router.svelte";
   import { number, plural } from "../../text/format";
-  import AttentionRow from "./AttentionRow.svelte";
   import BuildsInProgress from "./BuildsInProgress.svelte";
+  import ConditionRow from "./ConditionRow.svelte";
   import FirstSteps from "./FirstSteps.svelte";
   import PipelineGrid from "./PipelineGrid.svelte";
   import RolloutCard from "./RolloutCard.svelte";
@@ -26,7 +26,7 @@
     () =>
       api.GET("/v1/overview", { params: { query: { search: search.trim().toLowerCase() || undefined, cursor: paging.cursor } } }),
     {
-      on: about("build/", "rollout/", "task/", "release/", "pipeline/", "environment/", "target/"),
+      on: about("build/", "rollout/", "task/", "release/", "pipeline/", "environment/", "target/", "gateway/"),
       every: ({ rollouts }) => (rollouts.some(({ gate, paused }) => gate && !paused) ? fastPoll : slowPoll),
     },
   );
@@ -46,23 +46,24 @@
   {/snippet}
   <Loaded query={overview}>
     {#snippet children(data)}
-      {#if unused && paging.number === 1 && !data.next}
-        <FirstSteps overview={data} />
-      {:else if data.attention.length > 0}
-        <Section title="Needs attention" count={data.attention_count}>
+      {#if data.conditions.length > 0}
+        <Section title="Needs attention" count={data.condition_count}>
           <div class="surface">
-            <Few items={data.attention} most={4} total={data.attention_count} noun="item">
+            <Few items={data.conditions} most={4} total={data.condition_count} noun="item">
               {#snippet children(items)}
                 <ul class="rows">
                   {#each items as item, place (place)}
-                    <AttentionRow {item} overview={data} />
+                    <ConditionRow {item} overview={data} />
                   {/each}
                 </ul>
               {/snippet}
             </Few>
           </div>
         </Section>
-      {:else if !search && !overview.pending}
+      {/if}
+      {#if unused && paging.number === 1 && !data.next}
+        <FirstSteps overview={data} />
+      {:else if data.conditions.length === 0 && !search && !overview.pending}
         <p class="calm surface row" data-tone="good">
           <span class="row toned"><Icon icon={CircleCheck} /></span><strong>Nothing needs your attention.</strong>
         </p>

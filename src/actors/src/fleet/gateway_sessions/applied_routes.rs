@@ -105,13 +105,26 @@ impl AppliedRoutes {
 
     /// The gateways that have a session, or had one within the grace.
     pub fn known(&self, now: Duration) -> BTreeSet<GatewayId> {
-        let lately = self.lost.iter().filter(|(since, _)| now.saturating_sub(*since) < self.grace);
+        self.seen_within(self.grace, now)
+    }
+
+    /// The gateways that have a session, or had one within `period`.
+    pub fn seen_within(&self, period: Duration, now: Duration) -> BTreeSet<GatewayId> {
+        let lately = self.lost.iter().filter(|(since, _)| now.saturating_sub(*since) < period);
         self.connected_ids().chain(lately.map(|(_, gateway)| gateway.id.clone())).collect()
     }
 
     /// The gateways that have a session with any server.
     pub fn connected_ids(&self) -> impl Iterator<Item = GatewayId> {
         self.connected.values().map(|gateway| gateway.id.clone())
+    }
+
+    /// Ends the grace period of the gateway `id`. Departures wait for it again once it confirms.
+    pub fn exclude(&mut self, id: &str) {
+        let lost = self.lost.iter_mut().map(|(_, gateway)| gateway);
+        for gateway in self.connected.values_mut().chain(lost) {
+            gateway.is_excluded |= gateway.id.0 == id;
+        }
     }
 
     /// Restarts the grace period of lost gateways, unless it is already over.

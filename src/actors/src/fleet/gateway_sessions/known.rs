@@ -13,10 +13,11 @@ use swell_model::{
 };
 use swell_raft::{Node, View};
 
-/// Reads all registered gateways. Blocking.
+/// Reads the registered gateways that are not lost. Blocking.
 pub fn registered(view: &View) -> Result<Vec<RegisteredGateway>, TablesError> {
     let mut gateways = Vec::new();
     view.for_each(Scan::all(), |gateway: RegisteredGateway| gateways.push(gateway))?;
+    gateways.retain(|gateway| !gateway.is_lost);
     Ok(gateways)
 }
 
@@ -40,7 +41,7 @@ pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectR
 pub fn is_registered(view: &View, hello: &GatewayHello) -> Result<bool, DisconnectReason> {
     let registered =
         view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?;
-    Ok(registered.is_some_and(|gateway| gateway.serves == hello.serves))
+    Ok(registered.is_some_and(|gateway| !gateway.is_lost && gateway.serves == hello.serves))
 }
 
 /// Registers a gateway, so that every server waits for it with a new grace period. Returns the log

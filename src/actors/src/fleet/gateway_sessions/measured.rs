@@ -196,7 +196,7 @@ mod tests {
         let service = report("web", 2).service;
         let of = |number| RecentTraffic {
             service: service.clone(),
-            release: format!("shop@{number}").parse().unwrap(),
+            release: format!("shop@{number}").parse().ok(),
             totals: Default::default(),
         };
         measured.record_recent(1, (1..100).chain(1..100).map(of).collect(), now);

@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
@@ -53,6 +54,7 @@ enum Question {
     BakeSeries(SeriesKey),
     /// Asks for the spread of this rollout, or of the newest ones.
     Spreads(Option<RolloutId>),
+    FullDisks,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,6 +65,7 @@ enum PeerReply {
     RecentTraffic(RecentTotals),
     BakeSeries(Vec<SeriesPoint>),
     Spreads(BTreeMap<RolloutId, Spread>),
+    FullDisks(RoaringBitmap),
     LeaseExpired,
 }
 
@@ -176,6 +179,17 @@ impl OtherServers {
         spreads
     }
 
+    /// The targets with a full disk, among the agents of this server and of all responsive servers.
+    pub async fn full_disks(&self) -> RoaringBitmap {
+        let mut targets = self.agents.full_disks();
+        for answer in self.ask_all(&Question::FullDisks).await {
+            if let PeerReply::FullDisks(others) = answer {
+                targets |= others;
+            }
+        }
+        targets
+    }
+
     async fn ask_all(&self, question: &Question) -> Vec<PeerReply> {
         let servers = self.answering().clone();
         let asking: Vec<_> = servers
@@ -201,6 +215,7 @@ impl OtherServers {
             Question::RecentTraffic(pipeline) => {
                 PeerReply::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref()))
             }
+            Question::FullDisks => PeerReply::FullDisks(self.agents.full_disks()),
             Question::BakeSeries(key) => PeerReply::BakeSeries(self.series.of(&key)),
             Question::Spreads(rollout) => {
                 PeerReply::Spreads(self.fetches.ledger().spreads(rollout))

@@ -85,6 +85,10 @@ impl<'s> Receiver<'s> {
             outbox.frame_received(shared.sessions.now());
             let (sequence, mut reports) = match message {
                 AgentToServer::Heartbeat => continue,
+                AgentToServer::DiskFull(is_full) => {
+                    shared.sessions.set_disk_full(*target, is_full);
+                    continue;
+                }
                 AgentToServer::Fetched(reports) => {
                     shared.others.fetches.record(*target, reports, &shared.view.read());
                     continue;

@@ -64,6 +64,8 @@ struct Shard {
     /// Targets whose pending reports from before their session were not yet applied at the last
     /// check.
     returning: RoaringBitmap,
+    /// Targets whose agents have said in their last session that a disk is full.
+    full_disks: RoaringBitmap,
     departed: HashMap<u32, Departed>,
 }
 
@@ -113,6 +115,7 @@ impl SessionTable {
         }
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         shard.departed.remove(&target);
+        shard.full_disks.remove(target);
         shard.returning.insert(target);
         self.slot(number).insert(number, Arc::clone(&outbox));
         match shard.sessions.insert(target, Session { number, agent, address, outbox }) {
@@ -171,6 +174,29 @@ impl SessionTable {
         self.shards
             .iter()
             .fold(RoaringBitmap::new(), |targets, shard| targets | lock(shard).reported())
+    }
+
+    /// Notes what the agent of `target` says about its disks.
+    pub fn set_disk_full(&self, target: u32, is_full: bool) {
+        let mut shard = self.shard(target);
+        if is_full {
+            shard.full_disks.insert(target);
+        } else {
+            shard.full_disks.remove(target);
+        }
+    }
+
+    /// The targets that have a full disk, and a session now or a moment ago.
+    pub fn full_disks(&self) -> RoaringBitmap {
+        let mut targets = RoaringBitmap::new();
+        for shard in &self.shards {
+            let shard = lock(shard);
+            let is_recent = |target: &u32| {
+                shard.connected.contains(*target) || shard.departed.contains_key(target)
+            };
+            targets.extend(shard.full_disks.iter().filter(is_recent));
+        }
+        targets
     }
 
     /// The outbox of a target's session, if it has one.

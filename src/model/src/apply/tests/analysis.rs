@@ -6,9 +6,11 @@ use super::splits::{SecondDeploy, abort, baking, second_deploy, text};
 use crate::{
     apply::testing::*,
     command::{EnvironmentAction, FleetAction, RolloutAction},
+    failing_requests::{self, Advice},
     fleet::EnvironmentEdit,
-    health::{DeploymentHealth, FailingRequests, HealthState, failing_change},
+    health::{DeploymentHealth, FailingRequests, HealthState},
     ids::{GatewayId, ReleaseId},
+    rollout::RequestFault,
     rollout::{
         Evidence, Gate, RolloutState, Verdict,
         checks::{GatewaySilence, Readings, next_check},
@@ -332,13 +334,29 @@ fn full_round_is_followed_by_another() {
     deploy.world.ok(next.unwrap());
 }
 
+/// The change that is due long after the last rollout.
+fn failing_change(
+    deployment: &crate::rollout::Deployment,
+    recent: &RecentTotals,
+) -> Option<crate::command::EnvironmentAction> {
+    failing_requests::failing_change(deployment, recent, crate::units::Timestamp(u64::MAX))
+}
+
+/// Records what `recent` shows, and returns the advice if the deployment then fails its users.
+fn advice_after(world: &mut World, recent: &RecentTotals) -> Option<Advice> {
+    if let Some(change) = failing_change(&world.deployment(), recent) {
+        world.ok(change);
+    }
+    world.deployment().failing.map(|_| Advice::of(&world.tables, &world.deployment()).unwrap())
+}
+
 /// A minute in which `release` failed `errors` of 1,000 requests.
 fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
     let (mut recent, mut totals) = (RecentTotals::default(), Totals::default());
     (0..1000).for_each(|request| totals.record(if request < errors { FAILED } else { GOOD }));
     recent.add(&RecentTraffic {
         service: "shop/production/web".parse().unwrap(),
-        release: release.clone(),
+        release: Some(release.clone()),
         totals,
     });
     recent
@@ -359,7 +377,8 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
             DeploymentHealth::of(&world.tables, &world.deployment(), &world.members()).unwrap();
         (events, health.state(), health.failing)
     };
-    let failing = Some(FailingRequests { requests: 1000, errors: 50 });
+    let fault = RequestFault::Release { number: 1, is_other_sound: false };
+    let failing = Some(FailingRequests { requests: 1000, errors: 50, fault });
     assert_eq!(after(49), (String::new(), HealthState::Healthy, None));
     assert_eq!(after(50), ("environment.requests-failing".into(), HealthState::Degraded, failing));
     assert_eq!(after(20), (String::new(), HealthState::Degraded, failing));
@@ -369,17 +388,59 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
 #[test]
 fn failures_of_a_release_stop_counting_when_it_loses_its_traffic() {
     let mut deploy = baking("");
-    let mut recent = minute(&deploy.new, 500);
-    deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
+    let recent = minute(&deploy.new, 500);
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::RollBack));
+    let silence = RecentTotals::default();
+    assert!(advice_after(&mut deploy.world, &silence).is_some(), "silence is no recovery");
+
     deploy.world.ok(abort(deploy.id));
-    assert_eq!(
-        failing_change(&deploy.world.deployment(), &recent),
-        None,
-        "no requests are no sign of recovery"
-    );
-    recent.merge(minute(&deploy.old, 0));
-    deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
-    assert_eq!(deploy.world.deployment().failing, None);
+    assert_eq!(deploy.world.deployment().current_failing(), None);
+    assert_eq!(advice_after(&mut deploy.world, &recent), None);
+}
+
+#[test]
+fn rollback_is_not_advised_for_errors_of_the_old_release() {
+    let mut deploy = baking("");
+    let mut recent = minute(&deploy.old, 1000);
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::AwaitRollout(deploy.id)));
+
+    recent.merge(minute(&deploy.new, 0));
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::Promote(deploy.id)));
+
+    recent.merge(minute(&deploy.new, 1000));
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::FindSharedCause));
+}
+
+#[test]
+fn irreversible_release_is_not_blamed_for_its_predecessor_and_is_not_rolled_back() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let old = world.deployed(1, &file);
+    let new = world.deployed(2, &file);
+    let mut rollout = world.rollout(world.deployment().history[0].rollout);
+    rollout.settings.irreversible = true;
+    world.store(rollout);
+
+    assert_eq!(advice_after(&mut world, &minute(&old, 1000)), None);
+    let advice = advice_after(&mut world, &minute(&new, 1000));
+    assert_eq!(advice, Some(Advice::DeployFix { irreversible: Some(new) }));
+}
+
+#[test]
+fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    let mut totals = Totals::default();
+    (0..100).for_each(|_| totals.record(FAILED));
+    let mut recent = RecentTotals::default();
+    recent.add(&RecentTraffic {
+        service: "shop/production/web".parse().unwrap(),
+        release: None,
+        totals,
+    });
+
+    assert_eq!(failing_requests::failing_change(&world.deployment(), &recent, world.now), None);
+    assert_eq!(advice_after(&mut world, &recent), Some(Advice::RestoreInstances));
+    assert_eq!(advice_after(&mut world, &RecentTotals::default()), None);
 }
 
 #[test]

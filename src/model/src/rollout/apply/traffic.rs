@@ -202,22 +202,25 @@ pub(crate) fn record_failing_requests<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let (mut deployment, subject) =
         (context.deployment(name, pipeline)?, Subject::Environment(name.clone()));
-    if !deployment.is_in_use() && failing.is_some()
-        || deployment.failing.is_some() == failing.is_some()
-    {
+    if !deployment.is_in_use() && failing.is_some() || deployment.failing == failing {
         return Ok(subject);
     }
+
+    let before = std::mem::replace(&mut deployment.failing, failing);
+    context.put_deployment(&mut deployment)?;
+    if before.is_some() == failing.is_some() {
+        return Ok(subject);
+    }
+
     let kind = if failing.is_some() {
         EventKind::EnvironmentRequestsFailing
     } else {
         EventKind::EnvironmentRequestsRecovered
     };
     let event = context.event(subject.clone(), kind).data(DataKey::Pipeline, pipeline);
-    if let Some(FailingRequests { requests, errors }) = failing {
+    if let Some(FailingRequests { requests, errors, .. }) = failing {
         event.data(DataKey::Requests, requests).data(DataKey::Failed, errors);
     }
-    deployment.failing = failing;
-    context.put_deployment(&mut deployment)?;
     Ok(subject)
 }
 

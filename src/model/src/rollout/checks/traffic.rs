@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The rollout pauses if a gateway sends no fresh report for this long. This is well below the
-/// minute after which a silent gateway is forgotten.
+/// minute after which a silent gateway is lost.
 pub const GATEWAY_SILENCE_MAX: Millis = Millis::from_secs(20);
 
 /// The judge ignores short bursts of errors and slow responses. Until a bake has lasted this long,
@@ -42,7 +42,7 @@ pub struct GatewaySilence(BTreeMap<GatewayId, Millis>);
 
 impl GatewaySilence {
     /// Builds a reading from `traffic` at `now`. Every registered gateway that serves a service of
-    /// `split` but is missing from `traffic` is listed as silent.
+    /// `split` but is missing from `traffic` is listed as silent, unless it is lost.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
@@ -62,7 +62,8 @@ impl GatewaySilence {
         let services: Vec<ServiceKey> = split.services.iter().cloned().map(service).collect();
         let (before, mut silent) = (std::mem::take(&mut self.0), Vec::new());
         tables.for_each(Scan::all(), |gateway: RegisteredGateway| {
-            if !traffic.gateways.contains(&gateway.id)
+            if !gateway.is_lost
+                && !traffic.gateways.contains(&gateway.id)
                 && services.iter().any(|service| gateway.serves.contains(service))
             {
                 let since = before.get(&gateway.id).copied().unwrap_or(now);

@@ -1,8 +1,6 @@
-//! Decides which deployments and builds need a person's attention now.
+//! Finds the builds and rollouts that ended badly and still deserve a notice.
 
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
+use super::kind::ConditionKind;
 use crate::{
     build::{Build, BuildByPipeline},
     ids::PipelineName,
@@ -17,39 +15,25 @@ const LISTED_FOR: Millis = Millis::from_secs(86_400);
 /// Number of a pipeline's newest builds that are searched for a build of the default branch.
 const BUILDS_READ_MAX: usize = 20;
 
-/// Reason why a deployment or a build needs attention. The most severe reason sorts first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum AttentionKind {
-    /// A deployment is not healthy now.
-    Broken,
-    /// A rollout is paused or has failed, and does not continue until a person decides.
-    NeedsDecision,
-    /// The last rollout of a deployment was rolled back.
-    RolledBack,
-    /// The last build of a default branch failed.
-    BuildFailed,
-}
-
-impl AttentionKind {
-    /// Whether a reason that arose at `at` still counts at `now`.
+impl ConditionKind {
+    /// Whether a condition that began at `at` still counts at `now`.
     pub fn is_current(self, at: Option<Timestamp>, now: Timestamp) -> bool {
-        matches!(self, Self::Broken | Self::NeedsDecision)
+        !matches!(self, Self::RolledBack | Self::BuildFailed)
             || at.is_some_and(|at| now.since(at) < LISTED_FOR)
     }
 }
 
 /// The last rollout of `deployment`, if it failed or was rolled back and no other rollout has begun
 /// since. Canceled rollouts are skipped.
-pub fn bad_end(deployment: &Deployment) -> Option<(AttentionKind, &PastRollout)> {
+pub fn bad_end(deployment: &Deployment) -> Option<(ConditionKind, &PastRollout)> {
     let last = deployment
         .history
         .iter()
         .find(|past| past.end != RolloutState::Canceled)
         .filter(|_| deployment.rollout.is_none())?;
     match last.end {
-        RolloutState::Failed => Some((AttentionKind::NeedsDecision, last)),
-        RolloutState::RolledBack => Some((AttentionKind::RolledBack, last)),
+        RolloutState::Failed => Some((ConditionKind::NeedsDecision, last)),
+        RolloutState::RolledBack => Some((ConditionKind::RolledBack, last)),
         _ => None,
     }
 }
@@ -115,17 +99,17 @@ mod tests {
         assert_eq!(bad_end(&deployment), None);
         deployment.history[0].end = RolloutState::RolledBack;
         world.put(&deployment);
-        assert_eq!(bad_end(&deployment), Some((AttentionKind::RolledBack, &deployment.history[0])));
+        assert_eq!(bad_end(&deployment), Some((ConditionKind::RolledBack, &deployment.history[0])));
         let release = world.release(2, &file);
         world.start(&release, Purpose::Deploy).unwrap();
         assert_eq!(bad_end(&world.deployment()), None);
 
         let is_current =
-            |kind: AttentionKind, now| kind.is_current(Some(Timestamp(0)), Timestamp(now));
+            |kind: ConditionKind, now| kind.is_current(Some(Timestamp(0)), Timestamp(now));
         assert!(
-            is_current(AttentionKind::RolledBack, LISTED_FOR.0 - 1)
-                && !is_current(AttentionKind::RolledBack, LISTED_FOR.0)
+            is_current(ConditionKind::RolledBack, LISTED_FOR.0 - 1)
+                && !is_current(ConditionKind::RolledBack, LISTED_FOR.0)
         );
-        assert!(is_current(AttentionKind::NeedsDecision, LISTED_FOR.0));
+        assert!(is_current(ConditionKind::NeedsDecision, LISTED_FOR.0));
     }
 }

@@ -1,19 +1,20 @@
-<!-- One thing that needs a person, with a link to its page and the action that usually answers it. -->
+<!-- One condition, with its remedy, a link to its page, and the action that usually answers it. -->
 <script lang="ts">
   import { ChevronRight } from "lucide";
   import ActionButton from "../../actions/ActionButton.svelte";
   import RolloutActions from "../../actions/RolloutActions.svelte";
   import { rollBack } from "../../actions/rollouts";
-  import type { Attention, Overview } from "../../api/types";
+  import type { Condition, Overview } from "../../api/types";
   import Icon from "../../components/Icon.svelte";
   import Sentence from "../../components/Sentence.svelte";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import { to } from "../../shell/router.svelte";
 
-  let { item, overview }: { item: Attention; overview: Overview } = $props();
+  let { item, overview }: { item: Condition; overview: Overview } = $props();
 
-  const rollout = $derived(overview.rollouts.find(({ id }) => id === item.rollout));
+  const [noun, name] = $derived(item.subject.split("/"));
+  const rollout = $derived(overview.rollouts.find(({ id }) => noun === "rollout" && id === name));
   const deployment = $derived(
     overview.pipelines
       .find(({ name }) => name === item.pipeline)
@@ -21,26 +22,27 @@
   );
 
   const href = $derived.by(() => {
-    if (item.unreachable) return item.unreachable.count === 1 ? to.target(item.unreachable.names[0]) : "/ui/fleet";
-    if (item.kind === "broken" && item.environment) return to.deployment(item.pipeline, item.environment);
-    if (item.rollout) return to.rollout(item.rollout);
-    return item.build ? to.build(item.build) : to.pipeline(item.pipeline);
+    if (noun === "rollout") return to.rollout(name);
+    if (noun === "build") return to.build(name);
+    if (noun === "target") return to.target(name);
+    if (item.pipeline && item.environment) return to.deployment(item.pipeline, item.environment);
+    return item.kind === "targets-unreachable" || item.kind === "disk-full" ? "/ui/fleet" : "/ui/cluster";
   });
 </script>
 
-<li class={{ broken: item.kind === "broken" }} data-tone={item.kind === "broken" ? "bad" : undefined}>
-  <span class="kind"><Status state={item.kind} form="pill" /></span>
+<li class={{ broken: item.failure }} data-tone={item.failure ? "bad" : undefined}>
+  <span class="kind"><Status state={item.failure ? "broken" : item.kind} form="pill" /></span>
   <div class="text">
     <a class="clamp" {href}><strong><Sentence text={item.summary} begins /></strong></a>
     {#if item.detail}<p class="clamp muted small"><Sentence text={item.detail} begins /></p>{/if}
+    {#if item.failure}<p class="remedy small"><Sentence text={item.remedy} begins /></p>{/if}
   </div>
   <div class="row">
     {#if item.kind === "needs-decision" && rollout}<RolloutActions {rollout} small />{/if}
-    {#if item.kind === "broken" && !item.unreachable && deployment?.former && deployment.health.state !== "unknown"}<ActionButton
-        action={rollBack(item.pipeline, deployment.environment)}
-        small
-      />{/if}
-    {#if item.at}<span class="muted small"><Time at={item.at} /></span>{/if}
+    {#if item.failure && deployment?.former && deployment.health.blames_release}
+      <ActionButton action={rollBack(deployment.pipeline, deployment.environment)} small />
+    {/if}
+    {#if item.since}<span class="muted small"><Time at={item.since} /></span>{/if}
     <span class="row muted"><Icon icon={ChevronRight} size={14} /></span>
   </div>
 </li>
@@ -61,6 +63,7 @@
     inset: 0;
     content: "";
   }
+  .remedy,
   li :global(button) {
     position: relative;
   }

@@ -1,0 +1,147 @@
+//! Builds the list of conditions from what a server finds now and what the leader has recorded.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::wording::describe;
+use crate::{build::BuildView, reason};
+use swell_model::{
+    build::Build,
+    condition::{Condition, ConditionKind, RecordedCondition, find_in_state},
+    event::Subject,
+    rollout::RolloutHead,
+    tables::{ReadTables, TablesError},
+    units::Timestamp,
+};
+
+/// What is wrong now.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ConditionsView {
+    /// The first 500 conditions, most severe first.
+    pub items: Vec<ConditionView>,
+    /// Number of all conditions.
+    pub count: usize,
+}
+
+/// Something that is wrong, or that needs a person. It leaves the list when it is over.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ConditionView {
+    /// Stays the same while the condition lasts, even if its kind changes.
+    pub id: String,
+    /// Kind of the condition.
+    pub kind: ConditionKind,
+    /// Whether something is broken. False for a notice about a build or a rollout.
+    pub failure: bool,
+    /// Resource that the condition is about, such as `gateway/edge-1` or `rollout/r7`. For a
+    /// deployment, this is its environment.
+    pub subject: String,
+    /// Name of the pipeline. Null if the condition is not about one pipeline.
+    pub pipeline: Option<String>,
+    /// Name of the environment, if the condition is about a deployment or a rollout.
+    pub environment: Option<String>,
+    /// The problem, in a sentence.
+    pub summary: String,
+    /// The cause of the problem, or the relevant numbers.
+    pub detail: Option<String>,
+    /// What to do about it.
+    pub remedy: String,
+    /// Time at which the condition began. Null for a failure that is too new to notify anybody.
+    pub since: Option<u64>,
+}
+
+impl ConditionView {
+    /// All failures at the wall-clock time `now`. This reads the health of every deployment.
+    pub fn failures<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Vec<Self>, TablesError> {
+        let mut recorded = BTreeMap::new();
+        for record in RecordedCondition::all(tables)? {
+            recorded.insert(record.condition.id.clone(), record);
+        }
+
+        let mut failures = Vec::new();
+        for finding in find_in_state(tables, now)? {
+            let since = recorded.remove(&finding.id).map(|record| record.since);
+            failures.push(Self::new(describe(finding, now), since));
+        }
+        for record in recorded.into_values() {
+            if record.condition.kind.is_observed_by_leader() {
+                failures.push(Self::new(record.condition, Some(record.since)));
+            }
+        }
+        Ok(failures)
+    }
+
+    fn new(condition: Condition, since: Option<Timestamp>) -> Self {
+        let environment = match &condition.subject {
+            Subject::Environment(name) => Some(name.to_string()),
+            _ => None,
+        };
+        Self {
+            id: condition.id,
+            kind: condition.kind,
+            failure: condition.kind.is_failure(),
+            subject: condition.subject.to_string(),
+            pipeline: condition.pipeline.map(|name| name.to_string()),
+            environment,
+            summary: condition.summary,
+            detail: condition.detail,
+            remedy: condition.remedy,
+            since: since.map(|since| since.0),
+        }
+    }
+
+    /// The notice for a rollout that needs a decision or was rolled back. `waits_for` comes from
+    /// the rollout's view.
+    pub fn rollout(kind: ConditionKind, rollout: &RolloutHead, waits_for: Option<String>) -> Self {
+        let RolloutHead { id, release, environment, .. } = rollout;
+        let is_blocked = rollout.started_at.is_none();
+        let summary = match kind {
+            ConditionKind::RolledBack => format!("{release} was rolled back in {environment}"),
+            _ if is_blocked => {
+                format!("The rollout of {release} to {environment} waits for approval")
+            }
+            _ => format!("The rollout of {release} to {environment} needs a decision"),
+        };
+        let detail = match waits_for {
+            Some(wait) if is_blocked => Some(format!("Before it begins, {wait}")),
+            Some(wait) => Some(format!("It waits for {wait}")),
+            None => reason::why(rollout),
+        };
+        let since = rollout.ended_at.or(rollout.paused.as_ref().map(|pause| pause.at));
+
+        let subject = Subject::Rollout(*id).to_string();
+        Self {
+            id: format!("{subject}/notice"),
+            kind,
+            failure: false,
+            subject,
+            pipeline: Some(rollout.pipeline.to_string()),
+            environment: Some(environment.to_string()),
+            summary,
+            detail,
+            remedy: format!("run `swell why {id}`"),
+            since: since.map(|since| since.0),
+        }
+    }
+
+    /// The notice for a failed build.
+    pub fn build(build: &Build) -> Self {
+        let BuildView { id, pipeline, failure, ended_at, .. } = BuildView::brief(build, None);
+        let branch = build.branch().unwrap_or(&build.git_ref);
+
+        let subject = Subject::Build(build.id).to_string();
+        Self {
+            id: format!("{subject}/notice"),
+            kind: ConditionKind::BuildFailed,
+            failure: false,
+            subject,
+            summary: format!("The last build of {pipeline} on {branch} failed"),
+            pipeline: Some(pipeline),
+            environment: None,
+            detail: failure,
+            remedy: format!("run `swell why {id}`"),
+            since: ended_at,
+        }
+    }
+}

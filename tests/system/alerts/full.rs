@@ -1,0 +1,238 @@
+//! The failures that need a deployed service, or several servers.
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+
+use super::on_call::{OnCall, fill, small_disk};
+use crate::{
+    harness::{Client, Dev, Repo, example, free_port, isolation_is_here},
+    push::{HOST, hurry},
+    servers::Setup,
+    traffic::{Traffic, ask},
+};
+
+/// One server with a runner, a target and a gateway.
+fn small_cluster() -> OnCall {
+    OnCall::start(Setup { servers: 1, agents: 1, ..Setup::fleet() })
+}
+
+/// Deploys the sample, with `settings` added to its service.
+fn deploy(client: &Client, settings: &str) -> Repo {
+    client.ok(&["repo", "create", "hello"]);
+    client.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
+    let repo = Repo::of(client.folder.path(), "hello-work", &example("hello"));
+    hurry(&repo);
+    edit(&repo, "[service.web]", &format!("[service.web]\n{settings}"));
+
+    repo.push(client, "hello");
+    assert_eq!(client.ended_rollout("hello", 0)["state"], "deployed");
+    client.wait_until("it serves", |_| matches!(ask(client.gateway, HOST, "/"), Ok((200, _))));
+    repo
+}
+
+fn edit(repo: &Repo, from: &str, to: &str) {
+    let file = fs::read_to_string(repo.path.join("swell.toml")).unwrap();
+    assert!(file.contains(from), "{file}");
+    repo.write("swell.toml", &file.replace(from, to)).commit("edit the file");
+}
+
+fn deployment(client: &Client) -> Value {
+    client.get("/v1/deployments")["items"][0].take()
+}
+
+#[test]
+fn drained_service_is_down_and_its_refused_requests_count() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = small_cluster();
+    let client = cluster.client();
+    cluster.servers.add_agent_with(2, &["--label=role=jobs"], None);
+    client.wait_for_agents(2);
+    deploy(&client, "select.role = 'jobs'");
+
+    let users = Traffic::start(client.gateway, HOST, 1);
+    client.ok(&["fleet", "drain", "web-2", "--yes", "--allow-outage"]);
+    cluster.assert_shown("service-down", "hello in production is down");
+    cluster.assert_shown("requests-failing", "fails its users");
+    assert!(deployment(&client)["traffic"]["errors"].as_u64().unwrap() > 0);
+    assert!(!client.ok(&["status"]).contains("swell rollback"));
+
+    client.ok(&["fleet", "uncordon", "web-2"]);
+    cluster.assert_cleared(&["service-down", "requests-failing"]);
+    users.stop();
+}
+
+#[test]
+fn lost_gateways_are_reported_until_they_return_or_are_removed() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = small_cluster();
+    let client = cluster.client();
+    cluster.servers.add_gateway_at("edge-2", free_port(), None);
+    deploy(&client, "");
+    assert!(client.fails(&["gateway", "rm", "edge-2"], 7).contains("is connected"));
+
+    cluster.servers.kill("gateway");
+    cluster.servers.kill("edge-2");
+    cluster.assert_shown("no-gateway", "swell gateway ls");
+    cluster.assert_shown("gateway-lost", "swell gateway rm edge-2");
+    assert_eq!(deployment(&client)["health"]["state"], "unknown");
+    let list = || client.ok(&["gateway", "ls"]);
+    client.wait_until("both are lost", |_| list().matches("lost").count() == 2);
+
+    cluster.servers.restart("gateway");
+    client.wait_until("one is back", |_| list().matches("lost").count() == 1);
+    client.ok(&["gateway", "rm", "edge-2"]);
+    cluster.assert_cleared(&["no-gateway", "gateway-lost"]);
+    assert!(!list().contains("edge-2"));
+}
+
+#[test]
+fn rollout_does_not_wait_for_a_gateway_that_is_removed_or_revoked_during_its_bake() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = small_cluster();
+    let client = cluster.client();
+    cluster.servers.add_gateway_at("removed", free_port(), None);
+    cluster.servers.add_gateway_at("revoked", free_port(), None);
+    let repo = deploy(&client, "");
+    edit(&repo, "bake = \"1s\"", "bake = \"5s\"");
+    repo.push(&client, "hello");
+    let rollout = || client.try_get("/v1/rollouts/r2").unwrap_or_default();
+    client.wait_until("it bakes", |_| rollout()["wait_code"] == "bake");
+
+    let stopped = Instant::now();
+    cluster.servers.kill("removed");
+    cluster.servers.kill("revoked");
+    client.ok(&["token", "revoke", "revoked", "--why", "sold"]);
+    client.wait_until("it is removed", |_| {
+        client.swell(&["gateway", "rm", "removed"]).status.success()
+    });
+    client.wait_until("it is deployed", |_| {
+        let rollout = rollout();
+        assert!(rollout["paused"].is_null(), "{rollout:#}");
+        rollout["state"] == "deployed"
+    });
+    client.ok(&["restart", "hello"]);
+    assert!(stopped.elapsed() < Duration::from_secs(60), "departures waited out the grace period");
+}
+
+#[test]
+fn lost_server_is_notified_once_across_a_change_of_leader() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = OnCall::start(Setup { runners: 1, ..Setup::default() });
+    let servers = &cluster.servers;
+    let lost = servers.leader();
+    let phrase = format!("(server-{lost}) does not answer");
+    servers.kill(lost);
+    cluster.assert_shown("server-lost", &phrase);
+    let since = cluster.failures()[0]["since"].clone();
+
+    let next = servers.id(servers.others(servers.leader())[0]);
+    cluster.client().ok(&["cluster", "transfer-leader", &next.to_string()]);
+    // Once a later condition of the same grace period is notified, a repetition would have been.
+    servers.add_gateway(None);
+    servers.wait_until("it is listed", |_| {
+        cluster.client().ok(&["gateway", "ls"]).contains("connected")
+    });
+    servers.kill("gateway");
+    cluster.assert_shown("gateway-lost", &phrase);
+    assert_eq!(cluster.failures()[1]["since"], since);
+
+    servers.restart("gateway");
+    servers.restart(lost);
+    servers.wait_ready(lost);
+    cluster.assert_cleared(&["server-lost", "gateway-lost"]);
+    assert_eq!(cluster.pages_of("server-lost", "begun"), 1);
+}
+
+#[test]
+fn full_disk_of_a_target_is_reported_and_explains_a_failed_start() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = OnCall::start(Setup { agents: 0, ..Setup::fleet() });
+    let servers = &cluster.servers;
+    let client = cluster.client();
+    let disk = small_disk(servers, "web-1");
+    servers.add_agent(1, Some(servers.others(servers.leader())[0]));
+    client.ok(&["env", "create", "production"]);
+    client.wait_for_agents(1);
+    deploy(&client, "");
+
+    let filler = fill(&disk);
+    cluster.assert_shown("disk-full", "The disk is full on web-1");
+
+    // A disk that keeps filling also takes the space that the agent had set aside.
+    fs::remove_file(disk.join("ballast")).unwrap();
+    fill(&disk);
+    client.processes(&[&disk.to_string_lossy(), "bin/hello"]).into_iter().for_each(Dev::kill);
+    client.wait_until("the hint names the disk", |_| {
+        let failure = deployment(&client)["health"]["failure"].take();
+        failure["hint"].as_str().is_some_and(|hint| hint.contains("disk"))
+    });
+    println!("{}", client.ok(&["why", "hello"]));
+
+    fs::remove_file(filler).unwrap();
+    cluster.assert_cleared(&["disk-full"]);
+}
+
+#[test]
+fn repository_whose_objects_are_gone_is_reported_until_it_is_removed() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() });
+    let client = cluster.client();
+    client.ok(&["repo", "create", "hello"]);
+    Repo::of(client.folder.path(), "hello-work", &example("hello")).push(&client, "hello");
+
+    cluster.servers.kill(1);
+    fs::remove_dir_all(cluster.servers.data(1).join("content")).unwrap();
+    cluster.servers.restart(1);
+    cluster.servers.wait_ready(1);
+    cluster.assert_shown("repository-damaged", "swell repo rm hello");
+
+    client.ok(&["repo", "rm", "hello", "--yes"]);
+    cluster.assert_cleared(&["repository-damaged"]);
+}
+
+#[test]
+fn deploys_and_restarts_notify_nobody() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = small_cluster();
+    let client = cluster.client();
+    let users = Traffic::start(client.gateway, HOST, 1);
+    let repo = deploy(&client, "");
+
+    edit(&repo, "start = \"beside\"", "start = \"in-place\"");
+    repo.push(&client, "hello");
+    client.wait_until("it is deployed", |_| {
+        assert_eq!(cluster.failures(), Vec::<Value>::new());
+        deployment(&client)["stable"] == "hello@2"
+    });
+    client.ok(&["restart", "hello"]);
+    for process in ["web-1", "gateway", "server-1"] {
+        cluster.servers.restart(process);
+    }
+    cluster.servers.wait_ready(1);
+
+    // Notifications keep their order, so this one shows that no other is on its way.
+    client.create_token(&["short", "--role", "runner", "--lifetime", "3d"]);
+    cluster.assert_shown("tokens-expiring", "runner:short expires within 3 days");
+    client.ok(&["token", "renew", "short", "--lifetime", "90d"]);
+    cluster.assert_cleared(&["tokens-expiring"]);
+    assert_eq!(cluster.pages().len(), 2);
+    users.stop();
+}
