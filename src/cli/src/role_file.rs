@@ -128,7 +128,7 @@ pub fn flags(command: &Command, role: &str) -> Vec<Arg> {
     let shared =
         command.get_arguments().filter(|arg| role != "server" && arg.get_id() == TOKEN_FILE);
     // `drain` is not allowed in a file, because an agent that drained at every start would never
-    // run anything.
+    // run anything. The same goes for `status`.
     let own = own.filter(|arg| arg.get_id() != "drain" && arg.get_id() != "status");
     own.chain(shared)
         .filter(|arg| !arg.is_hide_set() && arg.get_long().is_some())

@@ -187,6 +187,9 @@ pub enum Rejection {
     /// Another rollout is running in the environment.
     #[error("{subject} is held by {holder}")]
     Held { subject: Subject, holder: Subject },
+    /// A target or gateway of version 0.1.0 would not follow the change.
+    #[error("machines that still run version 0.1.0 would not follow this change")]
+    AwaitsUpgrade,
     /// Another restart has not ended.
     #[error("{pipeline} is restarting in {environment} already")]
     Restarting { environment: Subject, pipeline: Subject },
@@ -335,6 +338,7 @@ impl Rejection {
             Rejection::ProtectedBranch { .. } => "protected_branch",
             Rejection::Held { .. } => "held",
             Rejection::Restarting { .. } => "restarting",
+            Rejection::AwaitsUpgrade => "awaits_upgrade",
             Rejection::NewerRelease { .. } => "newer_release",
             Rejection::Quarantined { .. } => "quarantined",
             Rejection::Frozen(_) => "frozen",
@@ -408,6 +412,7 @@ Rejection::NotFound(Subject::Task(_)) => "`swell task ls PIPELINE` lists the run
             }
 Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task show {id}`; then wait, or end it with `swell task cancel {id}`"),
             Rejection::Held { holder, .. } => format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder)),
+            Rejection::AwaitsUpgrade => "upgrade them first; `swell status` lists them".into(),
             Rejection::Restarting { .. } => "wait for its end: `swell status --watch`".into(),
             Rejection::Quarantined { release, environment, .. } => {
                 format!("deploy another release, or allow it again: `swell env unquarantine {} {release}`", id_of(environment))

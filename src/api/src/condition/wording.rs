@@ -97,6 +97,14 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
                 members::explain(*id, &info.peer_address, problem.clone(), true);
             Wording::new(format!("Server {id} ({}) {problem}", info.name), remedy)
         }
+        Cause::AwaitsUpgrade(names) => Wording::new(
+            match finding.count {
+                1 => "1 machine still runs version 0.1.0".to_owned(),
+                count => format!("{count} machines still run version 0.1.0"),
+            },
+            "upgrade and restart them; until then they get nothing new, and rollouts wait",
+        )
+        .detail(names.join(", ")),
         Cause::SnapshotDamaged => Wording::new(
             "The leader's snapshot is damaged",
             "check the leader's disk, and run `swell cluster transfer-leader`",

@@ -117,6 +117,7 @@ fn dispatch<T: Tables>(
     context: &mut Context<'_, T>,
     command: &Command,
 ) -> Result<Subject, RuleError> {
+    crate::upgrade::refusals::check(context.tables, &command.action)?;
     check_dependents(context.tables, &command.action)?;
     match &command.action {
         Action::Cluster(action) => crate::cluster::apply::apply(context, action),

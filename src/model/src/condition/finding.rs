@@ -48,6 +48,8 @@ pub enum Cause {
         info: ServerInfo,
         problem: ServerProblem,
     },
+    /// The names of some of the machines that run version 0.1.0.
+    AwaitsUpgrade(Vec<String>),
     SnapshotDamaged,
     StoreFull,
     RepositoryDamaged(RepositoryName),

@@ -55,6 +55,8 @@ pub enum ConditionKind {
     CertificateFailing,
     /// Tokens of machines or administrators expire soon.
     TokensExpiring,
+    /// Machines still run version 0.1.0, and get nothing new.
+    AwaitsUpgrade,
     /// A rollout is paused or has failed, and does not continue until a person decides.
     NeedsDecision,
     /// The last rollout of a deployment was rolled back.
@@ -89,6 +91,7 @@ impl ConditionKind {
         Self::CertificateExpiring,
         Self::CertificateFailing,
         Self::TokensExpiring,
+        Self::AwaitsUpgrade,
         Self::NeedsDecision,
         Self::RolledBack,
         Self::BuildFailed,
@@ -120,6 +123,7 @@ impl ConditionKind {
             Self::CertificateExpiring => "certificate-expiring",
             Self::CertificateFailing => "certificate-failing",
             Self::TokensExpiring => "tokens-expiring",
+            Self::AwaitsUpgrade => "awaits-upgrade",
             Self::NeedsDecision => "needs-decision",
             Self::RolledBack => "rolled-back",
             Self::BuildFailed => "build-failed",
@@ -169,7 +173,7 @@ impl ConditionKind {
     /// restart of the condition's subject takes.
     pub(super) const fn grace(self) -> Millis {
         Millis::from_secs(match self {
-            Self::ServerBehind => 300,
+            Self::ServerBehind | Self::AwaitsUpgrade => 300,
             Self::ServiceUnknown | Self::TargetsUnreachable | Self::BackupOverdue => 60,
             Self::ServiceShort
             | Self::InstancesFailing

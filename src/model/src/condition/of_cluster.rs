@@ -17,7 +17,7 @@ use crate::{
     cluster::Cluster,
     content::Level,
     event::Subject,
-    fleet::{RegisteredGateway, connected, cordoned_of, existing_of},
+    fleet::{RegisteredGateway, connected, cordoned_of, existing_of, outdated::OutdatedMachines},
     health::{DeploymentHealth, TargetHealth},
     repository::Bundle,
     rollout::{Deployment, TargetSample},
@@ -52,6 +52,7 @@ pub fn find_in_state<T: ReadTables>(
     let servers = Servers::load(tables)?;
     let mut found = of_fleet(tables)?;
     found.extend(of_gateways(tables)?);
+    found.extend(of_outdated_machines(tables)?);
     found.extend(of_backups(&BackupStatus::load(tables)?, &servers, now));
     found.extend(of_tokens(tables, now)?);
     tables.for_each(Scan::all(), |one: HostCertificate| found.extend(of_certificate(one, now)))?;
@@ -159,6 +160,26 @@ fn of_gateways<T: ReadTables>(tables: &T) -> Result<Vec<Finding>, TablesError> {
         Finding::of_subject(Subject::Gateway(name.clone()), ConditionKind::GatewayLost, cause)
     };
     Ok(away.difference(&present).map(lost).collect())
+}
+
+/// Gateways are named first, because each of them holds back every environment.
+fn of_outdated_machines<T: ReadTables>(tables: &T) -> Result<Option<Finding>, TablesError> {
+    const NAMES_MAX: usize = 10;
+
+    let outdated = OutdatedMachines::load(tables)?;
+    let gateways = outdated.present_gateways(tables)?;
+    let targets = TargetSample::of(tables, &outdated.present_targets(tables)?)?;
+    let runners = outdated.present_runners(tables)?;
+    let count = targets.count + (gateways.len() + runners.len()) as u64;
+
+    let mut names = Vec::new();
+    names.extend(gateways.iter().map(|gateway| format!("gateway {}", gateway.name)));
+    names.extend(targets.names.iter().map(|name| format!("target {name}")));
+    names.extend(runners.iter().map(|name| format!("runner {name}")));
+    names.truncate(NAMES_MAX);
+
+    let finding = Finding::of_cluster(ConditionKind::AwaitsUpgrade, Cause::AwaitsUpgrade(names));
+    Ok((count > 0).then_some(Finding { count, ..finding }))
 }
 
 fn of_server(id: u64, server: &Server, problem: ServerProblem) -> Finding {

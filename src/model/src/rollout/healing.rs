@@ -39,7 +39,8 @@ const ROUND_TARGETS_MAX: u64 = 100;
 /// The number of the round of healing that may begin at `now`, counted from 1. None if no round may
 /// begin yet.
 pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
-    match deployment.healing.as_ref().filter(|last| now.since(last.at) < CALM_AFTER) {
+    // A round far in the future was stamped by a wrong clock, and must not hold healing back.
+    match deployment.healing.as_ref().filter(|last| now.0.abs_diff(last.at.0) < CALM_AFTER.0) {
         Some(last) => {
             let pause = PAUSE_MAX.min(Millis(PAUSE_FIRST.0 << (last.round - 1).min(16)));
             (now.since(last.at) >= pause).then_some(last.round.saturating_add(1))

@@ -17,6 +17,7 @@ mod outdated_machines;
 mod placement;
 
 pub mod election;
+pub(crate) mod refusals;
 
 use crate::{
     event::EventSeq,
@@ -34,7 +35,6 @@ type Step<T> = fn(&mut T) -> Result<(), TablesError>;
 pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     let steps: &[Step<T>] = &[
         // In the order in which they run.
-        outdated_machines::convert,
         deployment_keys::convert,
         placement::convert,
         data_in_place::convert,
@@ -57,6 +57,9 @@ pub fn is_needed<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
 /// # Errors
 /// When state cannot be read or written.
 pub fn finish<T: Tables>(tables: &mut T, after: EventSeq) -> Result<(), TablesError> {
+    // This comes last, because outdated machines make the rules reject some of those commands.
+    outdated_machines::convert(tables)?;
+
     let mut servers = Servers::load(tables)?;
     servers.feature_level = FeatureLevels::SUPPORTED.min;
     servers.converted_after = Some(after);

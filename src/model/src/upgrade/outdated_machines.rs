@@ -44,6 +44,9 @@ mod tests {
         assert!(!waits(&world));
 
         super::convert(&mut world.tables).unwrap();
+        let drain = FleetAction::Drain { name: name("web-0"), why: None, allow_outage: true };
+        assert_eq!(world.refused(drain), "awaits_upgrade");
+
         world.ok(FleetAction::RecordVersion { machine: Machine::Target(0), is_outdated: false });
         world.ok(FleetAction::Cordon { name: name("web-1"), why: "later".into() });
         world.connect(1, &RoaringBitmap::from([0, 1]));

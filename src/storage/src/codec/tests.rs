@@ -28,6 +28,7 @@ use swell_model::{
         RegisteredGateway, Target, TargetAttributes, TargetByAddress, TargetByName, TargetsByLabel,
         chunk::TargetChunk,
         observation::{Observation, Progress},
+        outdated::OutdatedMachines,
     },
     identity::{Authority, testing::set_authority},
     image::{ImageAction, ImageByName, StoredImage},
@@ -124,9 +125,7 @@ macro_rules! of_table {
             Table::LostTargets => $function::<LostTargets>($argument),
             Table::Runners => $function::<Runner>($argument),
             Table::Gateways => $function::<RegisteredGateway>($argument),
-            Table::OutdatedMachines => {
-                $function::<swell_model::fleet::outdated::OutdatedMachines>($argument)
-            }
+            Table::OutdatedMachines => $function::<OutdatedMachines>($argument),
             Table::BackupStatus => $function::<BackupStatus>($argument),
             Table::Conditions => $function::<RecordedCondition>($argument),
             Table::ActorFailures => $function::<ActorFailure>($argument),
@@ -218,6 +217,7 @@ fn print_golden() {
     });
     world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
+    world.put(&OutdatedMachines { targets: [1].into(), ..Default::default() });
     let authority = certificate::Authority {
         directory: "https://ca.example.com/dir".into(),
         ca: None,

@@ -356,6 +356,10 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("build assign", |world, _| {
         BuildAction::Assign { build: queued(world), runner: name("r1") }.into()
     }),
+    ("machine version", |_, _| {
+        let machine = swell_model::fleet::outdated::Machine::Target(0);
+        FleetAction::RecordVersion { machine, is_outdated: true }.into()
+    }),
     ("runner drain", |_, _| {
         FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) }.into()
     }),
