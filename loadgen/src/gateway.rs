@@ -89,7 +89,7 @@ pub async fn run(
                     session.send(&GatewayToServer::Routed { state_version }).await?;
                 }
             }
-            ServerToGateway::Heartbeat => {}
+            ServerToGateway::Heartbeat | ServerToGateway::RoutesWanted => {}
             ServerToGateway::Refused(_) | ServerToGateway::Busy { .. } => {
                 return Err(Error::Closed { server });
             }

@@ -152,6 +152,7 @@ fn desired(target: &TargetName, (index, release): (u64, DesiredRelease)) -> Desi
         state_version,
         target: target.clone(),
         deployments,
+        kept: Default::default(),
         assigned_by: Default::default(),
     }
 }

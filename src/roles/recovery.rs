@@ -22,6 +22,7 @@ use swell_model::{
     identity::Authority,
     interfaces::{Proposal, Proposer as _},
     principal::Principal,
+    restore::{RestoreAction, has_stale_reports},
     server::{ServerAction, ServerInfo, Servers, feature_level::check_program},
     units::Timestamp,
 };
@@ -241,9 +242,10 @@ fn begin_generation(
     folder
         .make_sole_voter(server, &info.peer_address, after)
         .context("failed to make this server the only one")?;
-    let begin: [Action; 2] = [
+    let begin: [Action; 3] = [
         ClusterAction::BeginGeneration { generation }.into(),
         ServerAction::Found { server, info: Box::new(info.clone()) }.into(),
+        RestoreAction::Begin.into(),
     ];
     Handle::current().block_on(apply_alone(data, server, begin.into_iter().chain(further)))?;
     crash::point("recovery::generation_begun");
@@ -262,6 +264,10 @@ async fn apply_alone(
         until_leading(&node).await?;
         for action in actions {
             node.propose(Proposal::new(action, Principal::system("recovery"))).await?;
+        }
+        while has_stale_reports(&node.view())? {
+            let forget = RestoreAction::ForgetReports;
+            node.propose(Proposal::new(forget, Principal::system("recovery"))).await?;
         }
         anyhow::Ok(())
     };

@@ -352,7 +352,7 @@ impl FakeServer {
                     None => return,
                     Some(AgentToServer::Hello(_)) => panic!("a second hello"),
                     Some(AgentToServer::Heartbeat | AgentToServer::Fetched(_)) => {}
-                    Some(AgentToServer::DiskFull(_)) => {}
+                    Some(AgentToServer::DiskFull(_) | AgentToServer::Inventory(_)) => {}
                     Some(AgentToServer::Report { sequence, reports }) => {
                         self.apply(&hello, sequence, reports);
                         acknowledged = sequence;
@@ -421,6 +421,7 @@ impl FakeServer {
         let state_version = StateVersion { cluster: 1, index };
         let (target, assigned_by) = (target.parse().unwrap(), Default::default());
         self.state.desired.send_replace(Some(DesiredTarget {
+            kept: Default::default(),
             state_version,
             target,
             deployments,
@@ -433,6 +434,7 @@ impl FakeServer {
         self.state.at.send_modify(|at| *at += 1);
 
         self.state.desired.send_replace(Some(DesiredTarget {
+            kept: Default::default(),
             state_version: StateVersion { cluster: 1, index: *self.state.at.borrow() },
             target: target.parse().unwrap(),
             deployments: [(release.deployment_id(), release.clone())].into_iter().collect(),

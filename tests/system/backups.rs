@@ -33,7 +33,7 @@ fn assert_says(command: &mut Command, code: i32, expected: &str) {
 
 /// Kills the command at each of `points`, and checks each time that the server refuses to start.
 /// Then lets the command finish.
-fn finish_despite_crashes(servers: &Servers, server: u64, arguments: &[&str], points: &[&str]) {
+pub fn finish_despite_crashes(servers: &Servers, server: u64, arguments: &[&str], points: &[&str]) {
     for point in points {
         let output =
             offline(servers, server, arguments).env("SWELL_CRASH_AT", point).output().unwrap();
@@ -106,28 +106,28 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
         1,
         "damaged",
     );
-    assert_says(
-        &mut offline(&servers, 1, &restore[..5]),
-        2,
-        "targets return to the releases of that time",
-    );
+    assert_says(&mut offline(&servers, 1, &restore[..5]), 2, "later revocations are undone");
     assert_eq!(fs::read_dir(servers.data(1)).unwrap().count(), 0);
     finish_despite_crashes(&servers, 1, &restore, &["recovery::generation_begun"]);
-    client.wait_until("the release of the backup is served", |_| {
-        page().is_some_and(|page| page.contains("1001"))
-    });
+    let go_back_from = |running: &str| {
+        client.wait_until("the target reports its release", |client| {
+            text(&client.swell(&["status"]).stdout).contains(&format!("{running} runs on web-1"))
+        });
+        client.ok(&["deploy", "hello", "--allow-older"]);
+        client.wait_until("the release of the backup is served", |_| {
+            page().is_some_and(|page| page.contains("1001"))
+        });
+    };
+    go_back_from("hello@2");
     client.ok(&["audit", "verify"]);
-    // This deploy reuses the numbers of the lost build, release and rollout.
-    deploy("1003", 1);
+    deploy("1003", 2);
     assert_eq!(traffic.stop().failures.first(), None);
 
     // A second restore of the same file supersedes the first, and a new target gets the restored
     // artifact.
     servers.empty(1);
     finish_despite_crashes(&servers, 1, &restore, &[]);
-    client.wait_until("the release of the backup is served again", |_| {
-        page().is_some_and(|page| page.contains("1001"))
-    });
+    go_back_from("hello@1001");
     servers.add_agent(2, None);
     client.wait_until("the new target runs it", |client| {
         !instances_below(client, &servers.data("web-2")).is_empty()

@@ -53,6 +53,7 @@ mod refusals;
 mod register;
 mod release_process;
 mod repositories;
+mod restores;
 mod runner_token;
 mod runners;
 mod scene;

@@ -52,6 +52,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         state_version: StateVersion { cluster: 1, index },
         target: "t1".parse().unwrap(),
         deployments: [(release.deployment_id(), release)].into(),
+        kept: Default::default(),
         assigned_by: Default::default(),
     }
 }

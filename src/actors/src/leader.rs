@@ -413,6 +413,7 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::FailingRequests,
         Controller::Instances,
         Controller::Calendar,
+        Controller::Attachments,
         Controller::Certificates,
         Controller::Conditions,
     ];

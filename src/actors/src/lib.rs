@@ -28,6 +28,7 @@
 //!    ├─ Bundles           merges the bundles of hosted repositories
 //!    ├─ FailingRequests   records which deployments fail their users' requests
 //!    ├─ Calendar          advances freeze windows, queues scheduled tasks, assigns runs to targets
+//!    ├─ Attachments       attaches the deployments that a restore found unchanged
 //!    ├─ Instances         moves the instances of lost targets, and replaces unhealthy ones
 //!    ├─ Certificates      orders and renews the certificates of hosts
 //!    ├─ Conditions        records what has been wrong for a while, and when it is over

@@ -191,7 +191,7 @@ impl Agent {
 
     /// Saves `desired` and then follows it, unless it is older than the current desired state or
     /// equal to it. Returns whether the desired state changed.
-    async fn follow(&mut self, desired: DesiredTarget) -> bool {
+    async fn follow(&mut self, mut desired: DesiredTarget) -> bool {
         let offered = desired.state_version;
         if desired.target != self.context.host.info.name {
             tracing::error!(target = %desired.target, "ignored desired state of another target");
@@ -202,6 +202,11 @@ impl Agent {
         {
             tracing::warn!(?offered, ?following, "ignored older desired state");
             return false;
+        }
+        match &self.desired {
+            _ if desired.kept.is_empty() => {}
+            Some(before) => desired.inherit(before),
+            None => desired.inherit(&super::running::as_desired(&self.context)),
         }
         if self.desired.as_ref() == Some(&desired) {
             return false;
@@ -230,7 +235,7 @@ impl Agent {
         tasks: &mut BTreeMap<DeploymentId, Task>,
         stop: &CancellationToken,
     ) {
-        let releases = self.desired.iter().flat_map(|desired| &desired.deployments);
+        let releases = self.desired.iter().flat_map(DesiredTarget::releases);
         let own: BTreeMap<_, _> = releases.collect();
         let archives = own.iter().flat_map(|(name, release)| {
             let layers = release.images().flat_map(|image| &image.layers).map(|layer| layer.digest);
@@ -238,7 +243,7 @@ impl Agent {
         });
         self.context.distributor.set_desired(archives.collect());
         let assignment = |name: &DeploymentId| match &self.desired {
-            None => Assignment { desired: Desired::Unknown, by: None, healing: None },
+            None => Assignment { desired: Desired::Unknown, by: None, kept: None, healing: None },
             Some(desired) => {
                 // A round of healing must not look like another release to the rules.
                 let release = own.get(name).map(|release| {
@@ -251,14 +256,14 @@ impl Agent {
                     desired: release.unwrap_or(Desired::Nothing),
                     by: desired.assigned_by.get(name).copied(),
                     healing: healing_of(desired, name),
+                    kept: desired.kept_release(name).cloned(),
                 }
             }
         };
         // A rollout that assigned nothing to run still waits for a report.
-        let assigned = self
-            .desired
-            .iter()
-            .flat_map(|desired| desired.deployments.keys().chain(desired.assigned_by.keys()));
+        let assigned = self.desired.iter().flat_map(|desired| {
+            desired.deployments.keys().chain(desired.assigned_by.keys()).chain(desired.kept.keys())
+        });
         for name in known.into_iter().chain(assigned.cloned()) {
             tasks.entry(name).or_insert_with_key(|name| {
                 let (wants, receiver) = watch::channel(assignment(name));

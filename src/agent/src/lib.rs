@@ -105,6 +105,7 @@ mod probe;
 mod recover;
 mod refusal;
 mod reports;
+mod running;
 mod secrets;
 mod session;
 mod session_error;

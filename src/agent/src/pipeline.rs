@@ -80,6 +80,8 @@ pub(super) struct Assignment {
     pub by: Option<AssignedBy>,
     /// The time of the last round of healing, if that round includes this target.
     pub healing: Option<Timestamp>,
+    /// The release from before a restore, whose secrets no server could send again.
+    pub kept: Option<DesiredRelease>,
 }
 
 /// The state of the task.
@@ -95,6 +97,8 @@ pub(super) struct Pipeline {
     pub(super) assigned_by: Option<AssignedBy>,
     healing: Option<Timestamp>,
     pub(super) secrets: Secrets,
+    /// The release from before a restore, whose secrets no server could send again.
+    pub(super) kept: Option<DesiredRelease>,
     pub(super) journal: Journal,
     pub(super) on_disk: BTreeSet<Digest>,
     /// Whether a layer of the desired release was missing when the present step was decided.
@@ -141,7 +145,7 @@ pub(super) async fn run(
     let (probe_events, mut probed) = mpsc::channel(EVENTS_MAX);
     let (events, mut happened) = mpsc::channel(EVENTS_MAX);
     let folder = context.layout().folder(&name);
-    let Assignment { desired, by: assigned_by, healing } = wants.borrow_and_update().clone();
+    let Assignment { desired, by: assigned_by, kept, healing } = wants.borrow_and_update().clone();
     let mut deployment = Pipeline {
         context,
         name,
@@ -152,6 +156,7 @@ pub(super) async fn run(
         assigned_by,
         healing,
         secrets: Secrets::default(),
+        kept,
         journal: Journal::default(),
         on_disk: BTreeSet::new(),
         lacks_layers: false,
@@ -225,12 +230,18 @@ impl Pipeline {
             lacks_secrets: self
                 .desired
                 .release()
-                .is_some_and(|release| self.secrets.lacks(release, self.assigned_by)),
+                .is_some_and(|release| self.lacks_secrets(release)),
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
             port_range: self.context.host.info.ports,
         }
+    }
+
+    /// Whether secrets must be fetched for `release`. A return to the kept release needs no new ones.
+    pub(super) fn lacks_secrets(&self, release: &DesiredRelease) -> bool {
+        let step = self.assigned_by.filter(|_| self.kept.as_ref() != Some(release));
+        self.secrets.lacks(release, step)
     }
 
     /// Takes steps until none is due. Returns the time at which the next one may be due.
@@ -309,7 +320,12 @@ impl Pipeline {
         }
     }
 
-    fn assign(&mut self, Assignment { desired, by, healing }: Assignment) {
+    fn assign(&mut self, Assignment { desired, by, kept, healing }: Assignment) {
+        if kept.is_some() {
+            // A restored cluster may use the number of the last restart again.
+            self.journal.restart = None;
+        }
+        self.kept = kept;
         // Deploying a release again retries it, even if it failed here before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
         self.assigned_by = by;

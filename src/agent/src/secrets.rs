@@ -127,10 +127,10 @@ impl Secrets {
     }
 
     /// Forgets the values that neither a desired service nor an instance uses.
-    pub fn retain(&mut self, desired: Option<&DesiredRelease>, instances: &[Instance]) {
+    pub fn retain(&mut self, desired: &[&DesiredRelease], instances: &[Instance]) {
         for delivery in &mut self.deliveries {
-            let desired = desired.filter(|desired| delivery.is_of(desired));
-            let placed = desired.into_iter().flat_map(|desired| desired.services.values());
+            let desired = desired.iter().filter(|desired| delivery.is_of(desired));
+            let placed = desired.flat_map(|desired| desired.services.values());
             let running = instances.iter().filter(|instance| delivery.is_for(instance));
             let used = names(placed.chain(running.map(|instance| &instance.settings)));
 
@@ -369,7 +369,7 @@ mod tests {
         assert!(secrets.lacks(&desired, None));
 
         desired.services.remove(&name("api"));
-        secrets.retain(Some(&desired), &[]);
+        secrets.retain(&[&desired], &[]);
         assert!(secrets.deliveries.is_empty() && secrets.is_unsaved);
     }
 

@@ -15,6 +15,7 @@ use super::{
 };
 use swell_model::{
     digest::Digest,
+    restore::{Inventory, flags_digest},
     rollout::assignment::DesiredTarget,
     wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
 };
@@ -123,10 +124,22 @@ async fn one_session(
             }
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
+                ServerToAgent::InventoryWanted => {
+                    let inventory = inventory(context, desired.clone());
+                    session.send(&AgentToServer::Inventory(inventory)).await?;
+                }
                 message => handle_message(message, server, context, offers, &logs, welcomed, &mut desired).await?,
             },
         }
     }
+}
+
+fn inventory(context: &Context, desired: Option<DesiredTarget>) -> Inventory {
+    let desired = desired.unwrap_or_else(|| super::running::as_desired(context));
+    desired.inventory(|id| {
+        let flags = context.flags.of(&(id.environment.clone(), id.pipeline.clone()))?;
+        flags_digest(&flags)
+    })
 }
 
 fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
@@ -171,7 +184,7 @@ async fn handle_message(
         ServerToAgent::Busy { retry_after } => {
             return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into());
         }
-        ServerToAgent::Heartbeat => {}
+        ServerToAgent::Heartbeat | ServerToAgent::InventoryWanted => {}
         message if !*welcomed => {
             let reason = format!("{message:?} before Welcome").chars().take(200).collect();
             return Err(SessionError::message(server, reason).into());

@@ -86,7 +86,7 @@ impl Pipeline {
         let stop = CancellationToken::new();
         self.fetching = Some((release.artifact, stop.clone()));
         let (origin, events) = (self.context.origin(), self.events.clone());
-        if self.secrets.lacks(&release, self.assigned_by) {
+        if self.lacks_secrets(&release) {
             let assigned_by = self.assigned_by;
             tokio::spawn(async move {
                 let result = secrets::fetch(&origin, &release, assigned_by).await;
@@ -138,7 +138,8 @@ impl Pipeline {
     /// Forgets unused secrets, and saves the rest if they changed. A failed write is only logged,
     /// because a full disk must not block a rollback.
     pub(super) async fn save_secrets(&mut self) {
-        self.secrets.retain(self.desired.release(), &self.journal.instances);
+        let needed = Vec::from_iter(self.desired.release().into_iter().chain(&self.kept));
+        self.secrets.retain(&needed, &self.journal.instances);
         if !self.secrets.is_unsaved || self.has_left {
             return;
         }

@@ -1,5 +1,6 @@
 //! The API's views of environments, deployments, targets and runners.
 
+use crate::detachment::DetachmentView;
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
@@ -23,6 +24,7 @@ use swell_model::{
         observation::{InstanceState, Observation, Progress},
         outdated::OutdatedMachines,
     },
+    restore::Comparison,
     rollout::{Deployment, RolloutState, default_goal},
     routing::{messages::ServedServices, traffic::RecentTotals},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -131,6 +133,8 @@ pub struct DeploymentView {
     pub quarantined: Vec<QuarantinedView>,
     /// The hold on automatic deploys, if there is one. A rollback or an abort also sets a hold.
     pub hold: Option<StatementView>,
+    /// Set after a restore, while the cluster leaves the deployment as its targets have it.
+    pub detached: Option<DetachmentView>,
     /// Secrets whose new versions are rolled out once the open rollouts have ended.
     #[serde(default)]
     pub queued_secrets: Vec<String>,
@@ -200,6 +204,7 @@ impl DeploymentView {
             health: HealthView::of(tables, &deployment, connected)?,
             traffic: RecentTrafficView::of(&deployment, recent),
             split: SplitView::present(&deployment),
+            detached: Comparison::of(tables, &deployment)?.as_ref().map(Into::into),
             restart: deployment
                 .restart
                 .as_ref()

@@ -291,6 +291,9 @@ pub fn awaited(gates: &[Gate]) -> String {
 pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
     Some(match settings.unsplit {
         Some(Unsplit::Rollback) => return None,
+        Some(Unsplit::Detached) => {
+            "the first deploy after a restore has no release to compare with"
+        }
         Some(Unsplit::FirstDeploy) => "a first deploy has no release to compare with",
         Some(Unsplit::SameRelease) => "the environment already runs that release",
         Some(Unsplit::Rolling) => "the strategy `rolling` splits no traffic",

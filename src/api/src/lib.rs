@@ -12,6 +12,7 @@ pub mod cache;
 pub mod certificate;
 pub mod cluster;
 pub mod condition;
+pub mod detachment;
 pub mod distribution;
 pub mod egress;
 pub mod event;

@@ -11,10 +11,13 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
         state if state.is_end() => return None,
         RolloutState::Blocked => return Some("It begins as soon as nothing blocks it.".to_owned()),
         RolloutState::RollingBack => {
-            let goal = rollout
-                .stable
-                .as_ref()
-                .map_or("are stopped".to_owned(), |stable| format!("return to {stable}"));
+            let goal = match &rollout.stable {
+                Some(stable) => format!("return to {stable}"),
+                None if rollout.settings.has_predecessor(None) => {
+                    "return to what they ran".to_owned()
+                }
+                None => "are stopped".to_owned(),
+            };
             return Some(format!("The changed targets {goal}."));
         }
         _ => {}

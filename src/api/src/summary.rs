@@ -117,6 +117,11 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutFailed => rollout("failed"),
         EventKind::RolloutDeployed => format!("{release} was deployed to {environment}"),
         EventKind::RolloutRolledBack => format!("{release} was rolled back in {environment}"),
+        EventKind::EnvironmentPipelineDetached => format!("{pipeline} was detached in {name}"),
+        EventKind::EnvironmentPipelineAttached => format!("{pipeline} was attached in {name}"),
+        EventKind::EnvironmentMigrationSkipped => {
+            format!("The migration of {release} was skipped in {name}")
+        }
         EventKind::EnvironmentPipelineUndeployed => {
             format!("{pipeline} was undeployed from {name}")
         }

@@ -18,10 +18,10 @@ use swell_model::{
     routing::{
         messages::{GatewayHello, GatewayId, GatewayToServer, ServedServices, ServerToGateway},
         traffic::{RECENT_EVERY, TRIALS_EVERY},
-        update::UpdateError,
+        update::{RouteUpdate, UpdateError},
     },
     units::Millis,
-    wire::{HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
+    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
 };
 use swell_session::{Client, Servers, SessionError, refusal_text};
 use updates::{Applied, Updates};
@@ -186,6 +186,11 @@ async fn one_session(
                 // requests.
                 let message = session.decode_blocking(frame?).await?;
                 *is_useful |= !matches!(message, ServerToGateway::Busy { .. } | ServerToGateway::Refused(_));
+                if matches!(message, ServerToGateway::RoutesWanted) {
+                    for frame in RouteUpdate::snapshot(&table.routes()).into_frames(FRAME_BYTES_MAX) {
+                        session.send(&GatewayToServer::Holds(frame)).await?;
+                    }
+                }
                 if let Some(answer) = take(message, &mut updates, server).await? {
                     session.send(&answer).await?;
                 }
@@ -209,7 +214,7 @@ async fn take(
     server: &str,
 ) -> Result<Option<GatewayToServer>, SessionEnd> {
     match message {
-        ServerToGateway::Heartbeat => Ok(None),
+        ServerToGateway::Heartbeat | ServerToGateway::RoutesWanted => Ok(None),
         ServerToGateway::Busy { retry_after } => {
             Err(SessionError::Busy { server: server.to_owned(), retry_after }.into())
         }

@@ -1,24 +1,17 @@
 //! Defines the content that a backup holds, its manifest, and the cluster's record of backups.
 //! Writing and encrypting the files happens outside this crate.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     archive::ArchiveSegment,
-    cluster::Cluster,
     digest::Digest,
     event::EventSeq,
-    fleet::{connected_to, lost},
     image::StoredImage,
     release::{Artifact, ArtifactUse, Release},
     repository::Bundle,
-    rollout::assignment::StateVersion,
-    server::Servers,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError},
     units::{Millis, Timestamp},
 };
@@ -126,40 +119,6 @@ pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     former.saturating_add(1).max(now.0 / 1000)
 }
 
-/// The longest time that a gateway waits for the fleet's reports. It exceeds the time after which a
-/// target is declared lost.
-const REPORTS_AWAITED_MAX: Duration = Duration::from_secs(90);
-
-/// Returns the first log index whose routes may be sent to a gateway that holds routes of version
-/// `held` and has waited for `waited`.
-///
-/// Returns `None` while the gateway should keep its own routes. That is the case after a restore:
-/// the gateway's routes are of an earlier generation, but until the fleet has reported, the
-/// restored state lists instances that may be long gone.
-///
-/// # Errors
-/// When state cannot be read.
-pub fn first_routes<T: ReadTables>(
-    tables: &T,
-    held: StateVersion,
-    waited: Duration,
-) -> Result<Option<u64>, TablesError> {
-    let cluster = Cluster::load(tables)?;
-    if held == StateVersion::default() || held.cluster >= cluster.generation {
-        return Ok(Some(0));
-    }
-    Ok((waited > REPORTS_AWAITED_MAX || has_fleet_reported(tables)?).then_some(cluster.revision))
-}
-
-/// Whether every target is either connected to a current server or lost.
-fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
-    let mut known = lost(tables)?;
-    for server in Servers::load(tables)?.members.into_keys() {
-        known |= connected_to(tables, server)?;
-    }
-    Ok(known.len() >= u64::from(Cluster::load(tables)?.target_count))
-}
-
 /// The content that a cluster needs to keep working: bundles of hosted repositories, images,
 /// segments of the archive, and the artifacts that run or could be rolled back to. The caller adds
 /// the segments that are listed only in other segments.
@@ -213,33 +172,9 @@ pub fn recipients_in(text: &str) -> Option<Vec<String>> {
 mod tests {
     use super::*;
     use crate::{
-        apply::testing::{FILE, World, server_info},
+        apply::testing::{FILE, World},
         command::ClusterAction,
-        server::ServerAction,
     };
-
-    #[test]
-    fn gateway_keeps_routes_of_an_earlier_generation_until_the_fleet_has_reported_to_present_servers()
-     {
-        let (mut world, _) = World::with_fleet(2, FILE);
-        world.ok(ServerAction::Found { server: 4, info: server_info(4).into() });
-        world.connect(4, &[0].into());
-        let Cluster { generation, revision, .. } = Cluster::load(&world.tables).unwrap();
-        let (earlier, present) = (
-            StateVersion { cluster: generation - 1, index: 9 },
-            StateVersion { cluster: generation, index: 9 },
-        );
-        let first =
-            |world: &World, held, waited| first_routes(&world.tables, held, waited).unwrap();
-        assert_eq!(first(&world, earlier, REPORTS_AWAITED_MAX), None);
-        assert_eq!(first(&world, earlier, Duration::MAX), Some(revision));
-        assert_eq!(
-            [present, StateVersion::default()].map(|held| first(&world, held, Duration::ZERO)),
-            [Some(0); 2]
-        );
-        world.connect(4, &[0, 1].into());
-        assert!(first(&world, earlier, Duration::ZERO) > Some(revision));
-    }
 
     #[test]
     fn later_restore_of_one_backup_has_the_later_generation_and_no_clock_lowers_it() {

@@ -32,6 +32,7 @@ use crate::{
     protection::ProtectionAction,
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
+    restore::RestoreAction,
     rollout::{
         DeployOptions, Evidence, FailingRequests, Gate, Purpose, Verdict,
         plan::{Plan, PlanBasis},
@@ -111,6 +112,7 @@ pub enum Action {
     /// An action on targets, runners or gateways.
     Fleet(FleetAction),
     Rollout(RolloutAction),
+    Restore(RestoreAction),
     Task(TaskAction),
     Protection(ProtectionAction),
     Flag(FlagAction),
@@ -694,6 +696,7 @@ into_action!(
     EnvironmentAction => Environment,
     FleetAction => Fleet,
     RolloutAction => Rollout,
+    RestoreAction => Restore,
     TaskAction => Task,
     ProtectionAction => Protection,
     PlacementAction => Placement,

@@ -257,6 +257,12 @@ names! {
     EnvironmentRestartAdvanced => "environment.restart-advanced",
     /// A restart ended; `to` says how.
     EnvironmentRestartEnded => "environment.restart-ended",
+    /// After a restore, the cluster leaves a deployment as its targets have it.
+    EnvironmentPipelineDetached => "environment.pipeline-detached",
+    /// The cluster manages a deployment again that was detached after a restore.
+    EnvironmentPipelineAttached => "environment.pipeline-attached",
+    /// A person said that a migration ran before the cluster was restored, so it is not repeated.
+    EnvironmentMigrationSkipped => "environment.migration-skipped",
     /// The time of `keep_warm` ended, so the previous release is being stopped.
     EnvironmentWarmTimeEnded => "environment.warm-time-ended",
     /// A deployed pipeline began to fail too many of its users' requests.

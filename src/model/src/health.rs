@@ -157,6 +157,8 @@ impl ServiceHealth {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DeploymentHealth {
     targets: BTreeMap<TargetHealth, RoaringBitmap>,
+    /// Whether gateways route to targets that a restored cluster does not know.
+    has_strangers: bool,
     /// Number of reachable targets on which every service responds. This includes targets where the
     /// new release fails and the previous release still serves.
     pub serving: u64,
@@ -186,6 +188,10 @@ impl DeploymentHealth {
 
         let mut health = Self {
             failing: deployment.current_failing(),
+            has_strangers: deployment
+                .detached
+                .as_ref()
+                .is_some_and(|detached| !detached.strangers.is_empty()),
             lacks_gateway: lacks_gateway(tables, deployment)?,
             ..Self::default()
         };
@@ -281,6 +287,7 @@ impl DeploymentHealth {
         };
         match self.total() {
             _ if any_service(ServiceHealth::is_down) => HealthState::Down,
+            _ if self.has_strangers && self.services.is_empty() => HealthState::Unknown,
             0 => HealthState::Stopped,
             total if unreachable == total => HealthState::Unknown,
             _ if unhealthy > 0

@@ -23,6 +23,7 @@
 //!   afterward
 //! - `archive`: records that move out of state some time after they end
 //! - `backup`: the content that a backup holds, and the record of backups
+//! - `restore`: the deployments that a restored cluster leaves alone
 //! - `upgrade`: the conversion of the state of version 0.1.0
 //! - `scrub`: masking secrets in output
 //! - `notification`: the events that people are alerted to
@@ -65,6 +66,7 @@ pub mod protection;
 pub mod rejection;
 pub mod release;
 pub mod repository;
+pub mod restore;
 pub mod rollout;
 pub mod routing;
 pub mod scrub;

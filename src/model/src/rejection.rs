@@ -19,6 +19,7 @@ use crate::{
     lifecycle::Blocker,
     placement::PlacementRejection,
     protection::ProtectionRejection,
+    restore::RestoreRejection,
     secret::SecretRejection,
     server::ServerRejection,
     tables::{SCAN_RECORDS_MAX, TablesError},
@@ -65,6 +66,12 @@ impl From<ServerRejection> for RuleError {
 impl From<PlacementRejection> for RuleError {
     fn from(rejection: PlacementRejection) -> Self {
         Self::Rejected(Rejection::Placement(Box::new(rejection)))
+    }
+}
+
+impl From<RestoreRejection> for RuleError {
+    fn from(rejection: RestoreRejection) -> Self {
+        Self::Rejected(rejection.into())
     }
 }
 
@@ -155,6 +162,9 @@ pub enum Rejection {
     /// A request to read or change a secret is refused.
     #[error(transparent)]
     Secret(#[from] SecretRejection),
+    /// A command is not safe after a restore.
+    #[error(transparent)]
+    Restore(#[from] RestoreRejection),
     /// A command on a task is refused.
     #[error(transparent)]
     Task(#[from] TaskRejection),
@@ -324,6 +334,7 @@ impl Rejection {
             Rejection::RunnerInUse(_) => "runner_in_use",
             Rejection::GatewayConnected(_) => "gateway_connected",
             Rejection::Secret(rejection) => rejection.code(),
+            Rejection::Restore(rejection) => rejection.code(),
             Rejection::Task(rejection) => rejection.code(),
             Rejection::Placement(rejection) => rejection.code(),
             Rejection::Protection(rejection) => rejection.code(),
@@ -381,6 +392,7 @@ impl Rejection {
             Rejection::Secret(rejection) => rejection.hint(),
 Rejection::Task(rejection) => rejection.hint(),
             Rejection::Placement(rejection) => rejection.hint(),
+            Rejection::Restore(rejection) => rejection.hint(),
 Rejection::Protection(rejection) => rejection.hint(),
             Rejection::Identity(rejection) => rejection.hint(),
             Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),

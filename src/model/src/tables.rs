@@ -152,6 +152,8 @@ pub enum Table {
     ArchiveSegments,
     /// The record of backups and exports of the seal key.
     BackupStatus,
+    /// The record of the last restore or recovery.
+    Restore,
     /// Builds, by pipeline.
     BuildsByPipeline,
     /// Artifacts, by pipeline.
@@ -171,7 +173,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 79] = [
+    pub const ALL: [Table; 80] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -243,6 +245,7 @@ impl Table {
         Table::ArchiveEntries,
         Table::ArchiveSegments,
         Table::BackupStatus,
+        Table::Restore,
         Table::BuildsByPipeline,
         Table::ArtifactsByPipeline,
         Table::BuildCounts,
@@ -327,6 +330,7 @@ impl Table {
             Table::ArchiveEntries => "archive_entries",
             Table::ArchiveSegments => "archive_segments",
             Table::BackupStatus => "backup_status",
+            Table::Restore => "restore",
             Table::BuildsByPipeline => "builds_by_pipeline",
             Table::ArtifactsByPipeline => "artifacts_by_pipeline",
             Table::BuildCounts => "build_counts",

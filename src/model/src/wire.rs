@@ -15,6 +15,7 @@ use crate::{
         observation::{AssignedBy, Report, ReportsHash},
     },
     ids::{DeploymentId, TargetName},
+    restore::Inventory,
     rollout::assignment::{DesiredChange, DesiredTarget, StateVersion},
     service_logs::LogRequest,
     task::messages::AssignedTask,
@@ -58,6 +59,8 @@ pub const fn is_accepted(machine: u16, server: u16) -> bool {
 pub enum AgentToServer {
     /// The first frame of a session.
     Hello(AgentHello),
+    /// The answer to [`ServerToAgent::InventoryWanted`].
+    Inventory(Inventory),
     /// Reports on the deployments that changed. Sequence numbers grow by one within an incarnation,
     /// across sessions. A report that was not acknowledged is sent again in the next session, with
     /// the same number.
@@ -116,7 +119,9 @@ pub struct AgentHello {
 /// Messages from a server to an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerToAgent {
-    /// The first frame: the session is open.
+    /// Asks what the target runs. Sent before `Welcome`, once after each restore.
+    InventoryWanted,
+    /// The session is open.
     Welcome {
         /// Whether the reports in state match the agent's `reports_hash`. If not, the agent reports
         /// on every deployment again.

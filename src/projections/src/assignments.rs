@@ -60,6 +60,8 @@ pub struct Assigned<'a> {
     name: &'a TargetName,
     /// In the order of deployments.
     releases: Vec<(&'a DeploymentId, &'a AssignedRelease)>,
+    /// The keys of [`DesiredTarget::kept`], in order.
+    kept: Vec<&'a DeploymentId>,
     /// The port leases of the target's chunk.
     leases: &'a [Arc<PortLeases>],
     /// [`DesiredTarget::assigned_by`] of its desired state.
@@ -78,6 +80,7 @@ impl Assigned<'_> {
             release.finish()
         };
         let releases = self.releases.iter().map(hash).collect();
+        self.kept.iter().for_each(|deployment| hasher.keep(deployment));
         DesiredIdentity { hash: hasher.finish(), releases }
     }
 
@@ -96,8 +99,14 @@ impl Assigned<'_> {
             }
         }
         let (target, assigned_by) = (self.name.clone(), self.assigned_by.clone());
-        let desired =
-            DesiredTarget { state_version: self.state_version, target, deployments, assigned_by };
+        let kept = self.kept.iter().map(|&deployment| (deployment.clone(), None)).collect();
+        let desired = DesiredTarget {
+            state_version: self.state_version,
+            target,
+            deployments,
+            assigned_by,
+            kept,
+        };
         DesiredChange { desired, unchanged: BTreeSet::from_iter(unchanged), hash: identity.hash }
     }
 
@@ -177,6 +186,8 @@ pub struct Assignments {
     /// The open rollouts, and ended ones that a deployment still refers to. Only the parts that
     /// determine their targets' assignments are kept.
     rollouts: BTreeMap<RolloutId, Rollout>,
+    /// [`Deployment::keeping`] of the deployments for which it is not empty.
+    keeping: BTreeMap<DeploymentId, RoaringBitmap>,
     /// Names by target number.
     targets: Vec<Option<TargetName>>,
     /// Port leases by chunk, in the order of their keys.
@@ -222,6 +233,7 @@ impl Assignments {
                 all.load_rollout(tables, id)?;
             }
             let key = (record.environment.clone(), record.pipeline.clone());
+            all.set_keeping(record.id(), record.keeping());
             all.put_deployment(record);
             all.assign(tables, &key)?;
         }
@@ -290,8 +302,10 @@ impl Assignments {
             }
         }
         let leases = self.leases.get(&chunk_of(target)).map_or(&[][..], Vec::as_slice);
+        let keeping = self.keeping.iter().filter(|(_, targets)| targets.contains(target));
         Some(Assigned {
             state_version: self.state_version,
+            kept: keeping.map(|(id, _)| id).collect(),
             target,
             name,
             releases,
@@ -303,10 +317,16 @@ impl Assignments {
     /// The deployments on which the agent of `target` reports: those that it should run, and those
     /// whose rollouts wait for its answer.
     pub fn deployments(&self, target: u32) -> BTreeSet<DeploymentId> {
-        let Some(Assigned { releases, assigned_by, .. }) = self.of(target) else {
+        let Some(Assigned { releases, kept, assigned_by, .. }) = self.of(target) else {
             return BTreeSet::new();
         };
-        releases.into_iter().map(|(id, _)| id.clone()).chain(assigned_by.into_keys()).collect()
+        releases
+            .into_iter()
+            .map(|(id, _)| id)
+            .chain(kept)
+            .cloned()
+            .chain(assigned_by.into_keys())
+            .collect()
     }
 
     /// Whether there is, or ever was, a rollout with this id.
@@ -356,6 +376,7 @@ impl Assignments {
             Change::Deployment(record) => {
                 stale.insert((record.environment.clone(), record.pipeline.clone()));
                 record.restart.iter().for_each(|restart| *changed |= &restart.batch);
+                *changed |= self.set_keeping(record.id(), record.keeping());
                 self.put_deployment(Arc::clone(record));
             }
             Change::Rollout(head) => self.set_head(head, stale),
@@ -452,10 +473,13 @@ impl Assignments {
                 *changed |= gone.map(|gone| gone.members).unwrap_or_default();
             }
             (Table::Deployments, [KeyPart::Text(environment), KeyPart::Text(pipeline)]) => {
-                let (Ok(environment), Ok(pipeline)) = (environment.parse(), pipeline.parse())
+                let (Ok(environment), Ok(pipeline)) =
+                    (environment.parse::<EnvironmentName>(), pipeline.parse::<PipelineName>())
                 else {
                     return;
                 };
+                let id = DeploymentId::new(&pipeline, &environment);
+                *changed |= self.set_keeping(id, RoaringBitmap::new());
                 let place: Option<&mut AssignedEnvironment> =
                     self.environments.get_mut(&environment);
                 let gone = place.and_then(|place| place.deployments.remove(&pipeline));
@@ -514,6 +538,15 @@ impl Assignments {
                 environment.deployments.keys().map(|pipeline| (name.clone(), pipeline.clone())),
             );
         }
+    }
+
+    /// Replaces the targets that keep a deployment, and returns those that begin or cease to.
+    fn set_keeping(&mut self, id: DeploymentId, targets: RoaringBitmap) -> RoaringBitmap {
+        let moved = self.keeping.remove(&id).unwrap_or_default() ^ &targets;
+        if !targets.is_empty() {
+            self.keeping.insert(id, targets);
+        }
+        moved
     }
 
     fn set_name(&mut self, target: u32, name: Option<TargetName>) {
@@ -630,15 +663,11 @@ impl Assignments {
                 .sets
                 .get(release)
                 .map_or_else(|| targets.clone(), |before| before ^ targets);
-            let added = (
-                &deployment.record.beside(release),
-                
-                &deployment.record.healing,
-            );
+            let added = (&deployment.record.beside(release), &deployment.record.healing);
             let is_outdated = |known: &Option<Arc<AssignedRelease>>| {
-                known.as_ref().is_some_and(|known| {
-                    (&known.release.beside,  &known.release.healing) != added
-                })
+                known
+                    .as_ref()
+                    .is_some_and(|known| (&known.release.beside, &known.release.healing) != added)
             };
             if deployment.releases.get(release).is_none_or(is_outdated) {
                 changed |= targets;

@@ -41,6 +41,46 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   },
 });
 
+/** The deploy that ends a detachment. It asks what the cluster cannot know after a restore. */
+export const deployDetached = (pipeline: string, environment: string): Action => ({
+  ...deploy(pipeline, environment),
+  effect: "This replaces what the targets have kept since the restore. The release gets the secrets and flags that the cluster has now.",
+  choice: {
+    label: "If the release has a migration",
+    options: [
+      ["skip", "Skip it, because it ran before the restore"],
+      ["run", "Run it"],
+    ],
+  },
+  option: { label: "Deploy it even if the targets run a newer release" },
+  force: { code: "data_unlocated", label: "Start the service even if its directory is empty" },
+  command: ({ plan, choice, checked, forced, urgent }) => [
+    "deploy",
+    pipeline,
+    ...flag("--env", environment),
+    ...flag("--release", plan?.release),
+    ...flag("--migration", choice || undefined),
+    ...(checked ? ["--allow-older"] : []),
+    ...(forced ? ["--allow-empty-data"] : []),
+    ...(urgent ? ["--now"] : []),
+  ],
+  async run({ plan, why, choice, checked, forced, urgent }, headers) {
+    const request = {
+      pipeline,
+      environment,
+      release: plan!.release,
+      if_plan: plan!.digest,
+      migration: choice as "run" | "skip",
+      allow_older: checked,
+      allow_empty_data: forced,
+      now: urgent,
+      lift_hold: true,
+      why,
+    };
+    return { go: to.rollout((await body(api.POST("/v1/rollouts", { body: request, headers }))).id) };
+  },
+});
+
 const aftermath = "The release that is taken back is quarantined until an admin clears it. " + "Automatic deploys are put on hold until somebody resumes them or deploys another build by hand.";
 
 export const rollBack = (pipeline: string, environment: string, release?: string): Action => ({

@@ -25,6 +25,8 @@ pub(crate) enum DisconnectReason {
     NameInUse,
     /// The gateway could not be registered in state, which makes the other servers wait for it.
     NotRegistered,
+    /// What the gateway has from before a restore could not be recorded.
+    NotSurveyed,
     /// The routes could not be compared with what the gateway has.
     ComparisonFailed,
     /// This server's state stayed behind the gateway's for too long.

@@ -18,7 +18,6 @@ use tokio::{
 };
 
 use swell_model::{
-    backup::first_routes,
     change::Change,
     command::FleetAction,
     ids::PipelineName,
@@ -41,6 +40,7 @@ use crate::{
         disconnect_reason::DisconnectReason,
         restored_state,
         session_bounds::{check_text, check_version},
+        survey,
     },
     supervision::{awake_clock, supervise::blocking},
 };
@@ -273,7 +273,9 @@ impl Shared {
             FeedItem::Applied(batch) => self.replace(|routes| {
                 let Some(mut routes) = routes else { return Ok(None) };
                 let cluster = routes.state_version().cluster;
+                let detached_changes = routes.detached_changes();
                 let are_changed = !routes.update(&batch, view)?.is_empty()
+                    || routes.detached_changes() != detached_changes
                     || routes.state_version().cluster != cluster;
                 Ok(Some((routes, are_changed)))
             }),
@@ -399,20 +401,22 @@ impl Session {
         link: &mut Link<GatewayToServer, ServerToGateway>,
     ) -> Result<Infallible, DisconnectReason> {
         let mut pace = UpdatePace::new(self.shared.published.subscribe());
-        let (mut gateway, index_min) =
-            (GatewayRoutes::new(hello), known::admit(node, hello).await?);
+        let admitted = known::admit(node, hello).await?;
+        let (held, surveyed) = survey::gateway(node, hello, link).await.map_err(|error| {
+            tracing::warn!(gateway = %hello.name, %error, "failed to survey a gateway");
+            DisconnectReason::NotSurveyed
+        })?;
+        let index_min = admitted.max(surveyed);
+        let mut gateway = GatewayRoutes::new(hello).holding(held);
+
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
-        let (began, mut reported) = (Instant::now(), None);
+
         loop {
             tokio::select! {
                 due = pace.due(), if !gateway.is_unacknowledged() && !awaits_upgrade(hello.version) => {
                     due?;
-                    reported = reported.or_else(|| first_routes(&node.view(), hello.state_version, began.elapsed()).ok()?);
-                    if reported.is_none() {
-                        self.shared.gateways().found_ahead(self.number);
-                        pace.compare_again_after(BEHIND_EVERY);
-                    } else if self.shared.published.borrow().index < index_min.max(reported.unwrap_or(0)) {
+                    if self.shared.published.borrow().index < index_min {
                         pace.wait_for_routes(link).await?;
                     } else {
                         gateway = self.send_changes(node, hello, gateway, &mut pace, link).await?;
@@ -512,7 +516,7 @@ impl Session {
                 totals.retain(|totals| gateway.has_service(&totals.service));
                 self.shared.measured().record_recent(self.number, totals, awake_clock::now());
             }
-            GatewayToServer::Heartbeat => {}
+            GatewayToServer::Heartbeat | GatewayToServer::Holds(_) => {}
             GatewayToServer::Hello(_) => return Err(DisconnectReason::SecondHello),
         }
         Ok(())

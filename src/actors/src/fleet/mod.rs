@@ -9,3 +9,4 @@ pub(crate) mod machine_versions;
 pub mod restored_state;
 pub mod session_bounds;
 pub mod sessions;
+pub mod survey;

@@ -21,7 +21,8 @@ use crate::{
     },
     pushes::{bundles::BundlesTask, pipeline::PipelineReconciler, trigger::TriggerReconciler},
     rollouts::{
-        calendar::CalendarTask, failing_requests::FailingRequestsTask, instances::InstancesTask,
+        attachments::AttachmentsTask, calendar::CalendarTask,
+        failing_requests::FailingRequestsTask, instances::InstancesTask,
         rollout::RolloutReconciler,
     },
     supervision::{
@@ -50,6 +51,7 @@ pub(crate) enum Controller {
     FailingRequests,
     Instances,
     Calendar,
+    Attachments,
     Certificates,
     Conditions,
     /// The notifier for the receiver at this index in [`LeaderContext::receivers`].
@@ -78,6 +80,7 @@ impl Controller {
             | Controller::FailingRequests
             | Controller::Instances
             | Controller::Calendar
+            | Controller::Attachments
             | Controller::Certificates
             | Controller::Conditions
             | Controller::Notifier(_) => Subject::Cluster,
@@ -139,6 +142,10 @@ impl Controller {
             }
             Controller::Instances => {
                 reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor)
+                    .await
+            }
+            Controller::Attachments => {
+                reconciler::spawn(Periodic::new(AttachmentsTask::default()), context, supervisor)
                     .await
             }
             Controller::Calendar => {

@@ -18,7 +18,10 @@ use nix::sys::stat::Mode;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{client::call, console::Console};
+use super::{
+    client::{Refused, call},
+    console::Console,
+};
 use crate::{
     context::Context,
     deliver::deliver,
@@ -86,7 +89,13 @@ impl Attempt {
 
     /// Runs or adopts the command and returns its result. `None` if there is nothing to report.
     async fn carry_out(&self) -> Option<TaskExit> {
-        let spec = self.spec().await?;
+        let spec = match self.spec().await {
+            Err(refused) if refused.is_forgotten() => {
+                let running = runtime::adopt(&self.folder.join("shim")).await.ok().flatten()?;
+                return Some(self.watch(Some(running)).await);
+            }
+            spec => spec.ok()?,
+        };
         let images = spec.release.images().flat_map(layers::names).collect();
         self.context.layers.keep(&format!("task/{}-{}", self.key.0, self.key.1), images);
         let id = spec.release.deployment_id();
@@ -107,7 +116,7 @@ impl Attempt {
         }
         let prepared = tokio::select! {
             prepared = self.prepare(&spec) => prepared,
-            () = self.until_unwanted() => return None,
+            () = self.until_unwanted(false) => return None,
         };
         let (shim_spec, secrets) = match prepared {
             Ok(prepared) => prepared,
@@ -131,22 +140,27 @@ impl Attempt {
         Some(self.watch(handle.ok()).await)
     }
 
-    /// Fetches the attempt's specification from the latest state. `None` if the attempt is over.
-    async fn spec(&self) -> Option<TaskSpec> {
-        call(&self.context, self.key, "spec", &()).await.ok()
+    /// Fetches the attempt's specification from the latest state. Refused if the attempt is over.
+    async fn spec(&self) -> Result<TaskSpec, Refused> {
+        call(&self.context, self.key, "spec", &()).await
     }
 
     /// Waits until the attempt must stop. The session's task list is only a hint, because its
     /// server may lag.
-    async fn until_unwanted(&self) {
+    async fn until_unwanted(&self, has_started: bool) {
         let mut assigned = self.context.assigned_tasks.subscribe();
         loop {
             let is_listed = assigned
                 .borrow_and_update()
                 .iter()
                 .any(|task| (task.id, task.attempt) == self.key && !task.is_stopping);
-            if !is_listed && self.spec().await.is_none_or(|spec| spec.is_stopping) {
-                return;
+            if !is_listed {
+                match self.spec().await {
+                    Ok(spec) if !spec.is_stopping => {}
+                    // A restore interrupts nothing. The command's timeout still applies.
+                    Err(refused) if has_started && refused.is_forgotten() => {}
+                    _ => return,
+                }
             }
             // A stale list may never change, so ask the servers again after a timeout.
             tokio::time::timeout(Duration::from_secs(10), assigned.changed()).await.ok();
@@ -238,7 +252,7 @@ impl Attempt {
         let mut reader = SpoolReader::open(&shim, 0);
         if let Some(handle) = handle {
             let stop = async {
-                self.until_unwanted().await;
+                self.until_unwanted(true).await;
                 handle
                     .stop()
                     .inspect_err(|error| {

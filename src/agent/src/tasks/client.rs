@@ -7,7 +7,7 @@ use reqwest::StatusCode;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::context::Context;
-use swell_model::ids::TaskId;
+use swell_model::{ids::TaskId, restore::RestoreRejection};
 use swell_system::error_chain::chain;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
@@ -21,6 +21,15 @@ const ANSWER_BYTES_MAX: u64 = 32 << 20;
 #[derive(Debug, Deserialize)]
 pub(super) struct Refused {
     pub detail: String,
+    #[serde(default)]
+    code: String,
+}
+
+impl Refused {
+    /// Whether the cluster was restored, and does not know that the attempt runs.
+    pub fn is_forgotten(&self) -> bool {
+        self.code == RestoreRejection::EarlierTask.code()
+    }
 }
 
 /// Posts `body` to `/v1/agents/tasks/ID/ATTEMPT/STEP`.

@@ -2,6 +2,7 @@
 
 use crate::{
     certificate::order_hint,
+    detachment::DetachmentView,
     judgment, members, reason,
     services::{shortfall_remedy, shortfall_why},
 };
@@ -76,6 +77,11 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
             ),
         )
         .detail(format!("its first deploy, of {}, did not succeed", rollout.release)),
+        Cause::Detached(comparison) => {
+            let DetachmentView { summary, hint, .. } = comparison.into();
+            Wording::new(format!("{} is detached", named(&comparison.deployment)), hint)
+                .detail(summary)
+        }
         Cause::GatewayLost { name } => Wording::new(
             format!("Gateway {name} is not connected"),
             format!("start it; if it is gone for good, run `swell gateway rm {name}`"),

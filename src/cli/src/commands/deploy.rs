@@ -37,6 +37,15 @@ pub struct DeployArgs {
     /// Skip every bake; probes, approvals and freezes still apply
     #[arg(long, requires = "why")]
     pub now: bool,
+    /// After a restore: run the release's migration, or skip it because it has run
+    #[arg(long, value_name = "CHOICE", value_parser = ["run", "skip"])]
+    pub migration: Option<String>,
+    /// After a restore: start a service even if no target reports its data
+    #[arg(long)]
+    pub allow_empty_data: bool,
+    /// After a restore: deploy the release even if the targets run a newer one
+    #[arg(long)]
+    pub allow_older: bool,
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -59,6 +68,9 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
         ("queue", args.queue.then(|| true.into())),
         ("now", args.now.then(|| true.into())),
         ("lift_hold", is_typed_by_person(context).then(|| true.into())),
+        ("migration", args.migration.map(Into::into)),
+        ("allow_empty_data", args.allow_empty_data.then(|| true.into())),
+        ("allow_older", args.allow_older.then(|| true.into())),
         ("why", args.why.map(Into::into)),
     ]);
     let rollout = client.post(&["v1", "rollouts"], &request).await?;

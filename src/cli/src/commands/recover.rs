@@ -13,8 +13,9 @@ use crate::{
 };
 
 const OF_RESTORE: &str = "
-  - all that happened later is undone: pushes, builds, new tokens, revocations; machines that joined later must join again
-  - targets return to the releases of that time
+  - the cluster forgets all that happened later: pushes, builds, secrets, tokens
+  - later revocations are undone: revoke those tokens and secrets again
+  - machines that joined later keep running, but must join again
   - logs of builds are gone, and artifacts that neither ran nor could be rolled back to";
 
 const OF_RECOVERY: &str = "
@@ -46,6 +47,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         "{verb} the cluster in {} as of {} (term {}, log index {})
   - this server becomes the only one, under a new id and in a new generation
   - the former servers ({ids}) are refused from then on; make sure that they stay down, or there are two clusters{consequences}
+  - open rollouts end; targets keep what they run, and `swell status` lists the differences
   - the fleet follows once it reaches this server at an address that it knows: {addresses}",
         data.display(),
         human::date_time(point.at.0, &context.zone),

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Certificates, Live, Status};
 use crate::{config::GatewayConfig, table::TableHandle};
 use swell_model::{
-    certificate::{CertificateOffer, GATEWAYS_ASK_EVERY, HostName},
+    certificate::{CertificateOffer, GATEWAYS_ASK_EVERY, GENERATION_HEADER, HostName},
     digest::Digest,
     units::{Millis, Timestamp},
 };
@@ -29,6 +29,7 @@ use swell_system::{
 
 const MAGIC: &Magic = b"SWELLCE1";
 const FILE: &str = "certificates";
+const GENERATIONS_FILE: &str = "certificate-generations";
 const PEM_BYTES_MAX: u64 = 1 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -55,6 +56,10 @@ pub struct Keeper {
     serves_any_host: bool,
     good: BTreeMap<Source, (Pem, SiteCertificate)>,
     thumbprints: HashMap<String, String>,
+    /// The generation of the cluster that last offered each host's certificate.
+    offered_in: BTreeMap<HostName, u64>,
+    /// The offered certificates that are older than this gateway's, because they come from a backup.
+    outdated: BTreeMap<HostName, Digest>,
     /// The problems that were logged last.
     problems: BTreeMap<Source, String>,
     is_unsaved: bool,
@@ -79,6 +84,8 @@ impl Keeper {
             thumbprints,
             problems,
             is_unsaved: false,
+            offered_in: load_generations(config.data_dir.as_deref()),
+            outdated: BTreeMap::new(),
         };
         let saved = keeper
             .load()
@@ -120,7 +127,7 @@ impl Keeper {
     /// Fetches the cluster's certificates for the hosts that this gateway serves. Never asks for
     /// the key of any other host.
     async fn follow(&mut self, servers: &Servers, table: &TableHandle) -> Result<(), String> {
-        let mut offers = ask(servers, &BTreeSet::new()).await?;
+        let (generation, mut offers) = ask(servers, &BTreeSet::new()).await?;
         // A host without a route keeps its certificate, because its route may simply not have
         // arrived yet.
         let is_served =
@@ -133,6 +140,7 @@ impl Keeper {
         let is_new = |offer: &&CertificateOffer| {
             is_served(&offer.host)
                 && offer.version.is_some()
+                && offer.version != self.outdated.get(&offer.host).copied()
                 && offer.version != version(&offer.host)
         };
         let wanted: BTreeSet<HostName> =
@@ -142,15 +150,51 @@ impl Keeper {
             .filter_map(|offer| Some((offer.host.to_string(), offer.thumbprint.clone()?)))
             .collect();
         if !wanted.is_empty() {
-            offers = ask(servers, &wanted).await?;
+            let answer = ask(servers, &wanted).await?;
+            if answer.0 != generation {
+                return Err("the cluster was just restored".to_owned());
+            }
+            offers = answer.1;
         }
-        let count = self.good.len();
-        self.good.retain(|source, _| !matches!(source, Source::Cluster(host) if !offers.iter().any(|offer| offer.host == *host)));
-        self.is_unsaved |= self.good.len() != count;
+        self.drop_removed(generation, &offers);
         for (host, pem) in offers.into_iter().filter_map(|offer| Some((offer.host, offer.pem?))) {
-            self.accept(Source::Cluster(host), pem)?;
+            if self.is_renewed_since(generation, &host, &pem) {
+                self.outdated.insert(host, Digest::of(pem.0.as_bytes()));
+            } else {
+                self.accept(Source::Cluster(host), pem)?;
+            }
         }
         Ok(())
+    }
+
+    /// Drops the certificates that were removed from the cluster. One that a restored cluster never
+    /// knew stays until it expires.
+    fn drop_removed(&mut self, generation: u64, offers: &[CertificateOffer]) {
+        let mut offered_in: BTreeMap<HostName, u64> =
+            offers.iter().map(|offer| (offer.host.clone(), generation)).collect();
+        let count = self.good.len();
+        self.good.retain(|source, (_, certificate)| {
+            let Source::Cluster(host) = source else { return true };
+            let last = self.offered_in.get(host).copied().unwrap_or(1);
+            if last < generation && Timestamp(unix_ms()) < certificate.not_after {
+                offered_in.entry(host.clone()).or_insert(last);
+            }
+            offered_in.contains_key(host)
+        });
+
+        self.outdated.retain(|host, _| offered_in.contains_key(host));
+        self.is_unsaved |= self.good.len() != count || self.offered_in != offered_in;
+        self.offered_in = offered_in;
+    }
+
+    /// Whether `pem` was issued before a restore, and this gateway has a later certificate. The
+    /// generation of a restored cluster is the time of the restore, in seconds.
+    fn is_renewed_since(&self, generation: u64, host: &HostName, pem: &Pem) -> bool {
+        let Some((_, own)) = self.good.get(&Source::Cluster(host.clone())) else { return false };
+        let limit = own.not_before.min(Timestamp(generation.saturating_mul(1000)));
+        Timestamp(unix_ms()) < own.not_after
+            && SiteCertificate::parse(&pem.0, &pem.1)
+                .is_ok_and(|offered| offered.not_before < limit)
     }
 
     /// Accepts `pem` as the certificate of `source`, unless it cannot be parsed. An expired or not
@@ -238,6 +282,8 @@ impl Keeper {
         let sealed = SealKey::of_host(data)
             .and_then(|key| key.seal(FILE, &plain))
             .map_err(|error| chain(&error))?;
+        checksummed_file::save(&data.join(GENERATIONS_FILE), MAGIC, &self.offered_in)
+            .map_err(|error| chain(&error))?;
         checksummed_file::save(&data.join(FILE), MAGIC, &sealed).map_err(|error| chain(&error))
     }
 
@@ -255,19 +301,28 @@ impl Keeper {
     }
 }
 
+fn load_generations(data: Option<&Path>) -> BTreeMap<HostName, u64> {
+    let load = |data: &Path| checksummed_file::load(&data.join(GENERATIONS_FILE), MAGIC).ok();
+    data.and_then(load).flatten().unwrap_or_default()
+}
+
 /// Asks the currently connected server for its certificate offers. Only the offers for the hosts in
-/// `wanted` include keys.
+/// `wanted` include keys. Also returns the cluster's generation.
 async fn ask(
     servers: &Servers,
     wanted: &BTreeSet<HostName>,
-) -> Result<Vec<CertificateOffer>, String> {
+) -> Result<(u64, Vec<CertificateOffer>), String> {
     let request = servers.http().post(format!("{}/v1/gateways/certificates", servers.present()));
     let request = request
         .body(rmp_serde::to_vec(wanted).map_err(|error| chain(&error))?)
         .timeout(REQUEST_TIMEOUT);
-    let answer = async { request.send().await?.error_for_status()?.bytes().await };
-    rmp_serde::from_slice(&answer.await.map_err(|error| chain(&error))?)
-        .map_err(|error| chain(&error))
+    let response = request.send().await.and_then(|response| response.error_for_status());
+    let response = response.map_err(|error| chain(&error))?;
+    let header = response.headers().get(GENERATION_HEADER);
+    let generation = header.and_then(|value| value.to_str().ok()?.parse::<u64>().ok()).unwrap_or(1);
+
+    let body = response.bytes().await.map_err(|error| chain(&error))?;
+    Ok((generation, rmp_serde::from_slice(&body).map_err(|error| chain(&error))?))
 }
 
 fn read(path: &Path) -> Result<String, String> {

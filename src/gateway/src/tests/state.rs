@@ -154,7 +154,8 @@ impl Session {
             match self.next().await {
                 GatewayToServer::Heartbeat
                 | GatewayToServer::Trials(_)
-                | GatewayToServer::Recent(_) => {}
+                | GatewayToServer::Recent(_)
+                | GatewayToServer::Holds(_) => {}
                 message => return message,
             }
         }

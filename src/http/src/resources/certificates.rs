@@ -19,8 +19,9 @@ use swell_api::certificate::CertificateView;
 use swell_model::{
     certificate::{
         Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings,
-        HostCertificate, HostName,
+        GENERATION_HEADER, HostCertificate, HostName,
     },
+    cluster::Cluster,
     digest::Digest,
     event::Subject,
     ids::{EnvironmentName, SecretName},
@@ -154,7 +155,7 @@ pub async fn to_gateway(
     State(app): State<App>,
     Caller(by): Caller,
     body: Bytes,
-) -> Result<Vec<u8>, Problem> {
+) -> Result<([(&'static str, String); 1], Vec<u8>), Problem> {
     let wanted: BTreeSet<HostName> = rmp_serde::from_slice(&body).map_err(|_| {
         Problem::invalid("failed to parse the hosts", "upgrade the older of gateway and server")
     })?;
@@ -183,7 +184,9 @@ pub async fn to_gateway(
             pem,
         });
     }
-    rmp_serde::to_vec(&offers).map_err(Problem::internal)
+    let generation = app.read(|view| Ok(Cluster::load(view)?.generation)).await?;
+    let body = rmp_serde::to_vec(&offers).map_err(Problem::internal)?;
+    Ok(([(GENERATION_HEADER, generation.to_string())], body))
 }
 
 fn shown(view: &impl ReadTables, host: &HostName) -> Result<Json<CertificateView>, Problem> {

@@ -20,6 +20,7 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline::Pipeline,
     rejection::Rejection,
+    restore::check_attached,
     rollout::{Deployment, DeploymentByPipeline, Purpose, default_goal, deployment_key},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
@@ -87,6 +88,7 @@ pub fn goal(
     to: Option<ReleaseId>,
 ) -> Result<(EnvironmentName, ReleaseId), Problem> {
     let deployment = chosen_deployment(view, pipeline, environment)?;
+    check_attached(view, &deployment.environment, pipeline)?;
     let release = match to {
         Some(to) => releases::chosen(view, pipeline, Some(to))?,
         None => {
@@ -129,11 +131,13 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
     }
     // The record of an undeployed pipeline may remain in order to keep its quarantines.
     deployments.retain(|deployment| {
-        !deployment.history.is_empty() || deployment.open_rollouts().next().is_some()
+        !deployment.history.is_empty()
+            || deployment.is_in_use()
+            || deployment.open_rollouts().next().is_some()
     });
     // Nothing runs in an environment whose first deploy failed.
     let runs = |deployment: &Deployment| {
-        deployment.stable.is_some() || deployment.open_rollouts().next().is_some()
+        deployment.is_in_use() || deployment.open_rollouts().next().is_some()
     };
     if deployments.iter().any(runs) {
         deployments.retain(runs);

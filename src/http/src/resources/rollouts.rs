@@ -29,6 +29,7 @@ use swell_model::{
     fleet::Environment,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
+    restore::{Consent, MigrationChoice, check_attached},
     rollout::{
         DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead,
         RolloutState, TrafficEvidence, checks, deployment_key,
@@ -336,6 +337,14 @@ pub struct CreateRollout {
     /// hold on automatic deploys, if the caller may lift holds. Scripts leave this out.
     #[serde(default)]
     lift_hold: bool,
+    /// For the first deploy after a restore: whether its migration runs, or has run before.
+    migration: Option<MigrationChoice>,
+    /// For the first deploy after a restore: lets a service start although its data was not found.
+    #[serde(default)]
+    allow_empty_data: bool,
+    /// For the first deploy after a restore: allows a release that is older than the running one.
+    #[serde(default)]
+    allow_older: bool,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
@@ -364,9 +373,14 @@ pub async fn create(
         from,
         force,
         now,
+        migration,
+        allow_empty_data,
+        allow_older,
         lift_hold,
         why,
     } = wanted;
+    let consent =
+        Some(Consent { migration, allows_empty_data: allow_empty_data, allows_older: allow_older });
     let chosen = move |view: &View| {
         let release = match from {
             Some(_) if release.is_some() => {
@@ -376,6 +390,7 @@ pub async fn create(
                 ));
             }
             Some(from) => {
+                check_attached(view, &from, &pipeline)?;
                 let stable = view
                     .get::<Deployment>(&deployment_key(&from, &pipeline))?
                     .and_then(|there| there.stable);
@@ -399,7 +414,7 @@ pub async fn create(
         why,
         if_plan,
         force,
-        options: DeployOptions { skips_bakes: now, lifts_hold: lift_hold },
+        options: DeployOptions { skips_bakes: now, lifts_hold: lift_hold, consent },
     };
     start(&app, caller, guards, action).await
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use super::secret_deliveries::encode;
 use crate::{
-    app::{App, existing},
+    app::App,
     auth::{authentication::token_of, caller::Caller},
     input::At,
     problem::Problem,
@@ -19,8 +19,9 @@ use swell_model::{
     ids::TaskId,
     interfaces::{Proposal, Proposer as _},
     rejection::Rejection,
+    restore::{RestoreRejection, is_earlier_task},
     secret::access,
-    tables::key,
+    tables::{ReadTables as _, key},
     task::{
         StoredOutput, TaskAction, TaskRejection, TaskRun,
         messages::{AssignedTask, OUTPUT_BYTES_MAX, TaskReport, TaskSpec},
@@ -50,15 +51,19 @@ pub async fn step(
 ) -> Result<Vec<u8>, Problem> {
     let grant = token_of(&app, &by)?.grant;
     let run = app.read_latest(move |view| {
-        let run: TaskRun = existing(view, &key(id.0), || Subject::Task(id))?;
+        let run: Option<TaskRun> = view.get(&key(id.0))?;
         let own = target_of(view, &grant)?;
-        let is_own = AssignedTask::of(&run)
+        let is_own = run
+            .as_ref()
+            .and_then(AssignedTask::of)
             .is_some_and(|(target, assigned)| Some(target) == own && assigned.attempt == attempt);
-        if is_own {
-            Ok(run)
-        } else {
-            Err(Rejection::from(TaskRejection::NotOpen(id, attempt)).into())
-        }
+        let refusal: Rejection = match run {
+            Some(run) if is_own => return Ok(run),
+            _ if is_earlier_task(view, id)? => RestoreRejection::EarlierTask.into(),
+            Some(_) => TaskRejection::NotOpen(id, attempt).into(),
+            None => Rejection::NotFound(Subject::Task(id)),
+        };
+        Err(refusal.into())
     });
     let run = run.await?;
     let action = match step {

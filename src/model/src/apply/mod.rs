@@ -119,6 +119,7 @@ fn dispatch<T: Tables>(
 ) -> Result<Subject, RuleError> {
     crate::upgrade::refusals::check(context.tables, &command.action)?;
     check_dependents(context.tables, &command.action)?;
+    crate::restore::rules::check_action(context.tables, &command.action)?;
     match &command.action {
         Action::Cluster(action) => crate::cluster::apply::apply(context, action),
         Action::Server(action) => crate::server::apply::apply(context, action),
@@ -137,6 +138,7 @@ fn dispatch<T: Tables>(
         Action::Environment(action) => crate::fleet::environment_apply::apply(context, action),
         Action::Fleet(action) => crate::fleet::apply::apply(context, action),
         Action::Rollout(action) => crate::rollout::apply::apply(context, action),
+        Action::Restore(action) => crate::restore::apply::apply(context, action),
         Action::Task(action) => crate::task::apply::apply(context, action),
         Action::Protection(action) => crate::protection::apply::apply(context, action),
         Action::Placement(action) => crate::placement::apply::apply(context, action),

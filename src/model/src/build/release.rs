@@ -15,6 +15,7 @@ use crate::{
     protection::Authors,
     rejection::RuleError,
     release::{REF_MOVED, Release, default, store::store_artifact, uses},
+    restore::Restore,
     rollout::apply as rollout_apply,
     secret::pins::record_ref,
     tables::Tables,
@@ -47,6 +48,7 @@ pub(super) fn create_release<T: Tables>(
     let mut pipeline = context.pipeline(&build.pipeline)?;
     let manifest = store_artifact(context, &pipeline, &build.commit, stored)?;
     let file = pin(context, (&pipeline, &build.commit), file, None)?;
+    pipeline.next_release = Restore::unused_release(context.tables, pipeline.next_release)?;
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
     context.tables.put(&pipeline)?;

@@ -12,5 +12,6 @@ mod tests;
 
 pub use state::{
     Account, Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings,
-    GATEWAYS_ASK_EVERY, HostCertificate, HostName, Issued, OrderError, OrderFailure, OrderStep,
+    GATEWAYS_ASK_EVERY, GENERATION_HEADER, HostCertificate, HostName, Issued, OrderError,
+    OrderFailure, OrderStep,
 };

@@ -219,6 +219,9 @@ impl HostCertificate {
     }
 }
 
+/// The header that tells a gateway which generation of the cluster makes the offers.
+pub const GENERATION_HEADER: &str = "swell-generation";
+
 /// A server's response to a gateway about one certificate. The gateway's request is the set of
 /// hosts whose keys it wants.
 #[derive(Clone, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use crate::{
     failing_requests::Advice,
     health::ServiceHealth,
     ids::{DeploymentId, PipelineName, RepositoryName, ServerName, ServiceName},
+    restore::Comparison,
     rollout::{FailingRequests, PastRollout, TargetSample},
     server::{ServerInfo, health::ServerProblem},
     units::{Millis, Timestamp},
@@ -38,6 +39,7 @@ pub enum Cause {
         deployment: DeploymentId,
         rollout: PastRollout,
     },
+    Detached(Comparison),
     GatewayLost {
         name: String,
     },

@@ -23,6 +23,8 @@ pub enum ConditionKind {
     InstancesFailing,
     /// Nothing runs, because the first deploy was rolled back.
     FirstDeployFailed,
+    /// After a restore, the cluster does not manage a deployment yet.
+    Detached,
     /// A gateway is not connected.
     GatewayLost,
     /// The agents of some targets are not connected.
@@ -75,6 +77,7 @@ impl ConditionKind {
         Self::ServiceShort,
         Self::InstancesFailing,
         Self::FirstDeployFailed,
+        Self::Detached,
         Self::GatewayLost,
         Self::TargetsUnreachable,
         Self::DiskFull,
@@ -107,6 +110,7 @@ impl ConditionKind {
             Self::ServiceShort => "service-short",
             Self::InstancesFailing => "instances-failing",
             Self::FirstDeployFailed => "first-deploy-failed",
+            Self::Detached => "detached",
             Self::GatewayLost => "gateway-lost",
             Self::TargetsUnreachable => "targets-unreachable",
             Self::DiskFull => "disk-full",
@@ -174,7 +178,10 @@ impl ConditionKind {
     pub(super) const fn grace(self) -> Millis {
         Millis::from_secs(match self {
             Self::ServerBehind | Self::AwaitsUpgrade => 300,
-            Self::ServiceUnknown | Self::TargetsUnreachable | Self::BackupOverdue => 60,
+            Self::ServiceUnknown
+            | Self::TargetsUnreachable
+            | Self::Detached
+            | Self::BackupOverdue => 60,
             Self::ServiceShort
             | Self::InstancesFailing
             | Self::NoGateway

@@ -7,6 +7,7 @@ use super::{
 use crate::{
     failing_requests::Advice,
     health::{DeploymentHealth, ServiceHealth, TargetHealth},
+    restore::Comparison,
     rollout::{Deployment, RolloutState, TargetSample},
     tables::{ReadTables, TablesError},
 };
@@ -19,6 +20,10 @@ pub(super) fn find<T: ReadTables>(
 ) -> Result<Vec<Finding>, TablesError> {
     let id = deployment.id();
     let mut found = Vec::from_iter(failed_first_deploy(deployment));
+    if let Some(comparison) = Comparison::of(tables, deployment)? {
+        let cause = Cause::Detached(comparison);
+        found.push(Finding::of_deployment(&id, "restore", ConditionKind::Detached, cause));
+    }
     if !health.state().is_broken() {
         return Ok(found);
     }

@@ -84,6 +84,7 @@ pub(crate) fn apply<T: Tables>(
             if deployment.quarantined.is_empty()
                 && deployment.history.is_empty()
                 && deployment.placement.data.is_empty()
+                && !deployment.is_detached()
                 && deployment.hold.is_none()
                 && deployment.open_rollouts().next().is_none()
             {

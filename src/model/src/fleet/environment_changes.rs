@@ -9,7 +9,11 @@ use crate::{
     fleet::{Environment, EnvironmentMembers, chunk::change_set, members, port_leases},
     ids::{DeploymentId, EnvironmentName, PipelineName},
     placement,
-    protection::rules::{check_operator, freeze},
+    principal::Role,
+    protection::{
+        ProtectionRejection,
+        rules::{check_operator, freeze},
+    },
     rejection::{Rejection, RuleError},
     rollout::{Deployment, deployed::deployments_in},
     secret::lifecycle::{remove_values_of, rename_environment},
@@ -58,19 +62,32 @@ pub(super) fn undeploy<T: Tables>(
     pipeline: &PipelineName,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    let (environment, subject) = (context.environment(name)?, Subject::Environment(name.clone()));
-    context.check_revision(&subject, environment.revision)?;
-    context.pipeline(pipeline)?;
+    let subject = Subject::Environment(name.clone());
     let mut deployment = context.deployment(name, pipeline)?;
-    if deployment.history.is_empty() {
+    // A restored state may lack the pipeline and the environment of a detached deployment.
+    let environment: Option<Environment> = context.tables.get(&key(name.as_str()))?;
+    if !deployment.is_detached() {
+        context.environment(name)?;
+        context.pipeline(pipeline)?;
+    }
+    context.check_revision(&subject, environment.as_ref().map_or(0, |known| known.revision))?;
+    if deployment.history.is_empty() && !deployment.is_detached() {
         return Err(Rejection::NotDeployed {
             environment: name.clone(),
             pipeline: pipeline.clone(),
         }
         .into());
     }
-    check_operator(&environment, &context.principal, "undeploy")?;
-    check_not_frozen(&environment, context.at)?;
+    if let Some(environment) = &environment {
+        check_operator(environment, &context.principal, "undeploy")?;
+        check_not_frozen(environment, context.at)?;
+    } else if context.principal.role != Role::Admin {
+        // The lost environment may have been protected.
+        let environment = name.clone();
+        return Err(
+            ProtectionRejection::NotOperator { environment, what: "undeploy".into() }.into()
+        );
+    }
     let event = context.event(subject.clone(), EventKind::EnvironmentPipelineUndeployed);
     event.data(DataKey::Pipeline, pipeline).why_given(why);
     if let Some(stable) = &deployment.stable {

@@ -88,7 +88,9 @@ pub(crate) fn check_dependents<T: ReadTables>(
 fn in_use(deployments: Vec<Deployment>) -> Vec<Blocker> {
     let mut blockers: Vec<_> =
         deployments.iter().flat_map(Deployment::open_rollouts).map(Blocker::Rollout).collect();
-    let deployed = deployments.into_iter().filter(|deployment| deployment.stable.is_some());
+    let deployed = deployments
+        .into_iter()
+        .filter(|deployment| deployment.stable.is_some() || deployment.is_detached());
     blockers.extend(deployed.map(|Deployment { environment, pipeline, .. }| Blocker::Deployment {
         environment,
         pipeline,

@@ -8,13 +8,15 @@ use roaring::RoaringBitmap;
 use super::{
     counts::Counts,
     pool,
+    reported::Reported,
     state::{Placement, Shortfall},
 };
 use crate::{
-    fleet::members,
+    fleet::{existing_of, members},
     ids::{ReleaseId, ServiceName},
     pipeline_file::Service,
     release::{Release, release_key},
+    restore::Restore,
     rollout::{Deployment, Rollout, assignment::assigned_sets},
     tables::{ReadTables, TablesError},
 };
@@ -95,7 +97,32 @@ impl AssignedInstances {
                 service.shortfall.get_or_insert(Shortfall::NoTarget { select: BTreeMap::new() });
             }
         }
+        let assigned = sets.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
+        all.add_kept(tables, deployment, &(deployment.keeping() - assigned))?;
+        if deployment.is_detached() {
+            all.targets |= members - Restore::load(tables)?.unwrap_or_default().surveyed;
+        }
         Ok(all)
+    }
+
+    /// Adds what `keepers` run from before a restore. Only their reports say what that is.
+    fn add_kept<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        deployment: &Deployment,
+        keepers: &RoaringBitmap,
+    ) -> Result<(), TablesError> {
+        self.targets |= existing_of(tables, keepers)?;
+        for (name, reported) in Reported::of(tables, &deployment.id(), keepers)?.0 {
+            if reported.present.is_empty() {
+                continue;
+            }
+            let service = self.services.entry(name).or_default();
+            service.placed = service.placed.union(&reported.present);
+            service.running = service.running.union(&reported.present);
+            service.has_data |= !reported.with_data.is_empty();
+        }
+        Ok(())
     }
 
     fn add_release(

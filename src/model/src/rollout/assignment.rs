@@ -20,6 +20,7 @@ use crate::{
     pipeline_file::{Port, Service},
     placement::{Binding, Placement},
     release::{Artifact, Release, release_key},
+    restore::Restore,
     rollout::{Deployment, Healing, Purpose, Rollout},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     units::ByteSize,
@@ -54,6 +55,10 @@ pub struct DesiredTarget {
     /// if nothing should run. The agent repeats the step in its reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub assigned_by: BTreeMap<DeploymentId, AssignedBy>,
+    /// Deployments of which the target keeps its release from before a restore, and runs it unless
+    /// `deployments` has another. Servers send no releases here: see [`Self::inherit`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept: BTreeMap<DeploymentId, Option<DesiredRelease>>,
 }
 
 impl DesiredTarget {
@@ -64,6 +69,7 @@ impl DesiredTarget {
         for (deployment, release) in &self.deployments {
             hasher.add(deployment, &release.shared_hash(), release.ports());
         }
+        self.kept.keys().for_each(|deployment| hasher.keep(deployment));
         hasher.finish()
     }
 }
@@ -127,6 +133,13 @@ impl DesiredHasher {
         // A zero length marks the end of the deployment, because no name is empty.
         self.0.push(0);
         &self.0[start..]
+    }
+
+    /// Adds the next of [`DesiredTarget::kept`], after all assigned deployments.
+    pub fn keep(&mut self, deployment: &DeploymentId) {
+        self.0.push(0);
+        self.text(deployment.pipeline.as_str());
+        self.text(deployment.environment.as_str());
     }
 
     /// Returns the hash of the deployments that were added.
@@ -509,8 +522,23 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
             target: target.info.name.clone(),
             deployments,
             assigned_by: steps,
+            kept: kept_by(self.tables, target.index)?,
         })
     }
+}
+
+/// [`DesiredTarget::kept`] of `target`, which need not be a member of those environments.
+fn kept_by<T: ReadTables>(
+    tables: &T,
+    target: u32,
+) -> Result<BTreeMap<DeploymentId, Option<DesiredRelease>>, TablesError> {
+    let mut kept = BTreeMap::new();
+    if Restore::load(tables)?.is_some() {
+        tables.for_each(Scan::all(), |deployment: Deployment| {
+            kept.extend(deployment.keeps(target).then(|| (deployment.id(), None)));
+        })?;
+    }
+    Ok(kept)
 }
 
 fn deployments_in<T: ReadTables>(

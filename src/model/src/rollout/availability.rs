@@ -97,7 +97,9 @@ fn healthy(rollout: &Rollout) -> RoaringBitmap {
 /// replaced in place and there is a release to go back to.
 pub fn is_stepwise(rollout: &Rollout) -> bool {
     match rollout.state {
-        RolloutState::RollingBack => rollout.settings.in_place && rollout.stable.is_some(),
+        RolloutState::RollingBack => {
+            rollout.settings.in_place && rollout.settings.has_predecessor(rollout.stable.as_ref())
+        }
         _ => rollout.settings.batched,
     }
 }

@@ -13,6 +13,7 @@ use crate::{
     placement::Placement,
     protection::Statement,
     release::Uses,
+    restore::Detachment,
     rollout::{
         Healing, PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
         RolloutState, Split, split::Beside,
@@ -107,6 +108,13 @@ pub struct Deployment {
     /// The rotation that waits for the open rollouts to end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    /// Set from a restore until the state is known to be right. Meanwhile there is no `stable`
+    /// release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detached: Option<Box<Detachment>>,
+    /// The targets that have a release from before a restore. See [`Self::keeping`].
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub keepers: RoaringBitmap,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -126,13 +134,39 @@ impl Deployment {
                 && Some(&past.release) != from
                 && !self.is_quarantined(&past.release)
         };
-        self.history.iter().find(is_good).map(|past| &past.release)
+        self.history.iter().find(is_good).map(|past| &past.release).filter(|_| !self.is_detached())
     }
 
     /// Whether the targets may know better than the state what should run, as after a restore.
     /// Nothing changes a detached deployment by itself.
     pub fn is_detached(&self) -> bool {
-        false
+        self.detached.is_some()
+    }
+
+    /// The deployment with the assignments that a restore has set aside.
+    pub fn as_recorded(&self) -> Self {
+        let mut recorded = self.clone();
+        if let Some(detachment) = recorded.detached.take() {
+            recorded.stable = detachment.stable;
+            recorded.retained = detachment.retained;
+            recorded.stragglers = detachment.stragglers;
+        }
+        recorded
+    }
+
+    /// The targets that run their release from before a restore whenever they are assigned none.
+    /// After the first deploy, those are only the targets that it left out, such as cordoned ones.
+    pub fn keeping(&self) -> RoaringBitmap {
+        if self.is_detached() {
+            return self.keepers.clone();
+        }
+        let left_out = self.retained.iter().find(|(release, _)| release.is_none());
+        left_out.map(|(_, targets)| targets & &self.keepers).unwrap_or_default()
+    }
+
+    /// Whether `target` is among [`Self::keeping`].
+    pub(crate) fn keeps(&self, target: u32) -> bool {
+        self.keeping().contains(target)
     }
 
     /// Whether `release` is the stable release, or the history shows that it once was.
@@ -279,6 +313,8 @@ impl Deployment {
             failing: None,
             hold: None,
             rotation: None,
+            detached: None,
+            keepers: RoaringBitmap::new(),
             revision: 0,
         }
     }
@@ -333,9 +369,9 @@ impl Deployment {
         self.split.as_ref()?.warm_until()
     }
 
-    /// Whether the deployment assigns a release to any targets.
+    /// Whether the deployment assigns a release to any targets, or lets them keep one.
     pub fn is_in_use(&self) -> bool {
-        self.stable.is_some() || self.rollout.is_some()
+        self.stable.is_some() || self.rollout.is_some() || self.is_detached()
     }
 
     /// The releases whose artifacts must stay: the stable one and the last [`FORMER_RELEASES_KEPT`]
@@ -417,6 +453,9 @@ impl Record for Deployment {
     }
 
     fn uses(&self) -> Uses {
+        if self.is_detached() {
+            return self.as_recorded().uses();
+        }
         let retained = self.retained.iter().filter_map(|(release, _)| release.as_ref());
         let needed = self.rollback_candidates().into_iter().chain(retained).cloned().collect();
         let quarantined = self.quarantined.iter().map(|kept| &kept.release);

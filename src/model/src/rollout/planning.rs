@@ -374,7 +374,9 @@ pub(crate) fn settings<T: ReadTables>(
     let deploy = &release.file.deploy_to(&environment.name);
     let present = releases_there(tables, deployment)?;
     let canary = plan_shape(deploy, environment, purpose, total).strategy == Strategy::Canary;
+    let detachment = deployment.and_then(|deployment| deployment.detached.as_ref());
     let in_place = release.file.starts_in_place()
+        || detachment.is_some_and(|kept| kept.services.values().any(|one| one.starts_in_place))
         || present.iter().any(|present| present.file.starts_in_place());
     let rolling = deploy.strategy == Strategy::Rolling && purpose == Purpose::Deploy;
     let bake = match purpose {
@@ -390,6 +392,7 @@ pub(crate) fn settings<T: ReadTables>(
     let stable = deployment.and_then(|deployment| deployment.stable.as_ref());
     let unsplit = match present.iter().find(|present| Some(&present.id) == stable) {
         _ if purpose == Purpose::Rollback => Some(Unsplit::Rollback),
+        None if detachment.is_some() => Some(Unsplit::Detached),
         None => Some(Unsplit::FirstDeploy),
         Some(stable) if stable.id == release.id => Some(Unsplit::SameRelease),
         Some(_) if rolling => Some(Unsplit::Rolling),

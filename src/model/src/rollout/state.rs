@@ -12,6 +12,7 @@ use crate::{
     ids::ReleaseId,
     pipeline_file::Analysis,
     principal::Principal,
+    restore::Consent,
     rollout::{Evidence, PauseReason},
     units::{Millis, Timestamp},
 };
@@ -159,6 +160,8 @@ pub struct DeployOptions {
     /// Lifts the hold once the release is deployed, if it is another build than the stable one and
     /// the requester may lift holds.
     pub lifts_hold: bool,
+    /// The answers that the first deploy after a restore needs.
+    pub consent: Option<Consent>,
 }
 
 /// The settings that control how waves are changed and judged. They come from the pipeline file,
@@ -196,6 +199,13 @@ pub struct Settings {
     pub checks_regions: bool,
 }
 
+impl Settings {
+    /// Whether targets run something before the rollout changes them, and can go back to it.
+    pub fn has_predecessor(&self, stable: Option<&ReleaseId>) -> bool {
+        stable.is_some() || self.unsplit == Some(Unsplit::Detached)
+    }
+}
+
 /// Why a rollout splits no traffic, so that its release is not judged by users' requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -204,6 +214,8 @@ pub enum Unsplit {
     Rollback,
     /// No release ran before, so there is nothing to compare with.
     FirstDeploy,
+    /// The deployment is detached, so the cluster may not know the release that runs.
+    Detached,
     /// The stable release is deployed once more.
     SameRelease,
     /// The strategy is `rolling`.

@@ -14,7 +14,8 @@ pub(crate) fn lacks_gateway<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<bool, TablesError> {
-    let Some(stable) = &deployment.stable else { return Ok(false) };
+    let recorded = deployment.detached.as_ref().and_then(|detached| detached.stable.as_ref());
+    let Some(stable) = deployment.stable.as_ref().or(recorded) else { return Ok(false) };
     let gateways: Vec<RegisteredGateway> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
     if gateways.iter().all(RegisteredGateway::is_connected) {
         return Ok(false);

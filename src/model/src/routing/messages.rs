@@ -50,6 +50,8 @@ impl GatewayHello {
 pub enum GatewayToServer {
     /// The first message of a session.
     Hello(GatewayHello),
+    /// One frame of the gateway's table, in answer to [`ServerToGateway::RoutesWanted`].
+    Holds(RouteUpdate),
     /// The gateway has applied the routes of this state version, and uses them for every request
     /// from now on.
     Routed { state_version: StateVersion },
@@ -76,6 +78,8 @@ pub enum ServerToGateway {
     /// Changed routes. The next update follows once this one is acknowledged with
     /// [`GatewayToServer::Routed`].
     Routes(RouteUpdate),
+    /// Asks for the gateway's table, which knows more than a restored cluster does.
+    RoutesWanted,
     /// The server is alive.
     Heartbeat,
     /// The server refuses this gateway. Retrying will not help until something is changed.

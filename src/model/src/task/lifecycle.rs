@@ -4,13 +4,13 @@
 use super::{
     apply::{cancel, command_digest, create, end_attempt},
     end::{TaskExit, TaskState},
-    state::{Schedule, TaskHistory, TaskRun, Trigger},
+    state::{Migration, Schedule, TaskHistory, TaskRun, Trigger},
 };
 use crate::{
     apply::context::Context,
-    event::Subject,
+    event::{DataKey, EventKind, Subject},
     flag,
-    ids::{EnvironmentName, PipelineName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, TaskId},
     pipeline_file::Task,
     rejection::{Rejection, RuleError},
     release::Release,
@@ -44,7 +44,7 @@ fn task_of_gate(
 
 /// Whether the `before` task of `release` still has to run in `environment`. The task runs once for
 /// each build, so a second deploy, new settings or a rotated secret do not repeat it.
-fn needs_migration<T: ReadTables>(
+pub(crate) fn needs_migration<T: ReadTables>(
     tables: &T,
     release: &Release,
     environment: &EnvironmentName,
@@ -56,6 +56,58 @@ fn needs_migration<T: ReadTables>(
     Ok(!done
         .iter()
         .any(|done| (done.build, done.command) == (release.build, command_digest(&task))))
+}
+
+/// Records the `before` task of `release` as done, because a person says that it ran in a history
+/// that the cluster has lost. It gets a number, but there is no record of its run.
+pub(crate) fn skip_migration<T: Tables>(
+    context: &mut Context<'_, T>,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Result<(), RuleError> {
+    let Some((name, task)) = task_of_gate(release, environment, Gate::Before) else {
+        return Ok(());
+    };
+    context
+        .event(Subject::Environment(environment.clone()), EventKind::EnvironmentMigrationSkipped)
+        .data(DataKey::Pipeline, &release.id.pipeline)
+        .data(DataKey::Release, &release.id)
+        .data(DataKey::Task, &name);
+
+    context.cluster.last_task += 1;
+    let done = Migration {
+        run: TaskId(context.cluster.last_task),
+        name,
+        release: release.id.clone(),
+        build: release.build,
+        command: command_digest(&task),
+    };
+    let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
+    history.migrations.insert(0, done);
+    Ok(context.tables.put(&history)?)
+}
+
+/// Keeps a restored deployment from starting tasks: drops its schedules and cancels its queued runs.
+/// Runs that have started stay open, and their targets say how they ended.
+pub(crate) fn suspend<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &DeploymentId,
+) -> Result<(), RuleError> {
+    let mut history =
+        TaskHistory::load(context.tables, &deployment.pipeline, &deployment.environment)?;
+    if !std::mem::take(&mut history.schedules).is_empty() {
+        context.tables.put(&history)?;
+    }
+    for mut run in history.open_runs(context.tables)? {
+        if run.state == TaskState::Queued {
+            cancel(context, run)?;
+        } else {
+            // Otherwise a run that ended after the backup would be repeated.
+            run.settings.idempotent = false;
+            context.tables.put(&run)?;
+        }
+    }
+    Ok(())
 }
 
 /// Queues the tasks of the step that `rollout` begins.

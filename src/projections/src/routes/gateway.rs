@@ -19,7 +19,10 @@ use swell_model::{
     },
 };
 
-use super::projection::{Candidate, Routes};
+use super::{
+    held::{self, HeldRoutes},
+    projection::{Candidate, Routes},
+};
 
 /// Maximum number of a service's instances that one gateway is sent. Each gateway gets a different
 /// subset.
@@ -48,6 +51,8 @@ pub enum Step {
 pub struct GatewayRoutes {
     serves: ServedServices,
     subset: Subset,
+    /// The gateway's own routes to detached deployments.
+    held: HeldRoutes,
     /// State version and hash of the table that the gateway claims to have. `None` once that table
     /// has been compared with the routes.
     claimed: Option<(StateVersion, RoutesHash)>,
@@ -73,6 +78,7 @@ impl GatewayRoutes {
         Self {
             serves: hello.serves.clone(),
             subset: Subset::new(hello),
+            held: HeldRoutes::new(),
             claimed: Some((hello.state_version, hello.hash)),
             services: BTreeMap::new(),
             hash: RoutesHash::default(),
@@ -82,6 +88,20 @@ impl GatewayRoutes {
             in_force: hello.state_version,
             saved: hello.saved,
             applied_routes: hello.oldest(),
+        }
+    }
+
+    /// Lets the gateway keep those of `held` that lead to detached deployments.
+    pub fn holding(self, held: HeldRoutes) -> Self {
+        Self { held, ..self }
+    }
+
+    /// The route that this gateway should have to `service`.
+    fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
+        let reported = self.subset.route(routes, service);
+        match self.held.get(service).filter(|_| routes.detachment(service).is_some()) {
+            Some(held) => Some(held::complete(routes, service, reported.unwrap_or_default(), held)),
+            None => reported,
         }
     }
 
@@ -99,6 +119,7 @@ impl GatewayRoutes {
             None => self.compare(routes),
         };
         self.compared = now;
+        self.held.retain(|service, _| routes.detachment(service).is_some());
         if step == Step::Wait {
             self.in_force = now;
         }
@@ -183,8 +204,9 @@ impl GatewayRoutes {
     ) -> Step {
         let mut services = BTreeMap::new();
         (self.services, self.hash) = (BTreeMap::new(), RoutesHash::default());
-        for key in routes.services().filter(|key| self.serves.contains(key)) {
-            let Some(route) = self.subset.route(routes, key) else { continue };
+        let keys: BTreeSet<&ServiceKey> = routes.services().chain(self.held.keys()).collect();
+        for key in keys.into_iter().filter(|key| self.serves.contains(key)) {
+            let Some(route) = self.route(routes, key) else { continue };
             let hash = route.hash(key);
             self.hash.add(hash);
             self.services.insert(key.clone(), hash);
@@ -214,9 +236,10 @@ impl GatewayRoutes {
         let is_same_log = now.cluster == self.compared.cluster && now.index >= self.compared.index;
         let changed = if is_same_log { routes.changed_since(self.compared.index) } else { None };
         let known = || routes.services().chain(self.services.keys()).cloned().collect();
-        let changed: BTreeSet<ServiceKey> =
+        let mut changed: BTreeSet<ServiceKey> =
             changed.map_or_else(known, |changed| changed.into_iter().cloned().collect());
 
+        changed.extend(self.held.keys().cloned());
         let mut update = RouteUpdate {
             from: Some(self.sent),
             to: now,
@@ -226,7 +249,7 @@ impl GatewayRoutes {
             more: false,
         };
         for key in changed.into_iter().filter(|key| self.serves.contains(key)) {
-            let route = self.subset.route(routes, &key);
+            let route = self.route(routes, &key);
             let (before, hash) =
                 (self.services.get(&key).copied(), route.as_ref().map(|route| route.hash(&key)));
             if before == hash {

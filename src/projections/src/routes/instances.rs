@@ -26,6 +26,11 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// Whether one of its ports has this number.
+    fn has_port(&self, number: u16) -> bool {
+        self.ports.iter().any(|(_, port)| *port == number)
+    }
+
     /// Returns the port named `traffic`. Falls back to the first port if the release is unknown, or
     /// uses another name for that port.
     pub fn port(&self, traffic: Option<&PortName>) -> Option<u16> {
@@ -94,6 +99,19 @@ impl DeploymentInstances {
             .iter()
             .filter(|(_, service)| !service.targets.is_disjoint(targets))
             .map(|(name, _)| name)
+    }
+
+    /// The instance of `service` and `release` that has `port` on `target`.
+    pub fn at(
+        &self,
+        service: &ServiceName,
+        release: &ReleaseId,
+        target: u32,
+        port: u16,
+    ) -> Option<&Observed> {
+        let by_target = self.0.get(service)?.releases.get(release)?;
+        let there = by_target.range((target, 0)..=(target, u32::MAX));
+        there.map(|(_, observed)| observed).find(|observed| observed.has_port(port))
     }
 
     /// Services with an instance of `release`.

@@ -25,6 +25,7 @@ use swell_model::{
         TargetName,
     },
     release::{Release, release_key},
+    restore::Detachment,
     rollout::{Deployment, OpenRollout, RolloutHead, Split, assignment::StateVersion},
     routing::table::{
         Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing,
@@ -58,6 +59,22 @@ pub struct Routes {
     /// Log index of the last change of each service.
     versions: BTreeMap<ServiceKey, u64>,
     recent: RecentChanges,
+    /// Numbers of targets by the names that they have or had.
+    numbers: BTreeMap<TargetName, u32>,
+    /// Grows with every change to a detached deployment or to its reports.
+    detached_changes: u64,
+}
+
+/// What the reports say about an instance that a gateway had before a restore.
+pub(super) enum Whereabouts {
+    /// Its target is unknown, or has not reported.
+    Unreported,
+    Warm,
+    /// Its target is not a member of the environment. An instance that does not serve counts as
+    /// draining, so that the gateway remembers it until it serves again.
+    Outside(InstanceState),
+    /// The ordinary route has the instance, if it should get requests.
+    Settled,
 }
 
 type TrafficPorts = BTreeMap<ServiceName, Option<PortName>>;
@@ -120,6 +137,10 @@ struct KnownRollout {
 /// The parts of a deployment that determine which services it routes.
 #[derive(Debug, Default)]
 struct Deployed {
+    detachment: Option<Box<Detachment>>,
+    /// The targets that have reported since it was detached.
+    reported: RoaringBitmap,
+
     stable: Option<ReleaseId>,
     rollout: Option<RolloutId>,
     split: Option<Arc<Split>>,
@@ -275,6 +296,9 @@ impl Routes {
         for (release, by_target) in instances.of(&service.service, members) {
             let port =
                 self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
+            let port = port.or_else(|| {
+                self.detachment(service)?.services.get(&service.service)?.traffic_port.as_ref()
+            });
             let candidate = |(target, observed): (u32, &Observed)| {
                 let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
@@ -318,6 +342,47 @@ impl Routes {
             Some((service.clone(), Arc::new(self.route(service, |_, _| {})?)))
         };
         RouteTable::new(self.state_version, self.services().filter_map(route))
+    }
+
+    /// Changes whenever the routes that gateways kept through a restore may have to change.
+    pub fn detached_changes(&self) -> u64 {
+        self.detached_changes
+    }
+
+    fn deployed(&self, service: &ServiceKey) -> Option<&Deployed> {
+        self.deployments.get(&service.pipeline)?.get(&service.environment)
+    }
+
+    pub(super) fn detachment(&self, service: &ServiceKey) -> Option<&Detachment> {
+        self.deployed(service)?.detachment.as_deref()
+    }
+
+    pub(super) fn whereabouts(
+        &self,
+        service: &ServiceKey,
+        release: &ReleaseId,
+        instance: &Instance,
+    ) -> Whereabouts {
+        let Some(&target) = self.numbers.get(&instance.target) else {
+            return Whereabouts::Unreported;
+        };
+        if self.targets.get(target as usize).is_none_or(Option::is_none) {
+            return Whereabouts::Settled;
+        }
+        if !self.deployed(service).is_some_and(|deployed| deployed.reported.contains(target)) {
+            return Whereabouts::Unreported;
+        }
+
+        let instances = self.instances_in(&service.pipeline, &service.environment);
+        let port = instance.address.port();
+        let observed = instances.and_then(|all| all.at(&service.service, release, target, port));
+        let members = self.members.get(&service.environment);
+        match observed {
+            Some(observed) if observed.is_warm => Whereabouts::Warm,
+            _ if members.is_some_and(|members| members.contains(target)) => Whereabouts::Settled,
+            Some(observed) => Whereabouts::Outside(observed.state),
+            None => Whereabouts::Outside(InstanceState::Draining),
+        }
     }
 
     fn instances_in(
@@ -368,6 +433,7 @@ impl Routes {
         let index = target.index as usize;
         self.targets.resize(self.targets.len().max(index + 1), None);
         if self.targets[index].as_ref() != Some(&address) {
+            self.numbers.insert(info.name.clone(), target.index);
             self.targets[index] = Some(address);
             self.touch_targets(&RoaringBitmap::from([target.index]), touched);
         }
@@ -470,6 +536,12 @@ impl Routes {
     fn set_deployment(&mut self, deployment: &Deployment, touched: &mut Touched) {
         let environments = self.deployments.entry(deployment.pipeline.clone()).or_default();
         let deployed = environments.entry(deployment.environment.clone()).or_default();
+        if deployed.detachment != deployment.detached {
+            deployed.detachment.clone_from(&deployment.detached);
+            self.detached_changes += 1;
+            let key = |service| service_key(&deployment.pipeline, &deployment.environment, service);
+            touched.services.extend(deployed.services.iter().map(key));
+        }
         touched.rollouts.extend(deployed.rollout);
         (deployed.stable, deployed.rollout) = (deployment.stable.clone(), deployment.rollout);
         if deployed.split.as_deref() != deployment.split.as_ref() {
@@ -502,6 +574,12 @@ impl Routes {
         touched: &mut Touched,
     ) -> BTreeSet<ServiceName> {
         report.instances.iter().for_each(|instance| self.note_release(&instance.release, touched));
+        let known = self.deployments.get_mut(&report.pipeline);
+        let deployed = known.and_then(|known| known.get_mut(&report.environment));
+        if let Some(deployed) = deployed.filter(|deployed| deployed.detachment.is_some()) {
+            deployed.reported.insert(target);
+            self.detached_changes += 1;
+        }
         let environments = self.instances.entry(report.pipeline.clone()).or_default();
         environments.entry(report.environment.clone()).or_default().set(target, &report.instances)
     }
@@ -578,6 +656,7 @@ impl Routes {
             self.deployments.remove(pipeline);
         }
         touched.rollouts.extend(deployed.rollout);
+        self.detached_changes += u64::from(deployed.detachment.is_some());
         for service in deployed.services {
             let service = service_key(pipeline, environment, &service);
             self.versions.remove(&service);
@@ -640,6 +719,8 @@ impl Routes {
         let ports = releases
             .filter_map(|release| self.releases.get(release))
             .flat_map(|ports| ports.iter());
+        let kept = deployed.detachment.iter().flat_map(|detachment| &detachment.services);
+        let ports = ports.chain(kept.map(|(name, service)| (name, &service.traffic_port)));
         ports.filter(|(_, port)| port.is_some()).map(|(service, _)| service.clone()).collect()
     }
 

@@ -38,6 +38,7 @@ use swell_model::{
     principal::Role,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
     repository::{Bundle, Ref, RefUpdate, Repository},
+    restore::Restore,
     rollout::{
         Deployment, DeploymentByPipeline, OpenRollout, Purpose, RolloutByPipeline, RolloutEvidence,
         RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict,
@@ -85,6 +86,7 @@ macro_rules! of_table {
             Table::Bundles => $function::<Bundle>($argument),
             Table::Pipelines => $function::<Pipeline>($argument),
             Table::Cleanups => $function::<Cleanup>($argument),
+            Table::Restore => $function::<Restore>($argument),
             Table::ReleaseNumbers => $function::<ReleaseNumbers>($argument),
             Table::ConsideredRefs => $function::<ConsideredRef>($argument),
             Table::Forges => $function::<Forge>($argument),
@@ -238,6 +240,7 @@ fn print_golden() {
         .put(&Cleanup { subject: Subject::Pipeline(name("blog")), successor: None })
         .unwrap();
     world.tables.put(&ReleaseNumbers { pipeline: name("blog"), next_release: 4 }).unwrap();
+    world.tables.put(&Restore { first_release: 1001, ..Restore::default() }).unwrap();
     let summary = SegmentSummary {
         kind: ArchiveKind::Builds,
         is_index: false,

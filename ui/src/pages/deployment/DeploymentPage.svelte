@@ -3,7 +3,7 @@
   import { Rocket } from "lucide";
   import ActionButton from "../../actions/ActionButton.svelte";
   import { hold, liftHold } from "../../actions/protection";
-  import { deploy, restart, rollBack } from "../../actions/rollouts";
+  import { deploy, deployDetached, restart, rollBack } from "../../actions/rollouts";
   import { api } from "../../api/client";
   import { affecting, query, slowPoll } from "../../api/query.svelte";
   import type { Deployment } from "../../api/types";
@@ -45,12 +45,12 @@
     absent ? api.GET("/v1/environments/{name}", { params: { path: { name: environment } } }) : undefined,
   );
 
-  function statsOf({ stable, former, health, traffic }: Deployment) {
+  function statsOf({ stable, detached, former, health, traffic }: Deployment) {
     const lastMinute = traffic ? "in the last minute" : "No gateway has reported any";
     return [
       {
         name: "Release",
-        value: stable ?? "None",
+        value: stable ?? (detached?.running.join(", ") || "None"),
         note: former && former !== stable ? `A rollback returns to ${former}` : undefined,
       },
       {
@@ -89,7 +89,7 @@
       {#if !deployment.hold}<ActionButton action={hold(pipeline, environment)} />{/if}
       {#if deployment.stable}<ActionButton action={restart(pipeline, environment)} />{/if}
       {#if deployment.former}<ActionButton action={rollBack(pipeline, environment)} primary={broken} />{/if}
-      <ActionButton action={deploy(pipeline, environment)} primary={!broken} />
+      <ActionButton action={(deployment.detached ? deployDetached : deploy)(pipeline, environment)} primary={!broken} />
     {/if}
   {/snippet}
 
@@ -97,6 +97,9 @@
     {#if deployment}
       {const { health, split, rollout, next } = $derived(deployment)}
       {#if health.state !== "healthy"}<Notice tone={lookOf(health.state).tone} text={health.summary} hint={health.hint} />{/if}
+      {#if deployment.detached}
+        <Notice text="Detached since a restore: {deployment.detached.summary}" hint={deployment.detached.hint} />
+      {/if}
       {#if deployment.hold}
         {const { by, at, why } = $derived(deployment.hold)}
         <Notice text="Automatic deploys are on hold." hint="Set by {who(by)} on {fullTime(at)}{why ? `: ${why}` : ''}">

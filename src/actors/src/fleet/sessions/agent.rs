@@ -22,6 +22,7 @@ use crate::{
         disconnect_reason::DisconnectReason,
         machine_versions, restored_state,
         session_bounds::{check_text, check_version},
+        survey,
     },
     supervision::lease::Lease,
 };
@@ -112,25 +113,25 @@ pub(super) async fn serve(shared: &Shared, link: &mut Link<AgentToServer, Server
 /// disconnected.
 async fn begin<'s>(
     shared: &'s Shared,
-    Link { incoming, outgoing }: &mut Link<AgentToServer, ServerToAgent>,
+    link: &mut Link<AgentToServer, ServerToAgent>,
 ) -> Option<(Session<'s>, Receiver<'s>, Option<ReturningAgent>)> {
-    let first = timeout(SILENCE_MAX.as_duration(), incoming.next()).await;
+    let first = timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await;
     let Ok(Some(AgentToServer::Hello(hello))) = first else {
         tracing::warn!("session did not begin with a hello, closing it");
         return None;
     };
     let (name, incarnation) = (hello.info.name.clone(), hello.incarnation);
-    let (session, returning) = match open(shared, hello).await {
+    let (session, returning) = match open(shared, hello, link).await {
         Ok(opened) => opened,
         Err(answer) => {
             let is_ahead = matches!(answer, ServerToAgent::Refused(Refusal::AheadOfCluster { .. }));
             tracing::warn!(target = %name, ?answer, hint = is_ahead.then_some(restored_state::WAY_OUT), "agent refused");
-            send(outgoing, vec![answer]).await;
+            send(&mut link.outgoing, vec![answer]).await;
             return None;
         }
     };
     let reports_known = returning.is_none() && !session.is_outdated;
-    if !send(outgoing, vec![ServerToAgent::Welcome { reports_known }]).await {
+    if !send(&mut link.outgoing, vec![ServerToAgent::Welcome { reports_known }]).await {
         tracing::info!(target = %name, "agent left before it was let in");
         return None;
     }
@@ -147,10 +148,11 @@ async fn begin<'s>(
 
 /// Admits an agent. `Err` is the message to send if it is refused. If a [`ReturningAgent`] is
 /// returned, the target does not count as connected yet.
-async fn open(
-    shared: &Shared,
+async fn open<'s>(
+    shared: &'s Shared,
     hello: AgentHello,
-) -> Result<(Session<'_>, Option<ReturningAgent>), ServerToAgent> {
+    link: &mut Link<AgentToServer, ServerToAgent>,
+) -> Result<(Session<'s>, Option<ReturningAgent>), ServerToAgent> {
     let AgentHello {
         version,
         info,
@@ -185,8 +187,17 @@ async fn open(
     let (name, address) = (info.name.clone(), info.address);
     let target = Box::pin(join(shared, info, &agent)).await?;
     let recorded = machine_versions::record(&shared.node, Machine::Target(target), version);
-    Box::pin(recorded).await.map_err(|_| busy)?;
+    Box::pin(recorded).await.map_err(|_| busy.clone())?;
     let is_outdated = awaits_upgrade(version);
+    if !is_outdated {
+        match Box::pin(survey::agent(&shared.node, target, &name, link)).await {
+            Ok(index) => shared.view.shows(index).await,
+            Err(error) => {
+                tracing::warn!(target = %name, %error, "failed to survey an agent");
+                return Err(busy);
+            }
+        }
+    }
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
     let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
@@ -428,7 +439,10 @@ impl Session<'_> {
             // The agent has these releases even if an earlier session sent them.
             self.known.clone_from(&identity.releases);
         }
-        if self.is_behind || is_followed && is_answered {
+        // An agent must learn of a restore even if nothing changes, so that it refuses former servers.
+        let is_restored =
+            (1..projections.assignments.state_version().cluster).contains(&self.following.cluster);
+        if self.is_behind || is_followed && is_answered && !is_restored {
             return None;
         }
         let change = assigned.since(&identity, &self.known);

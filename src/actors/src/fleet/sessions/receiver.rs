@@ -84,7 +84,7 @@ impl<'s> Receiver<'s> {
             };
             outbox.frame_received(shared.sessions.now());
             let (sequence, mut reports) = match message {
-                AgentToServer::Heartbeat => continue,
+                AgentToServer::Heartbeat | AgentToServer::Inventory(_) => continue,
                 AgentToServer::DiskFull(is_full) => {
                     shared.sessions.set_disk_full(*target, is_full);
                     continue;

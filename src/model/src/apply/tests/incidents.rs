@@ -12,7 +12,8 @@ use crate::{
     rollout::{BlownFuse, DeployOptions, Evidence, Gate, Purpose, RolloutState, Verdict},
 };
 
-const SCRIPT: DeployOptions = DeployOptions { skips_bakes: false, lifts_hold: false };
+const SCRIPT: DeployOptions =
+    DeployOptions { skips_bakes: false, lifts_hold: false, consent: None };
 const PERSON: DeployOptions = DeployOptions { lifts_hold: true, ..SCRIPT };
 const NOW: DeployOptions = DeployOptions { skips_bakes: true, ..SCRIPT };
 

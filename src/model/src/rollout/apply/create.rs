@@ -11,6 +11,7 @@ use crate::{
     protection::rules::check_request,
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
+    restore,
     rollout::{
         BlockReason, Deployment, EndReason, Gate, OpenRollout, Purpose, Quarantined,
         RollbackReason, Rollout, RolloutHead, RolloutState, StartReason,
@@ -298,6 +299,7 @@ fn create_automatic<T: Tables>(
         }
         .into()),
         None => check_commit(context, release).and_then(|()| {
+            restore::rules::check_automatic(context.tables, &deployment)?;
             hold::check(&deployment)?;
             let (release, purpose, by) = (&release.id, Purpose::Deploy, by.clone());
             create(

@@ -25,6 +25,7 @@ use crate::{
     command::RolloutAction,
     event::Subject,
     rejection::{RefusedStep, RuleError},
+    restore,
     rollout::{
         PauseReason, RolloutState, StartReason,
         apply::steps::{illegal, open_head, pause, save_head},
@@ -40,6 +41,12 @@ pub(crate) fn apply<T: Tables>(
     match action {
         RolloutAction::Create { environment, release, purpose, why, if_plan, force, options } => {
             let (purpose, if_plan, by) = (*purpose, *if_plan, context.principal.clone());
+            restore::rules::admit_deploy(
+                context,
+                environment,
+                release,
+                options.consent.unwrap_or_default(),
+            )?;
             let reason = StartReason::Requested(given(why.as_ref()));
             urgent::request(
                 context,

@@ -259,7 +259,9 @@ fn count(
     let is_answer = report.assigned_by == Some(step);
     let is_failed = is_answer && report.progress.is_failing();
     if is_reverting {
-        let restored = if head.stable.is_none() { Observed::Stopped } else { Observed::Healthy };
+        // Without a stable release, a target stops or returns to what it ran before a restore.
+        let stops = head.stable.is_none() && report.release.is_none();
+        let restored = if stops { Observed::Stopped } else { Observed::Healthy };
         let restored = is_answer && report.progress == restored;
         if set(&mut sets.restored, restored) {
             recount(&mut head.counts.restored, restored);

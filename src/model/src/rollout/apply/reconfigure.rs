@@ -11,6 +11,7 @@ use crate::{
     protection::Statement,
     rejection::{Rejection, RuleError},
     release::{Release, uses},
+    restore::Restore,
     rollout::{
         DeployOptions, Deployment, Purpose, Rotation, StartReason,
         apply::{
@@ -189,6 +190,7 @@ fn copy_release<T: Tables>(
 ) -> Result<ReleaseId, RuleError> {
     let stable = &base.id.clone();
     let mut pipeline = context.pipeline(&stable.pipeline)?;
+    pipeline.next_release = Restore::unused_release(context.tables, pipeline.next_release)?;
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
     // Otherwise the next deploy of the default release would undo the new settings.

@@ -14,6 +14,7 @@ use crate::{
     placement::{self, rollouts::misses_services},
     protection::rules::check_entry,
     rejection::{RefusedStep, Rejection, RuleError},
+    restore,
     rollout::{
         BlockReason, Deployment, EndReason, Gate, PreviousAssignments, Purpose, RollbackReason,
         Rollout, RolloutState,
@@ -128,6 +129,7 @@ pub(super) fn start<T: Tables>(
     }
     restart::supersede(context, &mut deployment)?;
     traffic::start(context, &mut deployment, &rollout, &release, secret)?;
+    restore::attach::rollout_starts(context, &mut deployment)?;
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
     deployment.rollout = Some(id);

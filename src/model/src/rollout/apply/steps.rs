@@ -12,6 +12,7 @@ use crate::{
     ids::{ReleaseId, RolloutId},
     placement::rollouts::carriers,
     rejection::{RefusedStep, Rejection, RuleError},
+    restore,
     rollout::{
         Deployment, EndReason, OpenRollout, PastRollout, Pause, PauseReason, Purpose, Rollout,
         RolloutHead, RolloutState,
@@ -93,7 +94,7 @@ pub(super) fn illegal(rollout: &RolloutHead, step: RefusedStep) -> RuleError {
 
 /// Changes the state of a rollout and appends the event for the new state. No other function
 /// changes a rollout's state.
-pub(super) fn move_to<T: Tables>(
+pub(crate) fn move_to<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
     next: RolloutState,
@@ -185,6 +186,7 @@ pub(super) fn end<T: Tables>(
         settle_left_out(context, &mut deployment, &rollout, &members)?;
         free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
+        restore::attach::rollout_deployed(context, &mut deployment)?;
         // The failures were those of the replaced release. If this one fails too, the leader
         // records that again.
         if rollout.purpose == Purpose::Rollback && deployment.failing.take().is_some() {

@@ -80,7 +80,7 @@ impl Timing {
     pub fn within(self, settings: &Settings, stable: Option<&ReleaseId>) -> Self {
         let Settings { bake, in_place, batched, batch_deadline, .. } = *settings;
         let (in_place, batched) =
-            if stable.is_some() { (in_place, batched) } else { (false, false) };
+            if settings.has_predecessor(stable) { (in_place, batched) } else { (false, false) };
         Self { bake, in_place, batched, batch_deadline, ..self }
     }
 

@@ -1,0 +1,155 @@
+//! Asks agents and gateways what they have from before a restore, and has it recorded. A session
+//! sends nothing else until then, because the restored state would take those things away.
+
+use std::collections::BTreeMap;
+
+use futures::{SinkExt as _, StreamExt as _};
+use tokio::time::timeout;
+
+use crate::supervision::supervise::blocking;
+use swell_model::{
+    cluster::Cluster,
+    ids::{DeploymentId, TargetName},
+    interfaces::{Link, Proposal, ProposeError, Proposer as _},
+    principal::{Principal, Role},
+    restore::{Restore, RestoreAction, Sighting},
+    rollout::Deployment,
+    routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    tables::{ReadTables as _, Scan, TablesError},
+    wire::{AgentToServer, SILENCE_MAX, ServerToAgent, awaits_upgrade},
+};
+use swell_projections::routes::HeldRoutes;
+use swell_raft::Node;
+
+/// The most services, releases and instances, taken together, that one gateway may show.
+const HELD_ENTRIES_MAX: usize = 250_000;
+/// The most deployments in one command, and the most targets that it names for each.
+const SIGHTINGS_MAX: usize = 20;
+const SIGHTED_TARGETS_MAX: usize = 1000;
+
+/// Why a machine could not be surveyed. Its session ends, and it keeps what it has.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SurveyError {
+    #[error("it did not answer")]
+    NoAnswer,
+    #[error("it has more than {HELD_ENTRIES_MAX} routes")]
+    TooLarge,
+    #[error(transparent)]
+    Tables(#[from] TablesError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+/// Records the inventory of `target`, unless that is done or the cluster was never restored.
+/// Returns the first log index whose desired state the agent may be sent.
+pub(crate) async fn agent(
+    node: &Node,
+    target: u32,
+    name: &TargetName,
+    link: &mut Link<AgentToServer, ServerToAgent>,
+) -> Result<u64, SurveyError> {
+    let Some(restore) = Restore::load(&node.view())? else { return Ok(0) };
+    if restore.surveyed.contains(target) {
+        return Ok(restore.revision);
+    }
+
+    let asked = async {
+        link.outgoing.send(ServerToAgent::InventoryWanted).await.ok()?;
+        link.incoming.next().await
+    };
+    let answer = timeout(SILENCE_MAX.as_duration(), asked).await;
+    let Ok(Some(AgentToServer::Inventory(inventory))) = answer else {
+        return Err(SurveyError::NoAnswer);
+    };
+
+    let action = RestoreAction::SurveyTarget { target, inventory };
+    let principal = Principal::new(Role::Agent, name.as_str());
+    Ok(node.propose(Proposal::new(action, principal)).await?.index)
+}
+
+/// Fetches a gateway's routes if a deployment may be detached. Also returns the first log index
+/// whose routes the gateway may be sent.
+pub(crate) async fn gateway(
+    node: &Node,
+    hello: &GatewayHello,
+    link: &mut Link<GatewayToServer, ServerToGateway>,
+) -> Result<(HeldRoutes, u64), SurveyError> {
+    let view = node.view();
+    if Restore::load(&view)?.is_none() || awaits_upgrade(hello.version) {
+        return Ok(Default::default());
+    }
+    let is_from_before = hello.state_version.cluster < Cluster::load(&view)?.generation;
+    let has_detached = move || {
+        let mut found = false;
+        view.for_each(Scan::all(), |deployment: Deployment| found |= deployment.is_detached())?;
+        Ok::<_, TablesError>(found)
+    };
+    if !is_from_before && blocking(has_detached).await.transpose()? == Some(false) {
+        return Ok(Default::default());
+    }
+
+    let fetched = timeout(SILENCE_MAX.as_duration(), fetch_routes(link)).await;
+    let mut held = fetched.map_err(|_| SurveyError::NoAnswer)??;
+    held.retain(|service, _| hello.serves.contains(service));
+
+    let index = if is_from_before { record_routes(node, hello, &held).await? } else { 0 };
+    Ok((held, index))
+}
+
+async fn fetch_routes(
+    link: &mut Link<GatewayToServer, ServerToGateway>,
+) -> Result<HeldRoutes, SurveyError> {
+    link.outgoing.send(ServerToGateway::RoutesWanted).await.map_err(|_| SurveyError::NoAnswer)?;
+
+    let mut held = HeldRoutes::new();
+    let mut entries = 0;
+    while let Some(message) = link.incoming.next().await {
+        let GatewayToServer::Holds(frame) = message else { continue };
+        for route in frame.services.values() {
+            entries += 1 + route.releases.values().map(|of| 1 + of.len()).sum::<usize>();
+        }
+        if entries > HELD_ENTRIES_MAX {
+            return Err(SurveyError::TooLarge);
+        }
+
+        held.extend(frame.services);
+        if !frame.more {
+            return Ok(held);
+        }
+    }
+    Err(SurveyError::NoAnswer)
+}
+
+async fn record_routes(
+    node: &Node,
+    hello: &GatewayHello,
+    held: &HeldRoutes,
+) -> Result<u64, SurveyError> {
+    let mut left = sightings_in(held).into_iter();
+    loop {
+        let sightings = left.by_ref().take(SIGHTINGS_MAX).collect();
+        let is_last = left.len() == 0;
+        let finished = is_last.then(|| hello.gateway.clone());
+
+        let action = RestoreAction::SurveyGateway { sightings, finished };
+        let principal = Principal::new(Role::Gateway, hello.name.as_str());
+        let outcome = node.propose(Proposal::new(action, principal)).await?;
+        if is_last {
+            return Ok(outcome.index);
+        }
+    }
+}
+
+fn sightings_in(held: &HeldRoutes) -> BTreeMap<DeploymentId, Sighting> {
+    let mut sightings: BTreeMap<DeploymentId, Sighting> = BTreeMap::new();
+    for (service, route) in held {
+        let id = DeploymentId::new(&service.pipeline, &service.environment);
+        let sighting = sightings.entry(id).or_default();
+        for (release, instances) in &route.releases {
+            let room = SIGHTED_TARGETS_MAX - sighting.targets.len();
+            sighting.targets.extend(instances.iter().take(room).map(|one| one.target.clone()));
+            sighting.newest_release = sighting.newest_release.max(release.number);
+        }
+    }
+    sightings
+}

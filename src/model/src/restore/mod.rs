@@ -1,0 +1,40 @@
+//! Keeps a restored or recovered cluster from changing a fleet that knows more than it does.
+//!
+//! A restore *detaches* every deployment. A detached deployment has no stable release, so nothing
+//! acts on it by itself, and its first deploy is an ordinary first deploy. The one difference is
+//! that a target to which it assigns nothing *keeps* what it ran before the restore.
+//!
+//! - `state`, `action`, `rejection`: the records, the commands and their refusals
+//! - `begin`: detaches all deployments
+//! - `inventory`, `survey`: what agents and gateways say that they have, and how it is recorded
+//! - `kept`: the releases that an agent keeps
+//! - `difference`, `comparison`: how the fleet differs from the restored state
+//! - `rules`: what is refused, and what a first deploy asks
+//! - `attach`: ends a detachment
+
+mod action;
+pub(crate) mod apply;
+pub(crate) mod attach;
+mod begin;
+mod comparison;
+mod difference;
+mod inventory;
+mod kept;
+mod rejection;
+pub(crate) mod rules;
+mod state;
+mod survey;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use self::{
+    action::{Consent, MigrationChoice, RestoreAction},
+    begin::has_stale_reports,
+    comparison::Comparison,
+    difference::{Difference, attachable},
+    inventory::{Held, HeldService, Inventory, Sighting, flags_digest},
+    rejection::RestoreRejection,
+    rules::{check_attached, is_earlier_task},
+    state::{Detachment, Restore},
+};

@@ -1,0 +1,206 @@
+//! Refuses what is not safe for a detached deployment, and asks the questions of its first deploy.
+
+use super::{
+    action::{Consent, MigrationChoice},
+    attach::detach,
+    difference::{Difference, differences},
+    rejection::RestoreRejection,
+    state::{Detachment, Restore},
+};
+use crate::{
+    apply::context::Context,
+    cluster::Cluster,
+    command::{Action, EnvironmentAction, FleetAction, PipelineAction, RolloutAction},
+    fleet::{TargetByName, is_member, members},
+    ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId},
+    placement,
+    rejection::RuleError,
+    release::Release,
+    rollout::{Deployment, Purpose, deployed::deployments_in, deployment_key, deployments_of},
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+    task::{self, TaskAction},
+};
+
+/// Refuses an action that needs to know what a detached deployment should run.
+pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result<(), RuleError> {
+    match action {
+        Action::Environment(EnvironmentAction::Restart { name: environment, pipeline, .. })
+        | Action::Task(TaskAction::Request { environment, pipeline, .. }) => {
+            check_attached(tables, environment, pipeline)
+        }
+        Action::Rollout(
+            RolloutAction::Reconfigure { environment, release, .. }
+            | RolloutAction::Create { environment, release, purpose: Purpose::Rollback, .. },
+        ) => check_attached(tables, environment, &release.pipeline),
+        Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
+            let deployment: Option<Deployment> = tables.get(&deployment_key(name, pipeline))?;
+            let detached = deployment.filter(Deployment::is_detached);
+            detached.map_or(Ok(()), |detached| check_conflicts(tables, &detached))
+        }
+        Action::Pipeline(PipelineAction::Rename { to, .. }) => {
+            check_unused(deployments_of(tables, to)?)
+        }
+        Action::Environment(EnvironmentAction::Rename { to, .. }) => {
+            check_unused(deployments_in(tables, to)?)
+        }
+        Action::Fleet(FleetAction::Drain { name, .. }) => check_drain(tables, name),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a detached deployment.
+///
+/// # Errors
+/// When the deployment is detached, or state cannot be read.
+pub fn check_attached<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    pipeline: &PipelineName,
+) -> Result<(), RuleError> {
+    match tables.get::<Deployment>(&deployment_key(environment, pipeline))? {
+        Some(deployment) if deployment.is_detached() => Err(detached(&deployment)),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a run was created before a restore. Its agent lets it finish even if the state does not
+/// have it open, because it may be a migration.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn is_earlier_task<T: ReadTables>(tables: &T, id: TaskId) -> Result<bool, TablesError> {
+    let Some(restore) = Restore::load(tables)? else { return Ok(false) };
+    Ok(!(restore.first_task..=Cluster::load(tables)?.last_task).contains(&id.0))
+}
+
+/// Refuses to rename something to a name under which the fleet runs one of `deployments`.
+fn check_unused(deployments: Vec<Deployment>) -> Result<(), RuleError> {
+    deployments.iter().find(|one| one.is_detached()).map_or(Ok(()), |one| Err(detached(one)))
+}
+
+/// Refuses to drain a target whose instances nothing could replace.
+fn check_drain<T: ReadTables>(tables: &T, name: &TargetName) -> Result<(), RuleError> {
+    let Some(restore) = Restore::load(tables)? else { return Ok(()) };
+    let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? else { return Ok(()) };
+
+    let deployments: Vec<Deployment> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
+    for deployment in deployments.iter().filter(|deployment| deployment.is_detached()) {
+        let may_keep =
+            !restore.surveyed.contains(index) && is_member(tables, &deployment.environment, index)?;
+        if may_keep || deployment.keeps(index) {
+            return Err(detached(deployment));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the fleet may run the deployment without the state's knowledge. That includes one that
+/// was never deployed, as long as a member of its environment has not reported.
+fn is_uncertain<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
+    if deployment.is_in_use() {
+        return Ok(deployment.is_detached());
+    }
+    let Some(restore) = Restore::load(tables)? else { return Ok(false) };
+    Ok(!members(tables, &deployment.environment)?.is_subset(&restore.surveyed))
+}
+
+/// Refuses an automatic deploy that could replace something of which the state does not know.
+pub(crate) fn check_automatic<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<(), RuleError> {
+    if deployment.is_detached() {
+        return Err(detached(deployment));
+    }
+    if is_uncertain(tables, deployment)? {
+        return Err(RestoreRejection::Unreported(deployment.environment.clone()).into());
+    }
+    Ok(())
+}
+
+/// Checks a person's deploy that may be the first after a restore, and records the answers.
+pub(crate) fn admit_deploy<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+    release: &ReleaseId,
+    consent: Consent,
+) -> Result<(), RuleError> {
+    let deployment = &mut context.deployment(environment, &release.pipeline)?;
+    if !is_uncertain(context.tables, deployment)? {
+        return Ok(());
+    }
+    let release = &context.release(release)?;
+    let detachment = deployment.detached.clone().unwrap_or_default();
+
+    if release.id.number < detachment.newest_release && !consent.allows_older {
+        let running = ReleaseId { number: detachment.newest_release, ..release.id.clone() };
+        return Err(RestoreRejection::Older { release: release.id.clone(), running }.into());
+    }
+    check_conflicts(context.tables, deployment)?;
+    if !consent.allows_empty_data {
+        check_data_located(context.tables, deployment, &detachment, release)?;
+    }
+    settle_migration(context, &deployment.environment, release, consent.migration)?;
+
+    if !deployment.is_detached() {
+        detach(context, deployment, *detachment);
+        context.put_deployment(deployment)?;
+    }
+    Ok(())
+}
+
+fn check_conflicts<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<(), RuleError> {
+    let conflicts = placement::data_conflicts(tables, &deployment.as_recorded())?;
+    let Some(conflict) = conflicts.into_iter().next() else { return Ok(()) };
+    let service = conflict.service;
+    Err(RestoreRejection::DataConflict { deployment: deployment.id(), service }.into())
+}
+
+/// Refuses a service with data unless every target has reported, and one of them runs the service.
+/// If none does, the data may be on a target of which neither the state nor a gateway knows.
+fn check_data_located<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    detachment: &Detachment,
+    release: &Release,
+) -> Result<(), RuleError> {
+    let is_target_missing = differences(tables, deployment)?.iter().any(|found| {
+        matches!(found, Difference::Silent(_) | Difference::Strangers(_) | Difference::Outside(_))
+    });
+
+    for (name, _) in release.file.service.iter().filter(|(_, service)| !service.data.is_empty()) {
+        let is_found = detachment.services.get(name).is_some_and(|held| held.has_data);
+        if is_target_missing || !is_found {
+            let deployment = deployment.id();
+            return Err(
+                RestoreRejection::DataUnlocated { deployment, service: name.clone() }.into()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn settle_migration<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+    release: &Release,
+    choice: Option<MigrationChoice>,
+) -> Result<(), RuleError> {
+    if !task::lifecycle::needs_migration(context.tables, release, environment)? {
+        return Ok(());
+    }
+    match choice {
+        Some(MigrationChoice::Run) => Ok(()),
+        Some(MigrationChoice::Skip) => {
+            task::lifecycle::skip_migration(context, release, environment)
+        }
+        None => {
+            let task = release.file.deploy_to(environment).before.clone().unwrap_or_default();
+            Err(RestoreRejection::Migration { release: release.id.clone(), task }.into())
+        }
+    }
+}
+
+fn detached(deployment: &Deployment) -> RuleError {
+    RestoreRejection::Detached(deployment.id()).into()
+}
