@@ -315,7 +315,7 @@ impl SimulatedTarget {
             _ => {}
         }
         let report =
-            Report { assigned_by: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
+            Report { assigned_by: self.assigned_by.get(name).copied(), ..deployment.report(name) };
         if deployment.latest.as_ref() == Some(&report) {
             return;
         }

@@ -98,9 +98,10 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     let traffic = Traffic::start(dev.gateway, HOST, 1);
 
     // The command first lists what depends on the target, and stops nothing without confirmation.
-    let said = dev.fails(&["fleet", "drain", "web-1"], 2);
+    assert!(dev.fails(&["fleet", "drain", "web-1", "--yes"], 7).contains("--allow-outage"));
+    let said = dev.fails(&["fleet", "drain", "web-1", "--allow-outage"], 2);
     assert!(
-        said.contains("hello stops on 1 target of production; no other target serves")
+        said.contains("web of hello/production stops 1 instance, and no other serves")
             && said.contains("--yes"),
         "{said}"
     );

@@ -43,6 +43,7 @@ mod notifications;
 mod once;
 mod outage;
 mod phase_kills;
+mod placement;
 mod planted_bugs;
 mod policy;
 mod ports;

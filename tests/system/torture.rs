@@ -1,5 +1,5 @@
 //! Runs builds and rollouts on three servers under one random fault after another, while runners
-//! and agents are killed too.
+//! and agents are killed too. A service with data stores rows meanwhile, and must keep them all.
 //!
 //! `cargo xtask torture --seed N --minutes M` reproduces the order and the durations of the faults.
 //! The seed does not determine which server leads.
@@ -13,6 +13,7 @@ use std::{
 use crate::{
     faults::{Dice, number_from},
     harness::isolation_is_here,
+    placement::Store,
     pusher::Version,
     servers::{CLOCK_JUMPS_MS, Servers, Setup},
     workload::{Finally, PIPELINES, Workload},
@@ -182,11 +183,21 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
     let faults = SERVER_FAULTS.iter().chain(FLEET_FAULTS).map(|(name, _)| *name);
     let kinds: Vec<_> = faults.chain(["API read", "API write", "API conditional write"]).collect();
     Workload::run(Setup { runners: 2, disk: Some("1g"), ..Setup::fleet() }, &kinds, |work| {
+        let store = Store::with_rows(&work.servers.at(1));
+        let home = store.target_of("web");
+        let mut stored = Vec::new();
         let (end, is_over) = (Instant::now() + length, &AtomicBool::new(false));
         let dice = |thread: u64| Dice::new(seed * 8 + thread);
         let fail_together = || Finally(|| work.servers.at(1).give_up_if_panicking());
         thread::scope(|scope| {
             let _end = (fail_together(), Finally(|| is_over.store(true, Ordering::Relaxed)));
+            scope.spawn(|| {
+                for row in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                    assert!(store.add(row), "row {row} was refused");
+                    stored.push(row);
+                    sleep(Duration::from_millis(200));
+                }
+            });
             for pipeline in 0..PIPELINES.len() {
                 scope.spawn(move || {
                     let (_end, mut dice) = (fail_together(), dice(2 + pipeline as u64));
@@ -208,5 +219,9 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
                 (1..=3).for_each(|server| work.servers.wait_ready(server))
             });
         });
+
+        assert!(!stored.is_empty());
+        assert_eq!(store.rows(), Some(stored));
+        assert_eq!(store.target_of("web"), home);
     });
 }

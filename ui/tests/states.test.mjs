@@ -45,6 +45,26 @@ suite("the states of every page", async ({ cluster, check }) => {
       .waitFor();
   });
 
+  await check("a lost gateway is on the overview until it is removed", async (open) => {
+    const token = await cluster.addToken("edge-2", "gateway", ["--all-envs"]);
+    const args = [
+      ...["gateway", "--name", "edge-2", "--all-envs", "--config", "/dev/null", "--server", cluster.servers[0]],
+      ...["--listen", `127.0.0.1:${cluster.sparePort()}`, "--admin", "127.0.0.1:0", "--data", `${cluster.folder}/edge-2`],
+    ];
+    const gateway = cluster.addProcess("edge-2", cluster.program, args, { SWELL_TOKEN: token });
+    await until("it is listed", async () => (await cluster.get("/v1/gateways")).items.some(({ name }) => name === "edge-2"));
+    gateway.kill("SIGKILL");
+
+    const page = await open("/", { as: "admin" });
+    await page.getByText("swell gateway rm edge-2").waitFor();
+    await page.getByRole("link", { name: "Gateway edge-2 is not connected" }).click();
+    await page.getByRole("button", { name: "Remove" }).click();
+    await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
+    await until("it is gone", async () => (await cluster.get("/v1/conditions")).count === 0);
+    await load(page, "/");
+    assert.equal(await page.getByText("Needs attention").count(), 0);
+  });
+
   await check("a pipeline without a push, and its deployment, say what to do", async (open) => {
     await cluster.swell(["repo", "create", "new"]);
     await cluster.swell(["pipeline", "create", "new", "--repo", "new"]);

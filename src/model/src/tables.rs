@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{change::Change, release::Uses};
+use crate::{change::Change, ids::DeploymentId, release::Uses};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryTables;
 
@@ -546,10 +546,7 @@ pub trait Tables: ReadTables {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::{
-        build::OpenBuild,
-        ids::{BuildId, DeploymentId},
-    };
+    use crate::{build::OpenBuild, ids::BuildId};
 
     #[test]
     fn scan_of_more_records_than_it_returns_fails_and_for_each_reads_them_all() {

@@ -9,6 +9,8 @@ use crate::{
     traffic::{Traffic, ask},
 };
 
+const STAGING: &str = "web.shop.staging";
+
 /// Changes one target, and then waits.
 const CANARY: &str = "[deploy.production]\nwaves = [1, '100%']\nbake = '1h'\n";
 
@@ -38,15 +40,19 @@ fn aborted_first_deploy_and_a_reboot_return_to_the_lost_release_with_its_secrets
     site.set_password("shop", "second-password");
     site.deploy("shop", 2, DEPLOY);
     site.ok("flag set shop checkout -e production --on 100%");
-    let traffic = Traffic::start(site.client.gateway, SHOP, 1);
+    site.ok("env create staging");
+    site.ok("deploy shop -e staging --now --why test");
+    site.wait_for_version(STAGING, 2);
+    let traffic = Traffic::start_on_all(site.client.gateway, &[SHOP.into(), STAGING.into()], 2);
 
     site.restore();
     site.wait_for_status("shop@2 runs on web-1, web-2; its flags were changed");
     site.set_password("shop", "second-password");
     let rollout = start_canary(&site, 3);
     site.client.wait_until("the canary's old instance is gone", |client| {
-        let shown = ["web-1", "web-2"].map(|target| client.ok(&["fleet", "show", target]));
-        shown.iter().any(|target| !target.contains("shop@2"))
+        let processes = client.processes(&["python3", "shop.py"]).into_iter();
+        let folders = processes.filter_map(|pid| fs::read_link(format!("/proc/{pid}/cwd")).ok());
+        folders.filter(|folder| folder.starts_with(client.data())).count() == 4
     });
     site.client.swell(&["abort", &rollout]);
     site.client.wait_until("the deploy is rolled back", |client| {
@@ -62,6 +68,7 @@ fn aborted_first_deploy_and_a_reboot_return_to_the_lost_release_with_its_secrets
         site.servers.kill_machine(machine);
         site.servers.restart(machine);
     }
+    site.wait_for_version(STAGING, 2);
     site.wait_for_version(SHOP, 2);
 }
 

@@ -242,11 +242,13 @@ impl Overview {
 
     /// Whether the table of deployments, or an alert below it, already reports `item`.
     fn says(&self, item: &ConditionView) -> bool {
-        let is_its = |one: &&DeploymentView| {
+        let is_its = |one: &DeploymentView| {
             Some(&one.pipeline) == item.pipeline.as_ref()
                 && Some(&one.environment) == item.environment.as_ref()
         };
-        let Some(deployment) = self.deployments.iter().find(is_its) else { return false };
+        if !self.deployments.iter().any(is_its) {
+            return false;
+        }
         match item.kind {
             ConditionKind::FirstDeployFailed => true,
             // The row of an open rollout shows why it waits. For an ended rollout, the table does

@@ -337,3 +337,49 @@ fn name_of(source: &Source) -> String {
         Source::File(path) => path.display().to_string(),
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::tests::support::config;
+
+    /// The generation of a cluster that was restored in 2023.
+    const RESTORED: u64 = 1_700_000_000;
+
+    fn issued_in(year: i32) -> Pem {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["shop.example.com".to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(year, 1, 1);
+        (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
+    }
+
+    #[test]
+    fn certificate_outlives_a_restore_but_not_its_removal() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = GatewayConfig { data_dir: Some(folder.path().to_owned()), ..config() };
+        let restart = |mut keeper: Keeper| {
+            keeper.refresh();
+            Keeper::open(&config, Arc::default()).unwrap()
+        };
+        let host: HostName = "shop.example.com".parse().unwrap();
+        let mut keeper = Keeper::open(&config, Arc::default()).unwrap();
+        keeper.accept(Source::Cluster(host.clone()), issued_in(2022)).unwrap();
+
+        assert!(keeper.is_renewed_since(RESTORED, &host, &issued_in(2021)));
+        assert!(!keeper.is_renewed_since(RESTORED, &host, &issued_in(2024)));
+        assert!(!keeper.is_renewed_since(1, &host, &issued_in(2021)));
+
+        for _ in 0..2 {
+            keeper.drop_removed(RESTORED, &[]);
+            keeper = restart(keeper);
+        }
+        assert_eq!(keeper.good.len(), 1);
+
+        let offer = CertificateOffer { host, thumbprint: None, version: None, pem: None };
+        keeper.drop_removed(RESTORED, &[offer]);
+        keeper = restart(keeper);
+        keeper.drop_removed(RESTORED, &[]);
+        assert!(keeper.good.is_empty());
+    }
+}

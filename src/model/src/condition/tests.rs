@@ -81,7 +81,7 @@ fn create_token(world: &mut World, secret: &str, role: Role, days: u64) -> Token
     let hash = Digest::of(secret.as_bytes());
     let grant = Grant { role, name: "edge".into(), target: None, environments: None };
     let lifetime = Millis::from_secs(days * DAY_SECS);
-    world.ok(TokenAction::Create { hash, grant, lifetime, why: None });
+    world.ok(TokenAction::Create { hash, grant: grant.into(), lifetime, why: None });
     TokenId::of(&hash)
 }
 

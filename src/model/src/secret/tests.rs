@@ -76,6 +76,27 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, RuleError>) -> String {
 }
 
 #[test]
+fn target_gets_only_the_secrets_of_the_services_that_are_placed_on_it() {
+    let (mut world, mut file) = fleet();
+    world.ok(set(None, shop()));
+    for service in file.service.values_mut() {
+        service.select.insert("role".into(), "web".into());
+    }
+    let label = |target| crate::command::FleetAction::Relabel {
+        name: name(target),
+        labels: [("role".to_owned(), Some("web".to_owned()))].into(),
+        allow_outage: false,
+    };
+    world.ok(label("web-0"));
+    let release = world.deployed(1, &file);
+    let granted = for_target(&world.tables, &agent_grant("web-1"), &name("production"), &release);
+    assert!(granted.unwrap().unwrap().is_empty());
+
+    world.ok(label("web-1"));
+    assert_eq!(given(&world, &release), Some(1));
+}
+
+#[test]
 fn release_keeps_its_version_until_that_is_revoked() {
     let (mut world, file) = fleet();
     world.ok(set(None, shop()));

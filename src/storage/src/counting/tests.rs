@@ -36,6 +36,7 @@ use swell_model::{
     pipeline_file::PipelineFile,
     principal::Role,
     repository::{RefUpdate, Repository},
+    restore::RestoreAction,
     rollout::{
         Gate, Purpose, Verdict,
         decide::{Conditions, next, start_or_reject},
@@ -257,6 +258,10 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("removal of an image", |world, _| {
         world.ok(ImageAction::Import { name: name("os"), image: Box::default() });
         ImageAction::Remove { name: name("os") }.into()
+    }),
+    ("survey of a target", |world, _| {
+        world.ok(RestoreAction::Begin);
+        RestoreAction::SurveyTarget { target: 0, inventory: Default::default() }.into()
     }),
     ("record of a backup", |_, _| {
         ClusterAction::RecordBackup { manifest: Default::default(), missing_objects: 0 }.into()

@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use reqwest::Method;
+use serde_json::json;
 use swell_model::fleet::TARGET_GRACE;
 
 use super::{assert_ends, first_program, offline, run, words};
@@ -194,11 +196,15 @@ fn first_version() -> (Site, Repo) {
 fn assert_old_machines_are_waited_for(site: &Site, target: &str) {
     let client = site.client();
     let processes = site.shop_processes();
-    let drain = format!("fleet drain {target} --yes --detach");
+    let drain = format!("fleet drain {target} --yes");
     for refused in [drain.as_str(), "scale shop api=2", "restart shop"] {
         assert!(client.fails(&words(refused), 7).contains("awaits_upgrade"));
     }
-    run(&client, &format!("{drain} --allow-outage"));
+
+    // The command would wait until the instances have stopped.
+    let path = format!("/v1/targets/{target}/drain");
+    let body = json!({ "allow_outage": true });
+    assert_eq!(client.request(Method::POST, &path, |request| request.json(&body)).unwrap().0, 200);
 
     let end = Instant::now() + TARGET_GRACE.as_duration() + Duration::from_secs(20);
     client.wait_until("every grace period is over", |_| Instant::now() > end);
@@ -221,9 +227,12 @@ fn restore_first_backup(site: &Site) {
     let restore = offline(&site.servers, 1, "backup restore backup --key key --yes");
     assert_ends(restore, 0, "is the only one of generation");
 
-    site.servers.restart(1);
+    site.servers.upgrade(1);
     site.servers.wait_ready(1);
     site.client().wait_for_agents(3);
+}
+
+fn wait_until_shop_is_attached(site: &Site) {
     site.client().wait_until("the shop is attached", |client| {
         let status = text(&client.swell(&["status", "shop"]).stdout);
         status.contains("healthy") && !status.contains("detached")
@@ -274,7 +283,28 @@ fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
     site.servers.compare_chains().unwrap();
 
     restore_first_backup(&site);
+    wait_until_shop_is_attached(&site);
     run(&client, "deploy blog@1 --env production --yes");
     site.assert_keeps_data_and_secret(holder);
+    GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
+}
+
+#[test]
+fn backup_of_the_first_version_is_restored_before_its_fleet_is_upgraded() {
+    if !isolation_is_here() {
+        return;
+    }
+    let mut site = first_version().0;
+    let processes = site.shop_processes();
+
+    site.servers.install(SWELL.into());
+    restore_first_backup(&site);
+    site.upgrade_gateway(GATEWAYS[0]);
+    TARGETS.into_iter().for_each(|target| site.upgrade_agent(target));
+    site.upgrade_gateway(GATEWAYS[1]);
+    wait_until_shop_is_attached(&site);
+
+    assert_eq!(site.shop_processes(), processes);
+    assert_eq!(site.get(STORE, "/rows"), "/1");
     GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
 }

@@ -50,7 +50,8 @@ pub(crate) fn catch_up<T: Tables>(
     for index in targets {
         let retained = deployment.retained.iter().find(|(_, targets)| targets.contains(index));
         let release = retained.and_then(|(release, _)| release.clone());
-        if is_straggler(&observed, index, release.as_ref()) {
+        let serves_kept = deployment.keeps(index) && observed.serving.contains(index);
+        if serves_kept || is_straggler(&observed, index, release.as_ref()) {
             stopping.insert(index);
         }
         deployment.stop_retaining(index);
@@ -92,7 +93,8 @@ pub(super) fn follow_stable(
 ) {
     let assigned = assigned_release(deployment, Some(rollout), target);
     let stops = rollout.settings.in_place && stable.is_some() && assigned.as_ref() != stable;
-    if stops && is_straggler(observed, target, assigned.as_ref()) {
+    // A target that has been away since a restore may serve without any report.
+    if stops && (deployment.is_detached() || is_straggler(observed, target, assigned.as_ref())) {
         deployment.retain(target, assigned);
         deployment.stragglers.insert(target);
     } else {
@@ -121,7 +123,8 @@ pub(crate) fn follow_again<T: Tables>(
     // A waiting rollback needs its own check, because it quarantines the stable release only when
     // it starts.
     let is_suspect = deployment.rollback.is_some() || deployment.quarantine_of_stable().is_some();
-    let must_wait = is_suspect || in_place && is_straggler(&observed, target, release.as_ref());
+    let serves = deployment.keeps(target) || is_straggler(&observed, target, release.as_ref());
+    let must_wait = is_suspect || in_place && serves;
     if must_wait && release != deployment.stable {
         deployment.stragglers.insert(target);
     } else {

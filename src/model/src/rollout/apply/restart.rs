@@ -31,7 +31,7 @@ pub(crate) fn request<T: Tables>(
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(context.environment(name)?.name);
-    let mut deployment = context.deployment(name, pipeline)?;
+    let deployment = context.deployment(name, pipeline)?;
     if let Some(holder) = deployment.running_rollout() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }

@@ -254,10 +254,10 @@ impl Checks {
             let before = self
                 .desired
                 .get(&target)
-                .and_then(|desired| desired.get(&place.1))
+                .and_then(|desired| desired.get(&deployment.id()))
                 .map(|desired| &desired.release);
             let serves = self
-                .said(&place.1, target)
+                .said(&deployment.id(), target)
                 .filter(|said| said.serving)
                 .and_then(|said| said.release.as_ref());
             let is_freed = !deployment.retained.iter().any(|(_, targets)| targets.contains(target));
