@@ -97,7 +97,6 @@ impl FakeServer {
             services: [("web".parse().unwrap(), DesiredService::new(settings, Default::default()))]
                 .into(),
             beside: None,
-            chosen: Vec::new(),
             healing: None,
         };
         self.release.send_replace(Some((index, desired)));

@@ -579,7 +579,6 @@ pub fn release(
             .map(|(name, service)| (name.parse().unwrap(), service.clone()))
             .collect(),
         beside: None,
-        chosen: Vec::new(),
         healing: None,
     }
 }

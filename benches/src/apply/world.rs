@@ -221,7 +221,7 @@ pub fn healthy(
 ) -> FleetAction {
     let report = Report {
         pipeline: head.pipeline,
-        environment: ENVIRONMENT.parse()?,
+        environment: head.environment,
         release: if matches!(step, AssignedBy::Revert(_)) {
             head.stable
         } else {

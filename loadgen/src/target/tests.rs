@@ -45,7 +45,6 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         manifest: Digest::of(b"m"),
         services: [("web".parse().unwrap(), DesiredService::new(settings, ports))].into(),
         beside: None,
-        chosen: Vec::new(),
         healing: None,
     };
     DesiredTarget {

@@ -329,7 +329,6 @@ mod tests {
             manifest: Digest::default(),
             services: [(name("api"), service)].into(),
             beside: None,
-            chosen: Vec::new(),
             healing: None,
         }
     }

@@ -165,8 +165,6 @@ pub(super) async fn dispatch(context: &Context, command: Command) -> Result<Exit
 fn is_stream(command: &Command) -> bool {
     match command {
         Command::Events(args) => args.follow,
-        Command::Scale(args) => instances::scale(context, args).await,
-        Command::Move(args) => instances::move_instance(context, args).await,
         Command::Logs(args) => args.follow,
         Command::Status(args) => args.watch,
         _ => false,
@@ -214,6 +212,8 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Retry(args) => act::retry(context, args).await,
         Command::Status(args) => status::run(context, args).await,
         Command::Restart(args) => restart::run(context, args).await,
+        Command::Scale(args) => instances::scale(context, args).await,
+        Command::Move(args) => instances::move_instance(context, args).await,
         Command::Logs(args) => logs::run(context, args).await,
         Command::Tests(args) => test_results::run(context, args).await,
         Command::History(args) => history::run(context, args).await,

@@ -71,7 +71,6 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
         manifest: Digest([0; 32]),
         services,
         beside: None,
-        chosen: Vec::new(),
         healing: None,
     }
 }

@@ -21,7 +21,7 @@ use swell_model::{
             observation_key,
         },
     },
-    ids::{AgentId, PipelineName},
+    ids::{AgentId, DeploymentId, PipelineName},
     interfaces::{LinkClosed, Proposal, ProposeError, Proposer as _},
     principal::{Principal, Role},
     rejection::Rejection,
