@@ -20,6 +20,7 @@ use super::{
 };
 use super::{protection::StatementView, task::TaskView};
 use swell_model::{
+    condition::notices::needs_repair,
     fleet::Environment,
     fleet::observation::{Observation, Progress, observation_key},
     protection::rules::approvals_missing,
@@ -67,7 +68,7 @@ pub struct RolloutView {
     /// Stable code of the reason for waiting, such as `convergence`, `paused` or `frozen`.
     pub wait_code: Option<String>,
     /// Whether the rollout waits for a person to resume, promote or abort it. Also true once it
-    /// has `failed`, until a later rollout repairs the deployment.
+    /// has `failed`, until the deployment is repaired.
     pub needs_person: bool,
     /// Sentence that says what happens next automatically. Null if nothing does.
     pub next_step: Option<String>,
@@ -311,7 +312,7 @@ impl RolloutView {
         view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
         let deployment: Option<Deployment> =
             tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
-        view.add_deployment(rollout, deployment.as_ref());
+        view.add_deployment(tables, rollout, deployment.as_ref())?;
         // Show the current stable release, because other rollouts may have changed it while this
         // one was blocked.
         if let Some(deployment) =
@@ -367,19 +368,31 @@ impl RolloutView {
     }
 
     /// Adds what depends on the present state of the rollout's `deployment`.
-    pub fn add_deployment(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
+    pub fn add_deployment<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        rollout: &RolloutHead,
+        deployment: Option<&Deployment>,
+    ) -> Result<(), TablesError> {
         self.add_split(rollout, deployment);
 
         let hold = deployment.and_then(|deployment| deployment.hold.as_ref());
         let may_deploy = rollout.state == RolloutState::Blocked || rollout.state.is_forward();
         self.hold_stays = hold.is_some() && !(may_deploy && rollout.clearance.lifts(hold));
 
-        let awaits_repair = deployment.is_some_and(|there| there.awaits_repair_of(rollout.id));
-        if rollout.state == RolloutState::Failed && !awaits_repair {
+        if rollout.state != RolloutState::Failed {
+            return Ok(());
+        }
+        let is_repaired = match deployment {
+            Some(deployment) => !needs_repair(tables, deployment, rollout.id)?,
+            None => true,
+        };
+        if is_repaired {
             self.needs_person = false;
             self.waits_for = None;
             self.wait_code = None;
         }
+        Ok(())
     }
 
     /// Adds the traffic split of `deployment`, as far as `rollout` caused it.

@@ -171,10 +171,7 @@ pub fn recipients_in(text: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        apply::testing::{FILE, World},
-        command::ClusterAction,
-    };
+    use crate::{apply::testing::World, command::ClusterAction};
 
     #[test]
     fn later_restore_of_one_backup_has_the_later_generation_and_no_clock_lowers_it() {

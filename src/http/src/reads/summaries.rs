@@ -15,7 +15,7 @@ use swell_api::{
 use swell_model::{
     condition::{
         ConditionKind,
-        notices::{bad_end, failed_build},
+        notices::{bad_end, failed_build, needs_repair},
     },
     fleet::map::FleetMap,
     ids::{PipelineName, RolloutId},
@@ -113,6 +113,10 @@ fn all_pipelines(view: &View, waits: &Waits, now: Timestamp) -> Result<AllPipeli
             if let Some((rollout, shown)) =
                 listed(id)?.filter(|(_, shown)| shown.ended || shown.needs_person)
             {
+                let has_failed = shown.ended && kind == ConditionKind::NeedsDecision;
+                if has_failed && !needs_repair(view, deployment, id)? {
+                    continue;
+                }
                 conditions.push(ConditionView::rollout(kind, &rollout, shown.waits_for));
             }
         }

@@ -108,9 +108,10 @@ pub async fn list(
 pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
     let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
     item.add_deployment(
+        view,
         rollout,
         view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref(),
-    );
+    )?;
     Ok(item)
 }
 

@@ -3,7 +3,9 @@
 use super::kind::ConditionKind;
 use crate::{
     build::{Build, BuildByPipeline},
-    ids::PipelineName,
+    fleet::connected,
+    health::{DeploymentHealth, HealthState},
+    ids::{PipelineName, RolloutId},
     rollout::{Deployment, PastRollout, RolloutState},
     tables::{ReadTables, Scan, TablesError, key},
     units::{Millis, Timestamp},
@@ -36,6 +38,29 @@ pub fn bad_end(deployment: &Deployment) -> Option<(ConditionKind, &PastRollout)>
         RolloutState::RolledBack => Some((ConditionKind::RolledBack, last)),
         _ => None,
     }
+}
+
+/// Whether the failed rollout `id` still needs a person. It does not once a later rollout has
+/// deployed a release, or once the targets are healthy on a stable release that may run.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn needs_repair<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    id: RolloutId,
+) -> Result<bool, TablesError> {
+    let mut since_deploy =
+        deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
+    if !since_deploy.any(|past| past.rollout == id) {
+        return Ok(false);
+    }
+    if deployment.quarantine_of_stable().is_some() {
+        return Ok(true);
+    }
+
+    let health = DeploymentHealth::of(tables, deployment, &connected(tables)?)?;
+    Ok(health.state() != HealthState::Healthy)
 }
 
 /// The newest build of the default branch of `pipeline`, if it has failed.

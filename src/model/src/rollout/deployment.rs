@@ -178,14 +178,6 @@ impl Deployment {
                 .any(|past| past.end == RolloutState::Deployed && past.release == *release)
     }
 
-    /// Whether the failed rollout `id` still needs a person, because no later rollout has deployed
-    /// a release.
-    pub fn awaits_repair_of(&self, id: RolloutId) -> bool {
-        let mut since_deploy =
-            self.history.iter().take_while(|past| past.end != RolloutState::Deployed);
-        since_deploy.any(|past| past.rollout == id)
-    }
-
     /// Whether a waiting rotation may start. It copies the stable release, so that release must be
     /// neither quarantined nor about to be replaced.
     pub fn is_rotation_due(&self) -> bool {

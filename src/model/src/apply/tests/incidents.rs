@@ -3,6 +3,7 @@
 use crate::{
     apply::testing::{FILE, World, name},
     command::{EnvironmentAction, FleetAction, RolloutAction},
+    condition::notices::needs_repair,
     event::Subject,
     fleet::observation::{Observation, Progress, ReportOrigin, TargetReports, observation_key},
     ids::{ReleaseId, RolloutId},
@@ -242,8 +243,22 @@ fn failed_rollout_needs_a_person_until_a_later_deploy() {
     let back = world.start(&first, Purpose::Rollback).unwrap();
     world.drive_with(back, |_| false);
     assert_eq!(world.rollout(back).state, RolloutState::Failed);
-    assert!(world.deployment().awaits_repair_of(back));
+    assert!(needs_repair(&world.tables, &world.deployment(), back).unwrap());
 
     world.deployed(3, &file);
-    assert!(!world.deployment().awaits_repair_of(back));
+    assert!(!needs_repair(&world.tables, &world.deployment(), back).unwrap());
+}
+
+#[test]
+fn failed_rollout_needs_a_person_until_its_targets_recover() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let release = world.deployed(1, &file);
+    let mut deployment = world.deployment();
+    deployment.history[0].end = RolloutState::Failed;
+    let id = deployment.history[0].rollout;
+
+    world.report(0, Some(&release), Progress::Failed, false);
+    assert!(needs_repair(&world.tables, &deployment, id).unwrap());
+    world.report(0, Some(&release), Progress::Healthy, true);
+    assert!(!needs_repair(&world.tables, &deployment, id).unwrap());
 }
