@@ -187,7 +187,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     ));
     let commits = Commits::new(node.clone(), Some(mirrors));
     let mut tree = swell_actors::start(swell_actors::Options {
-        describe: swell_api::condition::describe,
+        describe: swell_http::describe_condition,
         node: node.clone(),
         server: member.id,
         content: Arc::clone(&content),

@@ -18,6 +18,7 @@ use swell_model::{
     fleet::observation::{InstanceState, Progress, Report, TargetFailure},
     rollout::assignment::{DesiredData, DesiredRelease},
 };
+use swell_system::checksummed_file;
 
 fn in_staging(release: &DesiredRelease) -> DesiredRelease {
     DesiredRelease { environment: "staging".parse().unwrap(), ..release.clone() }
@@ -208,5 +209,51 @@ async fn data_that_an_undeployed_pipeline_of_the_first_version_left_waits_for_it
     server.until_healthy("shop/staging", 1).await;
     assert_eq!(run(owner, "id -u; cat $DATA/state/rows"), "700123\n7");
     assert_says(other, "cat $DATA/state/rows", "No such file");
+    target.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgraded_agent_keeps_the_instance_user_and_data_of_the_environment_that_ran() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let agent = target.data_dir.clone();
+    let save = |name: &str, value| checksummed_file::save(&agent.join(name), b"SWELLAG1", &value);
+
+    // An heir uses the paths of version 0.1.0, which had neither of the files that are removed.
+    save("heirs", json!({ "shop": "test" })).unwrap();
+    let old = free_port();
+    server.want(&target.name, &[database(&server, old, 0, &[])]);
+    target.start();
+    server.until_healthy("shop", 1).await;
+    let user = run(old, "touch /tmp/same; id -u | tee $DATA/state/rows");
+    target.kill();
+    fs::remove_file(agent.join("heirs")).unwrap();
+    fs::remove_file(agent.join("bound-data")).unwrap();
+    save("desired", json!({ "deployments": { "shop": { "environment": "test" } } })).unwrap();
+
+    let new = free_port();
+    let both = [database(&server, old, 0, &[]), in_staging(&database(&server, new, 0, &[]))];
+    server.want(&target.name, &both);
+    target.start();
+    server.until_healthy("shop/staging", 1).await;
+    assert_eq!(run(old, "ls /tmp/same"), "/tmp/same");
+    assert_says(new, "cat $DATA/state/rows", "No such file");
+
+    server.want(&target.name, &[]);
+    server.until_progress("shop", Progress::Stopped).await;
+    target.kill();
+    let data = target.data_of("shop").with_file_name("shop");
+    let disk = data.with_file_name("disk");
+    fs::rename(&data, &disk).unwrap();
+    server.want(&target.name, &both);
+    target.start();
+    failure(&server, "shop", "shop/state is missing").await;
+
+    fs::rename(&disk, &data).unwrap();
+    server.until_healthy("shop", 1).await;
+    assert_eq!(run(old, "id -u; cat $DATA/state/rows"), format!("{user}\n{user}"));
     target.stop();
 }

@@ -187,6 +187,15 @@ fn data_stays_on_a_drained_target_until_a_person_moves_it() {
     let data = store.client.data().join("services");
     let copied = Command::new("cp").arg("-aT").args([data.join(&old), data.join(new)]).status();
     assert!(copied.unwrap().success());
+
+    // The service has another user on the new target, and the hint says what to do about that.
+    let mut chown = None;
+    servers.wait_until("the hint has a command", |_| {
+        let failure = store.health()["failure"].to_string();
+        chown = failure.split('`').find(|part| part.starts_with("chown")).map(str::to_owned);
+        chown.is_some()
+    });
+    assert!(Command::new("sh").args(["-c", &chown.unwrap()]).status().unwrap().success());
     store.ok(&format!("fleet uncordon {old}"));
     assert_eq!(store.wait_for_instances(1), [new]);
     assert_eq!(store.rows(), Some(vec![1, 2]));

@@ -76,7 +76,11 @@ impl Site {
             }
         });
 
-        let servers = Servers::start(Setup { servers: 1, runners: 0, agents: 2, ..Setup::fleet() });
+        let servers = Servers::start(Setup { servers: 1, runners: 0, agents: 1, ..Setup::fleet() });
+        // The targets join one after the other, so that they are listed in the order of their names.
+        servers.add_agent(2, None);
+        servers.at(1).wait_for_agents(2);
+
         let site = Self { client: servers.at(1), servers, database, database_port };
         site.create("shop", "first-password");
         site.ok("backup keygen key");

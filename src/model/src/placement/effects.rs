@@ -59,11 +59,7 @@ fn moves_instances(action: &Action) -> bool {
         action,
         Action::Placement(PlacementAction::Scale { .. } | PlacementAction::Move(_))
             | Action::Environment(EnvironmentAction::Edit { .. })
-            | Action::Fleet(
-                FleetAction::Drain { .. }
-                    | FleetAction::Relabel { .. }
-                    | FleetAction::Remove { .. }
-            )
+            | Action::Fleet(FleetAction::Drain { .. } | FleetAction::Relabel { .. })
     )
 }
 

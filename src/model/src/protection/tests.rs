@@ -326,7 +326,11 @@ fn rollback_holds_automatic_deploys_until_one_by_hand() {
     world.drive(back);
     let late = world.built(running, 3, &file);
     assert_eq!((world.deployment().open_rollouts().count(), world.assigned(0)), (0, Some(good)));
-    let by_hand = created(&mut world, create(&late, Purpose::Deploy, false));
+    let mut by_hand = create(&late, Purpose::Deploy, false);
+    if let RolloutAction::Create { options, .. } = &mut by_hand {
+        options.lifts_hold = true;
+    }
+    let by_hand = created(&mut world, by_hand);
     assert_eq!((world.drive(by_hand), pushed(&mut world, 4).1), ("deployed", Some("deployed")));
 }
 

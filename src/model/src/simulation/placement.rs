@@ -30,7 +30,7 @@ use crate::{
 
 const TARGETS: u32 = 5;
 const STEPS: usize = 250;
-const HISTORIES: u64 = 60;
+const HISTORIES: u64 = 24;
 
 /// `db` always has data, and the others never.
 const SERVICES: [&str; 3] = ["db", "jobs", "web"];

@@ -15,7 +15,7 @@ use crate::{
 
 /// Each line has a protocol version, a message such as `AgentToServer::Hello`, and a frame of that
 /// message in hexadecimal. Never change the lines of a released version. Delete them when servers
-/// no longer accept that version.
+/// no longer accept that version. Version 11 lacks the messages that its machines are not sent.
 const FRAMES: &str = include_str!("frames.txt");
 
 /// Decodes a frame and encodes the message again.
@@ -52,6 +52,7 @@ fn server_accepts_its_own_version_and_the_previous_one() {
 
 #[test]
 fn frames_of_accepted_versions_are_read_and_written_the_same() {
+    let mut changed = Vec::new();
     for (version, message, frame) in
         frames().filter(|(version, ..)| is_accepted(*version, PROTOCOL_VERSION))
     {
@@ -65,11 +66,11 @@ fn frames_of_accepted_versions_are_read_and_written_the_same() {
         // Machines hash routes and desired state as they encode them, so a server must not add a
         // field that an older machine would drop.
         let is_frozen = version == PROTOCOL_VERSION || message.starts_with("ServerTo");
-        assert!(
-            !is_frozen || written == frame,
-            "{message} of version {version} has changed: see docs/reference/compatibility.md"
-        );
+        if is_frozen && written != frame {
+            changed.push((version, message));
+        }
     }
+    assert!(changed.is_empty(), "{changed:?} have changed: see docs/reference/compatibility.md");
 }
 
 #[test]

@@ -53,8 +53,8 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// Each line has a table's name, a key and a value. Add lines for new formats (`print_golden`
-/// prints them). After the first release, never change a line.
+/// Each line has a table's name, a key and a value. `print_golden` prints the lines. From version
+/// 0.2.0 on, only add lines.
 const GOLDEN: &str = include_str!("golden.txt");
 
 /// Decodes as the table's record and encodes again.
@@ -176,6 +176,17 @@ fn former_values_are_read_and_written_the_same() {
         seen.insert(table);
     }
     assert_eq!(seen, BTreeSet::from(Table::ALL), "each table has its golden bytes");
+}
+
+/// Remove a line only if a step of `swell_model::upgrade` rewrites all records of its table.
+#[test]
+fn values_of_the_first_version_are_read() {
+    for line in include_str!("golden-0.1.0.txt").lines() {
+        let words = Vec::from_iter(line.split(' '));
+        let table = *Table::ALL.iter().find(|known| known.name() == words[0]).unwrap();
+        let value = hex::decode(words[2]).unwrap();
+        of_table!(table, again(&value));
+    }
 }
 
 #[test]

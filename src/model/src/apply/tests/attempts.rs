@@ -99,6 +99,10 @@ fn push_that_is_delivered_twice_deploys_once() {
     let abort = |world: &mut World| {
         let rollout = world.deployment().next.unwrap();
         world.ok(RolloutAction::Abort { rollout, why: Some("not now".into()) });
+        world.ok(crate::protection::ProtectionAction::LiftHold {
+            environment: name("production"),
+            pipeline: name("shop"),
+        });
     };
     abort(&mut world);
     let crate::event::Subject::Build(build) = world.ok(push_to("release/7", 1)).outcome.subject

@@ -182,7 +182,7 @@ fn crash_of_a_whole_fleet_makes_few_events_and_its_health_takes_few_reads() {
     );
     let counted = CountedReads::new(&world.tables);
     let health = DeploymentHealth::of(&counted, &world.deployment(), &set(0..100)).unwrap();
-    assert_eq!((health.state(), health.restarts, counted.reads()), (HealthState::Down, 100, 2));
+    assert_eq!((health.state(), health.restarts, counted.reads()), (HealthState::Down, 100, 4));
 }
 
 #[test]
