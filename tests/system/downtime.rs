@@ -57,7 +57,7 @@ fn token_of_a_connected_machine_is_renewed_unless_it_was_made_to_end() {
 
     servers.set_clock(1, 200 * DAY_MS);
     let is_renewed = |name: &str| {
-        let tokens = client.get(&format!("/v1/tokens?name={name}"));
+        let tokens = client.get(&format!("/v1/tokens?holder={name}"));
         tokens["items"][0]["expires_at"].as_u64().unwrap() > unix_ms() + 400 * DAY_MS as u64
     };
     client.wait_until("the token is renewed", |_| is_renewed("lasting"));

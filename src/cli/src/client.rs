@@ -331,7 +331,7 @@ impl Client {
             untried -= 1;
             let is_silent = began.elapsed() >= SILENT_AFTER;
             if untried == 0 || is_silent && !Box::pin(self.is_any_server_there()).await {
-                return Err(failure);
+                return Err(self.of_all_servers(failure));
             }
         }
     }

@@ -362,7 +362,7 @@ async fn rotate(
 /// What must happen before a rotation can start. None if nothing is in its way.
 fn awaited_event(rotation: &RotationView) -> Option<&'static str> {
     let Some(rollout) = &rotation.rollout else {
-        return rotation.queued.then_some("its open rollouts have ended");
+        return rotation.queued.then_some("its open rollouts have ended and it is not detached");
     };
     let is_frozen = matches!(rollout.wait_code.as_deref(), Some("frozen" | "freeze-window"));
     is_frozen.then_some("the freeze ends")

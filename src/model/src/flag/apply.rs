@@ -9,6 +9,7 @@ use crate::{
     ids::{EnvironmentName, PipelineName},
     protection::rules::check_operator,
     rejection::RuleError,
+    restore::attach::FLAGS_WITHHELD,
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables},
     units::BasisPoints,
 };
@@ -50,7 +51,8 @@ pub(crate) fn apply<T: Tables>(
         }
     };
     if *edit != FlagEdit::Undo {
-        if after == before {
+        // After a restore, the targets may have another value than the state.
+        if after == before && set.values.revision != FLAGS_WITHHELD {
             return Ok(subject);
         }
         set.undo.push((name.clone(), before.clone()));

@@ -15,6 +15,7 @@ use crate::{
         rules::{check_operator, freeze},
     },
     rejection::{Rejection, RuleError},
+    restore,
     rollout::{Deployment, deployed::deployments_in},
     secret::lifecycle::{remove_values_of, rename_environment},
     tables::{Record, Tables, key},
@@ -93,6 +94,7 @@ pub(super) fn undeploy<T: Tables>(
     if let Some(stable) = &deployment.stable {
         event.data(DataKey::Release, stable);
     }
+    restore::attach::undeployed(context, &deployment)?;
     task::lifecycle::forget(context, pipeline, name)?;
     context.delete_deployment(&deployment)?;
     deployment.placement = placement::after_undeploy(context.tables, &deployment)?;

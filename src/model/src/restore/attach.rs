@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The revision of flags that agents are not sent, because theirs may be newer.
-pub(super) const FLAGS_WITHHELD: u64 = 0;
+pub(crate) const FLAGS_WITHHELD: u64 = 0;
 
 pub(super) fn detach<T: Tables>(
     context: &mut Context<'_, T>,
@@ -40,6 +40,7 @@ pub(super) fn if_unchanged<T: Tables>(
         return Ok(());
     }
 
+    forget_skipped(context, &detached)?;
     let mut deployment = detached.as_recorded();
     deployment.keepers.clear();
     let members = members(context.tables, &id.environment)?;
@@ -97,6 +98,29 @@ pub(crate) fn rollout_deployed<T: Tables>(
     }
     announce(context, deployment, EventKind::EnvironmentPipelineAttached);
     send_flags(context, &deployment.id())
+}
+
+/// Remembers that a person has ended a detachment by undeploying.
+pub(crate) fn undeployed<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &Deployment,
+) -> Result<(), RuleError> {
+    if deployment.is_detached()
+        && let Some(mut restore) = Restore::load(context.tables)?
+    {
+        restore.undeployed.insert(deployment.id());
+        context.tables.put(&restore)?;
+    }
+    forget_skipped(context, deployment)
+}
+
+/// Forgets the migrations that were skipped for a deploy which did not succeed.
+fn forget_skipped<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &Deployment,
+) -> Result<(), RuleError> {
+    let Some(detachment) = &deployment.detached else { return Ok(()) };
+    task::lifecycle::forget_migrations(context, &deployment.id(), &detachment.skipped_migrations)
 }
 
 pub(super) fn flags_of<T: ReadTables>(

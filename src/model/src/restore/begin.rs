@@ -43,6 +43,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
     let gateways: Vec<RegisteredGateway> = context.tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
     let restore = Restore {
         surveyed: Default::default(),
+        undeployed: Default::default(),
         awaited_gateways: gateways
             .into_iter()
             .filter(|gateway| !gateway.is_lost)
@@ -78,7 +79,7 @@ fn set_aside<T: Tables>(
     deployment.restart = None;
     deployment.split = None;
     deployment.healing = None;
-    deployment.rotation = None;
+
     deployment.failing = None;
     deployment.catching_up.clear();
     deployment.keepers.clear();

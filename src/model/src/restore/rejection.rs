@@ -14,6 +14,8 @@ pub enum RestoreRejection {
     Unreported(EnvironmentName),
     #[error("{release} is older than {running}, which the fleet ran before the restore")]
     Older { release: ReleaseId, running: ReleaseId },
+    #[error("{0} has the code of the backup, and the fleet may run newer code")]
+    MaybeOlder(ReleaseId),
     #[error("the migration `{task}` of {release} may have run before the restore")]
     Migration { release: ReleaseId, task: String },
     #[error(
@@ -31,7 +33,7 @@ impl RestoreRejection {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Detached(_) | Self::Unreported(_) => "detached",
-            Self::Older { .. } => "older_than_fleet",
+            Self::Older { .. } | Self::MaybeOlder(_) => "older_than_fleet",
             Self::Migration { .. } => "migration_undecided",
             Self::DataUnlocated { .. } => "data_unlocated",
             Self::DataConflict { .. } => "data_conflict",
@@ -46,7 +48,7 @@ impl RestoreRejection {
                 "`swell status` shows what differs; first run `swell deploy {pipeline} -e {environment}`, or undeploy it"
             ),
             Self::Unreported(_) => "connect or remove those targets, or deploy by hand".into(),
-            Self::Older { .. } => {
+            Self::Older { .. } | Self::MaybeOlder(_) => {
                 "push the newest commit again and deploy its release, or go back on purpose with `--allow-older`".into()
             }
             Self::Migration { .. } => {

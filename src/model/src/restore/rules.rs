@@ -11,11 +11,12 @@ use crate::{
     apply::context::Context,
     cluster::Cluster,
     command::{Action, EnvironmentAction, FleetAction, PipelineAction, RolloutAction},
-    fleet::{TargetByName, is_member, members},
+    fleet::{TargetByName, is_member, lost_of, members},
     ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId},
     placement,
+    protection::rules::check_operator,
     rejection::RuleError,
-    release::Release,
+    release::{Release, release_key},
     rollout::{Deployment, Purpose, deployed::deployments_in, deployment_key, deployments_of},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     task::{self, TaskAction},
@@ -95,24 +96,35 @@ fn check_drain<T: ReadTables>(tables: &T, name: &TargetName) -> Result<(), RuleE
 }
 
 /// Whether the fleet may run the deployment without the state's knowledge. That includes one that
-/// was never deployed, as long as a member of its environment has not reported.
-fn is_uncertain<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
+/// was never deployed, as long as a member of its environment has not reported. A lost member
+/// matters only if it could hold data of `release`.
+fn is_uncertain<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &Release,
+) -> Result<bool, TablesError> {
     if deployment.is_in_use() {
         return Ok(deployment.is_detached());
     }
     let Some(restore) = Restore::load(tables)? else { return Ok(false) };
-    Ok(!members(tables, &deployment.environment)?.is_subset(&restore.surveyed))
+
+    let mut silent = members(tables, &deployment.environment)? - restore.surveyed;
+    if release.file.service.values().all(|service| service.data.is_empty()) {
+        silent -= lost_of(tables, &silent)?;
+    }
+    Ok(!silent.is_empty())
 }
 
 /// Refuses an automatic deploy that could replace something of which the state does not know.
 pub(crate) fn check_automatic<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
+    release: &Release,
 ) -> Result<(), RuleError> {
     if deployment.is_detached() {
         return Err(detached(deployment));
     }
-    if is_uncertain(tables, deployment)? {
+    if is_uncertain(tables, deployment, release)? {
         return Err(RestoreRejection::Unreported(deployment.environment.clone()).into());
     }
     Ok(())
@@ -125,26 +137,64 @@ pub(crate) fn admit_deploy<T: Tables>(
     release: &ReleaseId,
     consent: Consent,
 ) -> Result<(), RuleError> {
-    let deployment = &mut context.deployment(environment, &release.pipeline)?;
-    if !is_uncertain(context.tables, deployment)? {
+    let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
+    let mut deployment = context.deployment(environment, &release.pipeline)?;
+    let release = context.release(release)?;
+    if !is_uncertain(context.tables, &deployment, &release)? {
         return Ok(());
     }
-    let release = &context.release(release)?;
-    let detachment = deployment.detached.clone().unwrap_or_default();
+    if !deployment.is_detached() {
+        detach(context, &mut deployment, Detachment::default());
+    }
+    let mut detachment = deployment.detached.clone().unwrap_or_default();
 
-    if release.id.number < detachment.newest_release && !consent.allows_older {
+    if consent != Consent::default() {
+        let what = "answer the questions of a restore";
+        check_operator(&context.environment(environment)?, &context.principal, what)?;
+    }
+    if !consent.allows_older {
+        check_not_older(context.tables, &restore, &deployment, &detachment, &release)?;
+    }
+    check_conflicts(context.tables, &deployment)?;
+    if !consent.allows_empty_data {
+        check_data_located(context.tables, &deployment, &detachment, &release)?;
+    }
+
+    // An answer holds only for the deploy that it was given for.
+    if deployment.rollout.is_none() {
+        let skipped = std::mem::take(&mut detachment.skipped_migrations);
+        task::lifecycle::forget_migrations(context, &deployment.id(), &skipped)?;
+    }
+    let skipped = settle_migration(context, environment, &release, consent.migration)?;
+    detachment.skipped_migrations.extend(skipped);
+
+    deployment.detached = Some(detachment);
+    context.put_deployment(&mut deployment)
+}
+
+/// Refuses code that is older than the fleet's. The backup's code is suspect, even if it was built
+/// again, as long as a target has a lost release or has not reported.
+fn check_not_older<T: ReadTables>(
+    tables: &T,
+    restore: &Restore,
+    deployment: &Deployment,
+    detachment: &Detachment,
+    release: &Release,
+) -> Result<(), RuleError> {
+    if release.id.number < detachment.newest_release {
         let running = ReleaseId { number: detachment.newest_release, ..release.id.clone() };
         return Err(RestoreRejection::Older { release: release.id.clone(), running }.into());
     }
-    check_conflicts(context.tables, deployment)?;
-    if !consent.allows_empty_data {
-        check_data_located(context.tables, deployment, &detachment, release)?;
-    }
-    settle_migration(context, &deployment.environment, release, consent.migration)?;
 
-    if !deployment.is_detached() {
-        detach(context, deployment, *detachment);
-        context.put_deployment(deployment)?;
+    let recorded: Option<Release> = match &detachment.stable {
+        Some(stable) => tables.get(&release_key(stable))?,
+        None => None,
+    };
+    let is_from_backup = release.id.number < restore.first_release
+        || recorded.is_some_and(|recorded| recorded.commit == release.commit);
+    let has_silent = !members(tables, &deployment.environment)?.is_subset(&restore.surveyed);
+    if is_from_backup && (has_silent || detachment.has_lost_release) {
+        return Err(RestoreRejection::MaybeOlder(release.id.clone()).into());
     }
     Ok(())
 }
@@ -180,17 +230,18 @@ fn check_data_located<T: ReadTables>(
     Ok(())
 }
 
+/// Returns the number under which a skipped migration is recorded as done.
 fn settle_migration<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &EnvironmentName,
     release: &Release,
     choice: Option<MigrationChoice>,
-) -> Result<(), RuleError> {
+) -> Result<Option<TaskId>, RuleError> {
     if !task::lifecycle::needs_migration(context.tables, release, environment)? {
-        return Ok(());
+        return Ok(None);
     }
     match choice {
-        Some(MigrationChoice::Run) => Ok(()),
+        Some(MigrationChoice::Run) => Ok(None),
         Some(MigrationChoice::Skip) => {
             task::lifecycle::skip_migration(context, release, environment)
         }

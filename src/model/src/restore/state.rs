@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inventory::HeldService;
 use crate::{
-    ids::{GatewayId, ReleaseId, ServiceName, TargetName},
+    ids::{DeploymentId, GatewayId, ReleaseId, ServiceName, TargetName, TaskId},
     tables::{Key, ReadTables, Record, Table, TablesError},
 };
 
@@ -18,6 +18,9 @@ pub struct Restore {
     pub surveyed: RoaringBitmap,
     /// Gateways of the restored state that have not shown their routes yet.
     pub awaited_gateways: BTreeSet<GatewayId>,
+    /// Detached deployments that a person has undeployed. A late target does not keep them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub undeployed: BTreeSet<DeploymentId>,
     /// No new release of any pipeline gets a lower number.
     pub first_release: u64,
     /// Runs of tasks with lower numbers were created before the restore.
@@ -81,4 +84,6 @@ pub struct Detachment {
     pub strangers: BTreeSet<TargetName>,
     /// Whether a deploy has started since the restore.
     pub has_deploy_started: bool,
+    /// Migrations that count as done for the open deploy, because a person chose to skip them.
+    pub skipped_migrations: Vec<TaskId>,
 }

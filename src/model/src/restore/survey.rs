@@ -40,7 +40,11 @@ pub(super) fn target<T: Tables>(
     skip(&mut context.cluster.next_rollout, inventory.last_rollout);
     for (id, held) in &inventory.deployments {
         skip(&mut restore.first_release, held.release.number);
-        add_keeper(context, id, target, held)?;
+        // The state must learn where data is, so a person has to undeploy that once more.
+        let has_data = held.services.values().any(|service| service.has_data);
+        if has_data || !restore.undeployed.contains(id) {
+            add_keeper(context, id, target, held)?;
+        }
     }
 
     restore.revision = context.index;
@@ -117,7 +121,7 @@ fn add_routed<T: Tables>(
             None => strangers.push(name.clone()),
         }
     }
-    if silent.is_empty() && strangers.is_empty() {
+    if silent.is_empty() && strangers.is_empty() || restore.undeployed.contains(id) {
         return Ok(());
     }
 

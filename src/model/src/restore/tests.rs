@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::*;
 use crate::{
-    apply::testing::{FILE, World, artifact, name},
+    apply::testing::{FILE, World, artifact, commit, name},
     command::{EnvironmentAction, FleetAction, RolloutAction},
+    flag::{FlagAction, FlagEdit},
     fleet::{
         connected,
         observation::{InstanceObserved, InstanceState, Progress, Report},
@@ -13,10 +14,13 @@ use crate::{
     ids::{DeploymentId, ReleaseId},
     pipeline_file::PipelineFile,
     principal::Role,
-    rollout::{Purpose, RolloutState, assignment::desired},
+    release::{Release, release_key},
+    rollout::{DeployOptions, Purpose, RolloutState, assignment::desired},
     tables::key,
 };
 
+const MIGRATING: &str = "[service.app]\ncommand = ['app']\n[task.migrate]\ncommand = ['migrate']\n\
+    [deploy.production]\nbefore = 'migrate'\n";
 const DATABASE: &str = "[service.db]\ncommand = ['db']\ndata = ['rows']\ninstances = 1\n";
 
 /// Two targets that ran `shop@1` at the time of the backup, and have not reported since.
@@ -198,4 +202,78 @@ fn first_deploy_waits_for_data_that_is_missing_or_has_moved() {
     let undeploy =
         EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None };
     assert_eq!(world.refused(undeploy), "data_conflict");
+}
+
+#[test]
+fn code_of_the_backup_is_refused_before_the_reports_and_when_it_is_built_again() {
+    let (mut world, file) = restored(FILE);
+    let refusal = world.start(&name("shop@1"), Purpose::Deploy).unwrap_err();
+    assert_eq!(refusal.code(), "older_than_fleet");
+
+    survey_both(&mut world, "shop@5", &file);
+    let again = world.release(2, &file);
+    let built: Release = world.get(release_key(&again));
+    world.put(&Release { commit: commit(1), ..built });
+    assert_eq!(world.start(&again, Purpose::Deploy).unwrap_err().code(), "older_than_fleet");
+}
+
+#[test]
+fn skipped_migration_is_asked_about_again_if_its_deploy_does_not_succeed() {
+    let (mut world, file) = restored(FILE);
+    survey_both(&mut world, "shop@5", &file);
+    let release = world.release(2, &PipelineFile::parse(MIGRATING).unwrap());
+    let consent = Some(Consent { migration: Some(MigrationChoice::Skip), ..Consent::default() });
+    world.ok(RolloutAction::Create {
+        environment: name("production"),
+        release: release.clone(),
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+        options: DeployOptions { consent, ..DeployOptions::default() },
+    });
+
+    world.ok(RolloutAction::Abort { rollout: world.deployment().next.unwrap(), why: None });
+    assert_eq!(world.start(&release, Purpose::Deploy).unwrap_err().code(), "migration_undecided");
+}
+
+#[test]
+fn flag_is_withheld_until_it_is_set_even_to_the_value_of_the_backup() {
+    let (mut world, _) = World::with_fleet(2, FILE);
+    let edit = FlagEdit::Set { shares: [].into(), users: [].into(), unlisted: [].into() };
+    let off = FlagAction {
+        environment: name("production"),
+        pipeline: name("shop"),
+        name: name("checkout"),
+        edit,
+        why: None,
+    };
+    let revision =
+        |world: &World| attach::flags_of(&world.tables, &shop()).unwrap().values.revision;
+    world.ok(off.clone());
+    restore(&mut world);
+    assert_eq!(revision(&world), attach::FLAGS_WITHHELD);
+
+    world.ok(off);
+    assert_eq!(revision(&world), world.index);
+}
+
+#[test]
+fn absent_target_neither_undoes_an_undeploy_nor_detaches_a_later_first_deploy() {
+    let (mut world, file) = restored(FILE);
+    survey(&mut world, 0, &shop(), "shop@5", &file);
+    world.ok(FleetAction::DeclareLost { targets: [1].into() });
+    world.ok(EnvironmentAction::Undeploy {
+        name: name("production"),
+        pipeline: name("shop"),
+        why: None,
+    });
+
+    let mut returned = world.clone();
+    survey(&mut returned, 1, &shop(), "shop@5", &file);
+    assert_eq!(kept(&returned, 1), []);
+
+    let release = world.release(2, &file);
+    world.start(&release, Purpose::Deploy).unwrap();
+    assert!(!world.deployment().is_detached());
 }

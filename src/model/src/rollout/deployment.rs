@@ -182,6 +182,7 @@ impl Deployment {
     /// neither quarantined nor about to be replaced.
     pub fn is_rotation_due(&self) -> bool {
         self.rotation.is_some()
+            && !self.is_detached()
             && self.open_rollouts().next().is_none()
             && self.quarantine_of_stable().is_none()
     }

@@ -14,6 +14,7 @@ use crate::{
         observation::{
             InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
         },
+        outdated::OutdatedMachines,
     },
     ids::ReleaseId,
     release::{Release, release_key},
@@ -77,12 +78,13 @@ impl UnhealthySince {
     ) -> Result<RoaringBitmap, TablesError> {
         let before = std::mem::take(&mut self.0);
         let mut overdue = RoaringBitmap::new();
-        if !deployment.is_in_use() {
+        if !deployment.is_in_use() || deployment.is_detached() {
             return Ok(overdue);
         }
 
         let mut releases = BTreeMap::new();
-        for target in suspects(tables, deployment, members)? {
+        let upgraded = members - OutdatedMachines::load(tables)?.targets;
+        for target in suspects(tables, deployment, &upgraded)? {
             let observation: Option<Observation> =
                 tables.get(&observation_key(&deployment.id(), target))?;
             let Some(Observation { report, .. }) = observation else { continue };

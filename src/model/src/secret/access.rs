@@ -358,7 +358,7 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
     for pipeline in
         secret.entries.iter().flat_map(|entry| &entry.scope.pipelines).collect::<BTreeSet<_>>()
     {
-        for deployment in deployments_of(tables, pipeline)? {
+        for deployment in deployments_of(tables, pipeline)?.iter().map(Deployment::as_recorded) {
             let environment = &deployment.environment;
             let current =
                 choose(secret, Some(environment), |_| false).map(|(_, version)| version.number);

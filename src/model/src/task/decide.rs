@@ -8,7 +8,7 @@ use super::{
     state::{TaskHistory, TaskRun, Trigger},
 };
 use crate::{
-    fleet::{Target, connected_of, cordoned_of, lost_of, members},
+    fleet::{Target, connected_of, cordoned_of, lost_of, members, outdated::OutdatedMachines},
     ids::{DeploymentId, EnvironmentName, TaskId},
     pipeline_file::Task,
     release::{Release, release_key},
@@ -145,7 +145,7 @@ pub(super) fn targets_of_task<T: ReadTables>(
 fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
     let placed = targets_of_task(tables, &release, &run.environment, &run.settings)?;
-    let mut eligible = connected_of(tables, &placed)?;
+    let mut eligible = connected_of(tables, &placed)? - OutdatedMachines::load(tables)?.targets;
     if !matches!(run.trigger, Trigger::Manual { target: Some(_), .. })
         && let Some(oldest) = oldest_data(tables, &release, run)?
     {

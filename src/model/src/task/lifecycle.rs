@@ -64,9 +64,9 @@ pub(crate) fn skip_migration<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
     environment: &EnvironmentName,
-) -> Result<(), RuleError> {
+) -> Result<Option<TaskId>, RuleError> {
     let Some((name, task)) = task_of_gate(release, environment, Gate::Before) else {
-        return Ok(());
+        return Ok(None);
     };
     context
         .event(Subject::Environment(environment.clone()), EventKind::EnvironmentMigrationSkipped)
@@ -84,6 +84,22 @@ pub(crate) fn skip_migration<T: Tables>(
     };
     let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
     history.migrations.insert(0, done);
+    context.tables.put(&history)?;
+    Ok(Some(TaskId(context.cluster.last_task)))
+}
+
+/// Undoes [`skip_migration`] for the numbers that it returned.
+pub(crate) fn forget_migrations<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &DeploymentId,
+    skipped: &[TaskId],
+) -> Result<(), RuleError> {
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    let mut history =
+        TaskHistory::load(context.tables, &deployment.pipeline, &deployment.environment)?;
+    history.migrations.retain(|done| !skipped.contains(&done.run));
     Ok(context.tables.put(&history)?)
 }
 

@@ -30,6 +30,27 @@ fn history(world: &World) -> TaskHistory {
 }
 
 #[test]
+fn task_avoids_a_target_that_awaits_its_upgrade() {
+    let (mut world, file) = world("", "");
+    let id = deploy(&mut world, 1, &file).0;
+    world.drive(id);
+    let machine = crate::fleet::outdated::Machine::Target(0);
+    world.ok(FleetAction::RecordVersion { machine, is_outdated: true });
+
+    world.ok(TaskAction::Request {
+        environment: name("production"),
+        pipeline: name("shop"),
+        task: None,
+        command: vec!["true".into()],
+        service: None,
+        timeout: None,
+        target: None,
+        input: Default::default(),
+    });
+    assert_eq!(world.runs()[0].target_index(), Some(1));
+}
+
+#[test]
 fn migration_runs_before_any_target_changes_and_once_for_each_build() {
     let (mut world, file) = world("before = 'job'", "");
     let (id, release) = deploy(&mut world, 1, &file);

@@ -6,8 +6,9 @@ use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    fleet::{TargetByName, members},
+    fleet::{Environment, Target, TargetByName, members},
     ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TargetName},
+    pipeline_file::Service,
     placement::{Reported, live_services, place},
     rollout::{Deployment, deployment_key},
     tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError, key},
@@ -40,10 +41,15 @@ pub(super) fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     let mut all = Vec::new();
     tables.for_each(Scan::all(), |former: FormerDeployment| all.push(former))?;
 
+    let mut drained = Vec::new();
+    tables.for_each(Scan::all(), |target: Target| {
+        drained.extend(target.is_drained.then_some(target))
+    })?;
+
     for former in all {
         let id = DeploymentId::new(&former.pipeline, &former.environment);
         let mut deployment = Deployment::load(tables, &id)?;
-        bind_data(tables, &former, &mut deployment)?;
+        bind_data(tables, &former, &drained, &mut deployment)?;
         deployment.placement = place(tables, &deployment, None)?;
         tables.put(&deployment)?;
     }
@@ -51,10 +57,11 @@ pub(super) fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
 }
 
 /// Binds a counted service to the targets that were chosen for it, even if they are away. Any other
-/// service is bound to the targets that report it.
+/// service is bound to the targets that report it, and to the `drained` ones that would run it.
 fn bind_data<T: ReadTables>(
     tables: &T,
     former: &FormerDeployment,
+    drained: &[Target],
     deployment: &mut Deployment,
 ) -> Result<(), TablesError> {
     let members = members(tables, &deployment.environment)?;
@@ -66,6 +73,9 @@ fn bind_data<T: ReadTables>(
         if targets.is_empty() {
             let reported = Reported::of(tables, &deployment.id(), &members)?;
             targets = reported.service(&service.name).targets;
+        }
+        if service.settings.instances.is_none() {
+            targets |= selected_among(tables, drained, &former.environment, &service.settings)?;
         }
         if !targets.is_empty() {
             deployment.placement.data.entry(service.name).or_default().bind(&targets);
@@ -85,4 +95,49 @@ fn chosen_for<T: ReadTables>(
         targets.extend(tables.get::<TargetByName>(&key(name.as_str()))?.map(|named| named.index));
     }
     Ok(targets)
+}
+
+fn selected_among<T: ReadTables>(
+    tables: &T,
+    targets: &[Target],
+    environment: &EnvironmentName,
+    service: &Service,
+) -> Result<RoaringBitmap, TablesError> {
+    let Some(environment) = tables.get::<Environment>(&key(environment.as_str()))? else {
+        return Ok(RoaringBitmap::new());
+    };
+    let is_selected = |target: &&Target| {
+        let mut wanted = environment.selector.iter().chain(&service.select);
+        wanted.all(|(label, value)| target.info.labels.get(label) == Some(value))
+    };
+    Ok(targets.iter().filter(is_selected).map(|target| target.index).collect())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, World, name},
+        command::FleetAction,
+    };
+
+    #[test]
+    fn data_on_a_drained_target_is_bound_too() {
+        let (mut world, file) =
+            World::with_fleet(2, &FILE.replace("ports =", "data = ['db']\nports ="));
+        world.deployed(1, &file);
+        world.ok(FleetAction::Drain { name: name("web-1"), why: None, allow_outage: true });
+
+        let former = FormerDeployment {
+            environment: name("production"),
+            pipeline: name("shop"),
+            chosen: Vec::new(),
+        };
+        let mut deployment = Deployment { placement: Default::default(), ..world.deployment() };
+        bind_data(&world.tables, &former, &[world.get(key(1_u32))], &mut deployment).unwrap();
+
+        let bound = deployment.placement.data.values().next().unwrap().targets();
+        assert_eq!(bound, RoaringBitmap::from([0, 1]));
+    }
 }

@@ -299,7 +299,7 @@ fn create_automatic<T: Tables>(
         }
         .into()),
         None => check_commit(context, release).and_then(|()| {
-            restore::rules::check_automatic(context.tables, &deployment)?;
+            restore::rules::check_automatic(context.tables, &deployment, release)?;
             hold::check(&deployment)?;
             let (release, purpose, by) = (&release.id, Purpose::Deploy, by.clone());
             create(
