@@ -236,9 +236,16 @@ impl Servers {
     pub fn add_machine(&self, name: &str, arguments: &[&str], grant: &[&str], pinned: Option<u64>) {
         let token = self.join_token(&[&["--role", arguments[0]], grant].concat());
         let mut command = self.command(name, arguments);
-        command.args(["--config", "/dev/null", "--join", &token]);
+        let config = self.machine_config(name);
+        let config = if config.exists() { config } else { "/dev/null".into() };
+        command.arg("--config").arg(config).args(["--join", &token]);
         command.args(pinned.map(|server| format!("--server={}", self.at(server).api)));
         self.spawn(name, command);
+    }
+
+    /// The configuration file of the machine `name`, which a test may write before adding it.
+    pub fn machine_config(&self, name: &str) -> PathBuf {
+        self.client.folder.path().join(format!("machine-{name}.toml"))
     }
 
     /// The output of `swell cluster token ARGUMENTS`.

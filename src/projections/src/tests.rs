@@ -207,7 +207,11 @@ impl History {
                 why: None,
             }),
             3..=5 => {
-                let edit = EnvironmentEdit { selector: Some(labels), ..EnvironmentEdit::default() };
+                let edit = EnvironmentEdit {
+                    allow_outage: true,
+                    selector: Some(labels),
+                    ..EnvironmentEdit::default()
+                };
                 self.attempt(EnvironmentAction::Edit { name: name("production"), edit });
             }
             6 => {

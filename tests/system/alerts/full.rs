@@ -15,16 +15,36 @@ use crate::{
     traffic::{Traffic, ask},
 };
 
+const CUT_OFF_FILE: &str = r#"
+build.run = "true"
+package.run = "install -D cut_off.py $OUT/bin/serve"
+
+[service.web]
+command = ["bin/serve"]
+ports = { http = "auto" }
+env = { PORT = "${port.http}", MISSING = "9" }
+health = { port = "http", http = "/healthz", interval = "500ms", min_healthy = "1s" }
+
+[deploy.production]
+auto = ["main"]
+bake = "1s"
+"#;
+
 /// One server with a runner, a target and a gateway.
 fn small_cluster() -> OnCall {
     OnCall::start(Setup { servers: 1, agents: 1, ..Setup::fleet() })
 }
 
-/// Deploys the sample, with `settings` added to its service.
-fn deploy(client: &Client, settings: &str) -> Repo {
+/// Creates the pipeline `hello`, and returns a copy of the sample to push to it.
+fn pipeline(client: &Client) -> Repo {
     client.ok(&["repo", "create", "hello"]);
     client.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
-    let repo = Repo::of(client.folder.path(), "hello-work", &example("hello"));
+    Repo::of(client.folder.path(), "hello-work", &example("hello"))
+}
+
+/// Deploys the sample, with `settings` added to its service.
+fn deploy(client: &Client, settings: &str) -> Repo {
+    let repo = pipeline(client);
     hurry(&repo);
     edit(&repo, "[service.web]", &format!("[service.web]\n{settings}"));
 
@@ -216,6 +236,7 @@ fn deploys_and_restarts_notify_nobody() {
     let users = Traffic::start(client.gateway, HOST, 1);
     let repo = deploy(&client, "");
 
+    edit(&repo, crate::pusher::QUICK_BAKE, "bake = '1s'");
     edit(&repo, "start = \"beside\"", "start = \"in-place\"");
     repo.push(&client, "hello");
     client.wait_until("it is deployed", |_| {
@@ -234,5 +255,36 @@ fn deploys_and_restarts_notify_nobody() {
     client.ok(&["token", "renew", "short", "--lifetime", "90d"]);
     cluster.assert_cleared(&["tokens-expiring"]);
     assert_eq!(cluster.pages().len(), 2);
+    users.stop();
+}
+
+#[test]
+fn broken_bodies_fail_a_deployment_and_the_hint_promotes_their_fix() {
+    if !isolation_is_here() {
+        return;
+    }
+    let cluster = small_cluster();
+    let client = cluster.client();
+    let repo = pipeline(&client);
+    repo.write("cut_off.py", include_str!("cut_off.py"));
+    repo.write("swell.toml", CUT_OFF_FILE).commit("cut every body off");
+    repo.push(&client, "hello");
+    assert_eq!(client.ended_rollout("hello", 0)["state"], "deployed");
+    let users = Traffic::start(client.gateway, HOST, 1);
+    cluster.assert_shown("requests-failing", "there is no release to go back to");
+
+    edit(&repo, "MISSING = \"9\"", "MISSING = \"0\"");
+    edit(&repo, "bake = \"1s\"", "bake = \"5m\"");
+    repo.push(&client, "hello");
+    client.wait_until("the hint promotes the fix", |_| {
+        let status = client.ok(&["status"]);
+        assert!(!status.contains("swell rollback"), "{status}");
+        status.contains("the new one does not; run `swell promote r2 --all --why TEXT`")
+    });
+
+    client.ok(&["promote", "r2", "--all", "--why", "the fix"]);
+    assert_eq!(client.ended_rollout("hello", 1)["state"], "deployed");
+    assert_eq!(deployment(&client)["health"]["state"], "healthy", "old errors no longer count");
+    cluster.assert_cleared(&["requests-failing"]);
     users.stop();
 }

@@ -170,7 +170,7 @@ fn postgres_and_redis_keep_their_rows_and_no_client_reaches_an_empty_one() {
     if !isolation_is_here() {
         return;
     }
-    let servers = Servers::start(Setup { servers: 1, agents: 3, ..Setup::default() });
+    let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let client = servers.at(1);
     let databases = Databases {
         store: Store::create(&client),
@@ -180,6 +180,13 @@ fn postgres_and_redis_keep_their_rows_and_no_client_reaches_an_empty_one() {
     };
     let store = &databases.store;
     store.write("db.sh", include_str!("db.sh"));
+    let grant = format!("policy.grant.store.ports = [{}, {}]", databases.postgres, databases.redis);
+    for number in 1..=3 {
+        std::fs::write(servers.machine_config(&format!("web-{number}")), &grant).unwrap();
+        servers.add_agent(number, None);
+        client.wait_for_agents(number);
+    }
+    store.ok("env create production");
 
     // The data goes to the last target, where no task would run by default. The others are ready
     // to take over from then on.

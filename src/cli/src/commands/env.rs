@@ -128,6 +128,9 @@ pub struct EditArgs {
     /// Select every target
     #[arg(long, group = "edits", conflicts_with = "select")]
     pub select_all: bool,
+    /// Change the selector even if a service goes down, or an instance with data stops
+    #[arg(long)]
+    pub allow_outage: bool,
     /// Minimum duration of every bake, such as 5m; 0s removes the limit
     #[arg(long, group = "edits", value_name = "TIME")]
     pub min_bake: Option<Millis>,
@@ -165,6 +168,7 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
         EnvCommand::Edit(args) => {
             let selector: BTreeMap<String, String> = args.select.into_iter().collect();
             let request = body([
+                ("allow_outage", args.allow_outage.then_some(json!(true))),
                 ("selector", (args.select_all || !selector.is_empty()).then(|| json!(selector))),
                 ("min_bake", args.min_bake.map(|bake| json!(bake))),
                 ("max_first_wave", args.max_first_wave.map(|most| json!(most))),

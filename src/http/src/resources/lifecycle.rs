@@ -126,6 +126,9 @@ pub struct EditEnvironment {
     /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
     /// Also turns shadow mode off.
     pause_inconclusive: Option<bool>,
+    /// Changes the selector even if a service goes down, or an instance with data stops.
+    #[serde(default)]
+    allow_outage: bool,
 }
 
 /// Changes the selector or the policy of an environment. Services start immediately on targets that
@@ -139,12 +142,19 @@ pub async fn edit_environment(
     At(name): At<EnvironmentName>,
     Body(edit): Body<EditEnvironment>,
 ) -> Impact {
-    let EditEnvironment { selector, min_bake, max_first_wave, pause_inconclusive } = edit;
+    let EditEnvironment { selector, min_bake, max_first_wave, pause_inconclusive, allow_outage } =
+        edit;
     change
         .make(
             EnvironmentAction::Edit {
                 name,
-                edit: EnvironmentEdit { selector, min_bake, max_first_wave, pause_inconclusive },
+                edit: EnvironmentEdit {
+                    selector,
+                    min_bake,
+                    max_first_wave,
+                    pause_inconclusive,
+                    allow_outage,
+                },
             }
             .into(),
         )

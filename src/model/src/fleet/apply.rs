@@ -201,6 +201,7 @@ fn cordon<T: Tables>(
     };
     let freed = why.is_none();
     let returns = freed && std::mem::take(&mut target.is_drained);
+    target.keeps_traffic = false;
     target.cordoned = why;
     target.revision = context.index;
     put_target(context.tables, &target)?;

@@ -35,6 +35,7 @@ pub(super) fn drain<T: Tables>(
     let check = OutageCheck::begin(context.tables, &target)?;
 
     let reason = why.or(target.cordoned.as_ref()).map(|why| cut(why, TEXT_BYTES_MAX));
+    target.keeps_traffic = target.cordoned.is_none();
     target.cordoned = Some(reason.unwrap_or_default());
     target.is_drained = true;
     target.revision = context.index;

@@ -170,7 +170,14 @@ fn edit<T: Tables>(
         context.tables.put(&after)?;
     }
     if after.selector != before.selector {
+        let mut checks = Vec::new();
+        if !edit.allow_outage {
+            checks = placement::outage::OutageCheck::of_leaving(context.tables, &after)?;
+        }
         departures::settle(context, name)?;
+        for check in checks {
+            check.finish(context.tables)?;
+        }
     }
     Ok(subject)
 }

@@ -182,6 +182,7 @@ fn new_target<T: Tables>(
         info: info.clone(),
         cordoned: None,
         is_drained: false,
+        keeps_traffic: false,
         is_displaced: false,
         joined_labels: None,
         joined_at,

@@ -104,6 +104,9 @@ pub struct Target {
     /// target is also cordoned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_drained: bool,
+    /// Whether only its drain has cordoned it. It then gets requests until it has handed over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_traffic: bool,
     /// Whether another target took its address while it was lost. Its reports are ignored until it
     /// has joined again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -119,6 +122,11 @@ pub struct Target {
 }
 
 impl Target {
+    /// Whether gateways avoid the target while others can serve.
+    pub fn is_avoided(&self) -> bool {
+        self.cordoned.is_some() && !self.keeps_traffic
+    }
+
     /// Its properties as its agent claims them, without an admin's change of labels.
     pub fn claimed_info(&self) -> TargetInfo {
         let labels = self.joined_labels.as_ref().unwrap_or(&self.info.labels).clone();
@@ -325,6 +333,9 @@ pub struct EnvironmentEdit {
     /// 100% lifts the limit.
     pub max_first_wave: Option<Amount>,
     pub pause_inconclusive: Option<bool>,
+    /// Accepts that the new selector takes a service down.
+    #[serde(default)]
+    pub allow_outage: bool,
 }
 
 /// A named set of targets and the policy for changing them.

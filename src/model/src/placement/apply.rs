@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     action::PlacementAction,
     assigned::AssignedInstances,
+    binding::BoundData,
     decide::{LiveService, live_services},
     moves,
     rejection::PlacementRejection,
+    rollouts::check_lower_count,
     state::Scale,
     update,
 };
 use crate::{
     apply::context::{Context, invalid},
     event::{DataKey, EventKind, Subject},
-    fleet::departures,
+    fleet::{departures, existing_of},
     ids::{DeploymentId, ServiceName},
     pipeline_file::INSTANCES_MAX,
     protection::rules::check_operator,
@@ -60,6 +62,9 @@ fn scale<T: Tables>(
     let before = AssignedInstances::of(context.tables, &deployment)?;
     for (service, count) in instances {
         let scale = checked_scale(id, &live, service, *count)?;
+        if let Some(data) = deployment.placement.data.get_mut(service) {
+            give_up_removed(context.tables, data, *count)?;
+        }
         deployment.placement.scales.insert(service.clone(), scale);
         context
             .event(subject.clone(), EventKind::EnvironmentServiceScaled)
@@ -68,8 +73,27 @@ fn scale<T: Tables>(
             .data(DataKey::Service, service)
             .why_given(why);
     }
+
+    let former = deployment.placement.clone();
     update::deployment(context, &mut deployment)?;
+    for entry in &deployment.placement.services {
+        check_lower_count(&former, entry)?;
+    }
     Ok(subject)
+}
+
+/// Lets a lower count drop the instances of removed targets, if enough others remain.
+fn give_up_removed<T: Tables>(
+    tables: &T,
+    data: &mut BoundData,
+    count: u32,
+) -> Result<(), RuleError> {
+    let owners = data.owners();
+    let remaining = existing_of(tables, &owners)?;
+    if remaining.len() >= u64::from(count) {
+        data.unbind(&(owners - remaining));
+    }
+    Ok(())
 }
 
 fn checked_scale(

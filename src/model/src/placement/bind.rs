@@ -30,9 +30,11 @@ pub(super) fn counted(
     let mut chosen = Counts::each(&ordered, 1);
     if bound.is_empty() || is_present(&data.owners(), pool, eligible) {
         let ready = pool.ready(eligible) - &data.vacated;
-        let mut offers = vec![Counts::each(&(&bound & eligible), 1)];
-        offers.extend(preferred.iter().map(|targets| Counts::each(&(targets & &ready), 1)));
-        offers.push(Counts::each(&ready, 1));
+        let mut offers = Vec::new();
+        for candidates in [&bound & eligible, ready] {
+            offers.extend(preferred.iter().map(|first| Counts::each(&(first & &candidates), 1)));
+            offers.push(Counts::each(&candidates, 1));
+        }
         spread.fill(&mut chosen, &offers);
     }
     if chosen.is_empty() {
@@ -47,6 +49,16 @@ pub(super) fn counted(
     data.order.iter().copied().take(spread.wanted as usize).collect()
 }
 
+/// Whether a release changes which targets a service asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Selector {
+    Same,
+    /// Releases with different demands may run.
+    Changing,
+    /// One demand is left, which was not the only one before.
+    Changed,
+}
+
 /// Binds the targets of a service without a count, and returns the targets of its instances.
 ///
 /// Data that lives on one target stays on that one, because users of a second instance would find
@@ -56,6 +68,7 @@ pub(super) fn uncounted<T: ReadTables>(
     data: &mut BoundData,
     pool: &Pool,
     eligible: &RoaringBitmap,
+    selector: Selector,
 ) -> Result<RoaringBitmap, TablesError> {
     let bound = data.targets();
     if bound.is_empty() || bound.len() > 1 && is_present(&bound, pool, eligible) {
@@ -65,9 +78,13 @@ pub(super) fn uncounted<T: ReadTables>(
     let bound = data.targets();
     let staying = &pool.members - &pool.leaving;
     let drained = cordoned_of(tables, &(&bound - staying))?;
-    let expected = (&bound & eligible) | drained;
-    if !expected.is_empty() {
-        return Ok(expected);
+    let selected = (&bound & eligible) | drained;
+    if selector != Selector::Same && !selected.is_empty() {
+        if selector == Selector::Changed {
+            // Their data falls behind from now on, so they must never stand in for the others.
+            data.unbind(&(bound - &selected));
+        }
+        return Ok(selected);
     }
     let existing = existing_of(tables, &bound)?;
     Ok(if existing.is_empty() { bound } else { existing })

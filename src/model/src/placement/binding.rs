@@ -26,6 +26,8 @@ pub struct BoundData {
     /// The bound targets of a counted service, oldest instance first. `instances = N` runs the
     /// first N, so a lower count never trades an old instance for a newer one.
     pub order: Vec<u32>,
+    /// The present N. 0 for a service without a count.
+    pub(super) count: u32,
     /// Targets from which a person moved the data. Their directories are out of date, so only
     /// another move binds them again.
     pub(super) vacated: RoaringBitmap,
@@ -37,8 +39,14 @@ impl BoundData {
         self.groups.iter().fold(RoaringBitmap::new(), |all, (_, targets)| all | targets)
     }
 
-    /// The bound targets, without those that a counted service has never used.
+    /// The bound targets that should have an instance. Those beyond the count are left out.
     pub fn owners(&self) -> RoaringBitmap {
+        let counted: RoaringBitmap = self.order.iter().copied().take(self.count as usize).collect();
+        if counted.is_empty() { self.targets() } else { counted }
+    }
+
+    /// The targets in `order`, or all bound ones if the service has never had a count.
+    pub(super) fn ordered(&self) -> RoaringBitmap {
         if self.order.is_empty() { self.targets() } else { self.order.iter().copied().collect() }
     }
 
@@ -54,8 +62,15 @@ impl BoundData {
         self.set(&new, Binding::default());
     }
 
+    /// Forgets `targets`, after a person has given up their instances.
+    pub(super) fn unbind(&mut self, targets: &RoaringBitmap) {
+        self.remove_from_groups(targets);
+        self.order.retain(|target| !targets.contains(*target));
+    }
+
     /// Lets `to` take the place of `from`. Both may be the same target.
     pub(super) fn rebind(&mut self, from: u32, to: u32, binding: Binding) {
+        self.order.retain(|target| *target != to || from == to);
         for target in self.order.iter_mut().filter(|target| **target == from) {
             *target = to;
         }

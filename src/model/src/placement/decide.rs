@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use super::{
     action::PlacementAction,
     assigned::{AssignedInstances, services_of},
-    bind,
+    bind::{self, Selector},
     binding::BoundData,
     counts::Counts,
     pool::Pool,
@@ -22,7 +22,7 @@ use crate::{
     fleet::{Environment, ObservedSets},
     ids::{ReleaseId, ServiceName},
     pipeline_file::Service,
-    rollout::{Deployment, RolloutHead, deployed::deployments_in},
+    rollout::{Deployment, Rollout, RolloutHead, deployed::deployments_in},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -92,7 +92,10 @@ pub(super) fn place_in<T: ReadTables>(
         None => pool.insert(Pool::of(tables, &deployment.environment)?),
     };
     let reported = Reported::of(tables, &deployment.id(), &pool.members)?;
-    let mut placer = Placer { tables, deployment, live: &live, pool, reported, placement };
+    let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
+    let canaries = rollout.map(|rollout| rollout.sets.healthy).unwrap_or_default();
+    let mut placer =
+        Placer { canaries, tables, deployment, live: &live, pool, reported, placement };
     for service in to_place {
         placer.place(service)?;
         placer.confirm_directories(service)?;
@@ -157,6 +160,8 @@ struct Placer<'a, T> {
     live: &'a [LiveService],
     pool: &'a Pool,
     reported: Reported,
+    /// The targets by which the running rollout is judged. A lower count spares them.
+    canaries: RoaringBitmap,
     placement: Placement,
 }
 
@@ -227,6 +232,7 @@ impl<T: ReadTables> Placer<'_, T> {
 
         let mut chosen = Counts::default();
         let offers = [
+            previous.intersection(&serving).within(&self.canaries),
             previous.intersection(&serving),
             previous.outside(&self.pool.lost),
             serving.within(&ready),
@@ -255,16 +261,42 @@ impl<T: ReadTables> Placer<'_, T> {
 
         let bound = match spread {
             Some(spread) => {
-                let shared = self.sharing(service).into_values().flat_map(BoundData::targets);
-                let preferred = [shared.collect(), self.previous(service).targets()];
+                let shared = self.sharing(service).into_values().flat_map(BoundData::ordered);
+                let serving =
+                    self.reported.service(&service.name).serving.targets() & &self.pool.connected;
+                let preferred = [shared.collect(), serving, self.previous(service).targets()];
                 bind::counted(&mut data, self.pool, eligible, &preferred, spread)
             }
-            None => bind::uncounted(self.tables, &mut data, self.pool, eligible)?,
+            None => bind::uncounted(
+                self.tables,
+                &mut data,
+                self.pool,
+                eligible,
+                self.selector(service),
+            )?,
         };
+        // The stable release is placed first, and its count holds until the rollout has ended.
+        if self.placement.entries(&service.name).all(|entry| !entry.demand.has_data) {
+            data.count = spread.map_or(0, |spread| spread.wanted as u32);
+        }
         if !data.groups.is_empty() {
             self.placement.data.insert(service.name.clone(), data);
         }
         Ok(bound)
+    }
+
+    fn selector(&self, service: &LiveService) -> Selector {
+        let demand = Demand::of(&service.settings);
+        let mut live = self.live.iter().filter(|other| other.name == service.name);
+        let before = self.deployment.placement.entries(&service.name);
+
+        if live.any(|other| Demand::of(&other.settings) != demand) {
+            Selector::Changing
+        } else if before.map(|entry| &entry.demand).eq([&demand]) {
+            Selector::Same
+        } else {
+            Selector::Changed
+        }
     }
 
     /// The data of the other services that name a directory of `service`.
@@ -331,8 +363,10 @@ impl<T: ReadTables> Placer<'_, T> {
         let Some(before) = before.find(|before| before.demand == entry.demand) else {
             return Counts::default();
         };
-        let serving = self.reported.service(&entry.service).serving.outside(&self.pool.lost);
-        let running = before.running().intersection(&serving);
+        let reported = self.reported.service(&entry.service);
+        // An instance that is kept already may restart or miss a probe without ending its handover.
+        let useful = reported.serving.union(&before.kept.intersection(&reported.present));
+        let running = before.running().intersection(&useful).outside(&self.pool.lost);
         running.within(&running.surplus_targets(&entry.placed))
     }
 }

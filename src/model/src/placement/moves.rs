@@ -85,11 +85,8 @@ fn source<T: Tables>(
     let reported = Reported::of(context.tables, &deployment.id(), &owners)?;
     let stopped = &owners - reported.service(&request.service).targets;
     let only = |targets: &RoaringBitmap| targets.min().filter(|_| targets.len() == 1);
-    // Instances beyond the count have stopped too, so a sole instance is the first in the order.
-    let is_single = deployment.placement.entries(&request.service).any(|entry| entry.wanted == 1);
-    let single = data.order.first().copied().filter(|_| is_single);
 
-    let found = single.or(oldest_removed).or(removed.min()).or(only(&owners)).or(only(&stopped));
+    let found = oldest_removed.or(removed.min()).or(only(&owners)).or(only(&stopped));
     found.ok_or_else(|| {
         invalid("from", format!("{} has data on several targets; name one", request.service))
     })

@@ -1,4 +1,4 @@
-//! Finds the service that a drain or a change of labels would leave without an instance.
+//! Finds the service that a drain, a label or a selector would leave without an instance.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::{
     ids::ServiceName,
     rejection::RuleError,
     rollout::{Deployment, deployed::deployments_in},
-    tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError},
+    tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
 /// The deployments of a target before a change.
@@ -34,6 +34,27 @@ impl OutageCheck {
         }
         before.retain(|deployment| deployment.is_in_use() || deployment.is_detached());
         Ok(Self { target: target.clone(), before })
+    }
+
+    /// The checks for many targets that leave an environment together. One target stands for the
+    /// services that run everywhere, and one for each of the other services.
+    pub fn of_leaving<T: ReadTables>(
+        tables: &T,
+        environment: &Environment,
+    ) -> Result<Vec<Self>, TablesError> {
+        let leaving = &environment.leaving;
+        let any = connected_of(tables, leaving)?.min();
+        let mut checks = Vec::new();
+        for deployment in deployments_in(tables, &environment.name)? {
+            let entries = deployment.placement.services.iter();
+            let placed = entries.filter_map(|entry| (entry.placed.targets() & leaving).min());
+            for index in placed.chain(any).filter(|_| deployment.is_in_use()) {
+                let target: Option<Target> = tables.get(&key(index))?;
+                checks
+                    .extend(target.map(|target| Self { target, before: vec![deployment.clone()] }));
+            }
+        }
+        Ok(checks)
     }
 
     /// Rejects the change that `tables` now hold, if it causes an outage.

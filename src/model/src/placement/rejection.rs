@@ -21,6 +21,11 @@ pub enum PlacementRejection {
          select"
     )]
     DataNotSelected { deployment: DeploymentId, service: ServiceName, target: TargetName },
+    /// A lower count keeps the oldest instances, even if they are away.
+    #[error(
+        "fewer instances of {0} would stop one that has data, and keep an older one that is away"
+    )]
+    KeepsAbsent(ServiceName),
     #[error("service {service} has not stopped on {target}")]
     NotStopped { service: ServiceName, target: TargetName },
     #[error("{deployment} has no service `{service}`")]
@@ -34,6 +39,7 @@ impl PlacementRejection {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Outage { .. } | Self::BoundOutage { .. } => "outage",
+            Self::KeepsAbsent(_) => "data_away",
             Self::DataNotSelected { .. } => "data_not_selected",
             Self::NotStopped { .. } => "instance_not_stopped",
             Self::UnknownService { .. } => "undefined",
@@ -58,6 +64,8 @@ impl PlacementRejection {
                  or move the data first with `swell move {} {service} --env {} --to TARGET --copied`",
                 deployment.pipeline, deployment.environment
             ),
+            Self::KeepsAbsent(_) => "bring the absent target back first; or remove it with `swell fleet rm`, and then use \
+                 `swell scale`".into(),
             Self::NotStopped { target, .. } => format!(
                 "stop it with `swell fleet drain {target} --allow-outage`; if the machine is gone \
                  for good, run `swell fleet rm {target}`"

@@ -6,7 +6,7 @@ use roaring::RoaringBitmap;
 use super::{
     assigned::services_of,
     rejection::PlacementRejection,
-    state::{Absence, Placement, Shortfall},
+    state::{Absence, PlacedService, Placement, Shortfall},
 };
 use crate::{
     apply::context::invalid,
@@ -14,7 +14,7 @@ use crate::{
     pipeline_file::Service,
     rejection::RuleError,
     release::Release,
-    rollout::{Deployment, Purpose},
+    rollout::{Deployment, Purpose, Rollout},
     tables::{ReadTables, TablesError},
     token::grant::joined_labels,
 };
@@ -48,8 +48,23 @@ pub(crate) fn check_placeable(
                 let why = format!("service {service} needs {needed}, and {environment} has none");
                 return Err(invalid("select", why));
             }
-            _ => {}
+            _ => check_lower_count(&deployment.placement, entry)?,
         }
+    }
+    Ok(())
+}
+
+/// Rejects a count that stops a bound instance while it keeps one that is away.
+pub(super) fn check_lower_count(
+    before: &Placement,
+    after: &PlacedService,
+) -> Result<(), RuleError> {
+    let is_away =
+        matches!(after.shortfall, Some(Shortfall::DataAway { .. } | Shortfall::DataRemoved));
+    let is_known = before.entries(&after.service).any(|old| old.wanted == after.wanted);
+    let stops = before.entries(&after.service).any(|old| old.placed.surplus(&after.placed) > 0);
+    if is_away && stops && !is_known {
+        return Err(PlacementRejection::KeepsAbsent(after.service.clone()).into());
     }
     Ok(())
 }
@@ -97,7 +112,14 @@ pub(crate) fn telling_targets<T: ReadTables>(
     let tells = |service: &Service| service.speaks_http() == has_users;
     let telling = carriers(&deployment.placement, release, targets, tells);
 
-    let keeping = &telling - giving_up(tables, deployment, &release.id, targets)?;
+    let keeping = &telling
+        - giving_up(
+            tables,
+            &deployment.placement,
+            deployment.stable.as_ref(),
+            Some(&release.id),
+            targets,
+        )?;
     Ok(if keeping.is_empty() { telling } else { keeping })
 }
 
@@ -115,24 +137,59 @@ pub(crate) fn carriers(
     carriers
 }
 
-/// Those of `targets` that stop a service when they get `release`, because it runs elsewhere then.
-pub(crate) fn giving_up<T: ReadTables>(
+/// Those of `targets` that stop a service when they go from one release to another, because the
+/// service runs elsewhere then.
+fn giving_up<T: ReadTables>(
     tables: &T,
-    deployment: &Deployment,
-    release: &ReleaseId,
+    placement: &Placement,
+    from: Option<&ReleaseId>,
+    to: Option<&ReleaseId>,
     targets: &RoaringBitmap,
 ) -> Result<RoaringBitmap, TablesError> {
-    let placement = &deployment.placement;
     let mut giving_up = RoaringBitmap::new();
-    let Some(stable) = deployment.stable.as_ref().filter(|_| !placement.services.is_empty()) else {
+    let Some((from, to)) = from.zip(to).filter(|_| !placement.services.is_empty()) else {
         return Ok(giving_up);
     };
 
-    let next = services_of(tables, release)?;
-    for (service, old) in services_of(tables, stable)? {
+    let next = services_of(tables, to)?;
+    for (service, old) in services_of(tables, from)? {
         let Some(new) = next.get(&service) else { continue };
         let before = placement.running(&service, &old, targets).targets();
         giving_up |= before - placement.running(&service, new, targets).targets();
     }
     Ok(giving_up)
+}
+
+/// The `open` targets that must wait, because they give up a service that other open targets have
+/// yet to take over.
+pub(crate) fn waiting_givers<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    open: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    let placement = Deployment::load(tables, &rollout.deployment_id())?.placement;
+    let old = rollout.stable.as_ref();
+    let new = Some(&rollout.release);
+    let givers = if rollout.state.is_forward() {
+        giving_up(tables, &placement, old, new, open)?
+    } else {
+        giving_up(tables, &placement, new, old, open)?
+    };
+    Ok(if givers == *open { RoaringBitmap::new() } else { givers })
+}
+
+/// Whether all healthy targets of `rollout` have lost their instances, and so prove nothing.
+pub(crate) fn is_vacuous<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<bool, TablesError> {
+    let placement = Deployment::load(tables, &rollout.deployment_id())?.placement;
+    let healthy = &rollout.sets.healthy;
+    if placement.services.is_empty() || healthy.is_empty() {
+        return Ok(false);
+    }
+    let services = services_of(tables, &rollout.release)?;
+    let mut running =
+        services.iter().map(|(name, settings)| placement.running(name, settings, healthy));
+    Ok(!services.is_empty() && running.all(|counts| counts.is_empty()))
 }

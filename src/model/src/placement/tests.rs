@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     apply::testing::{World, info, name},
     command::{EnvironmentAction, FleetAction, RolloutAction},
-    fleet::{Target, connected, observation::Progress},
+    fleet::{EnvironmentEdit, Target, connected, observation::Progress},
     health::{DeploymentHealth, HealthState, ServiceHealth},
     lifecycle::Consequence,
     pipeline_file::PipelineFile,
@@ -165,6 +165,7 @@ fn drained_target_serves_until_the_replacement_does() {
     world.ok(drain(old, false));
     lead(&mut world);
     assert_eq!(running(&world), [0, 1]);
+    assert!(!world.get::<Target>(key(old)).is_avoided());
     assert_eq!(world.refused(drain(1 - old, false)), "outage");
 
     settle(&mut world);
@@ -333,4 +334,71 @@ fn target_gives_up_a_service_after_another_has_taken_it_over() {
     world.ok(label(1, Some("new"), false));
     world.deployed(1, &first);
     assert_eq!(next_batch(&mut world, 2, &file(&on("new"))), RoaringBitmap::from([1]));
+}
+
+#[test]
+fn targets_that_a_release_has_deselected_never_stand_in_with_their_old_data() {
+    let mut world = deployed(3, "data = ['db']");
+    world.ok(label(0, Some("db"), false));
+    world.deployed(2, &file("data = ['db']\nselect.role = 'db'"));
+    settle(&mut world);
+    assert_eq!(health(&world).state(), HealthState::Healthy);
+
+    world.ok(label(1, Some("db"), false));
+    assert_eq!(running(&world), [0]);
+    world.ok(label(0, None, true));
+    assert!(running(&world).is_empty());
+}
+
+#[test]
+fn lower_count_does_not_trade_a_running_instance_for_an_absent_one() {
+    let mut world = deployed(2, DATA);
+    let first = running(&world)[0];
+    world.ok(scale(2));
+    lose(&mut world, first);
+    assert_eq!(world.refused(scale(1)), "data_away");
+
+    world.ok(FleetAction::Remove { name: info(first).name });
+    world.ok(scale(1));
+    assert_eq!(running(&world), [1 - first]);
+}
+
+#[test]
+fn data_moves_to_a_target_that_once_had_an_instance() {
+    let mut world = deployed(2, DATA);
+    let first = running(&world)[0];
+    world.ok(scale(2));
+    world.ok(scale(1));
+    world.ok(drain(first, true));
+    settle(&mut world);
+    world.ok(move_to(1 - first, MovedData::Copied));
+    assert_eq!(running(&world), [1 - first]);
+}
+
+#[test]
+fn selector_that_takes_a_service_down_needs_the_flag() {
+    for settings in ["", DATA] {
+        let mut world = deployed(2, settings);
+        let selector = Some([("role".to_owned(), "new".to_owned())].into());
+        let edit = EnvironmentEdit { selector, ..EnvironmentEdit::default() };
+        assert_eq!(
+            world.refused(EnvironmentAction::Edit { name: name("production"), edit }),
+            "outage"
+        );
+    }
+}
+
+#[test]
+fn canary_that_has_lost_its_instance_passes_no_gate() {
+    let mut world = deployed(2, "instances = 1");
+    let canary = next_batch(&mut world, 2, &file("instances = 1")).min().unwrap();
+    let id = world.deployment().rollout.unwrap();
+    world.change_wave(id);
+    lose(&mut world, canary);
+    world.connect(1, &world.members());
+    settle(&mut world);
+
+    let rollout = world.rollout(id);
+    let seen = Conditions::from_state(&world.tables, &rollout, Millis(0)).unwrap();
+    assert_eq!(next(&world.tables, &rollout, &seen).unwrap().action, None);
 }

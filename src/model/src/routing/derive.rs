@@ -94,10 +94,10 @@ fn routes_of<T: ReadTables>(
                 .is_some_and(|split| split.keeps(&instance.service, &instance.release));
             if let Some(route) = route(instance, &target, release, is_kept) {
                 let of_service = instances.entry(instance.service.clone()).or_default();
-                of_service.entry(instance.release.clone()).or_default().push((
-                    route,
-                    Standing::of(target.cordoned.is_some(), lost.contains(target.index)),
-                ));
+                of_service
+                    .entry(instance.release.clone())
+                    .or_default()
+                    .push((route, Standing::of(target.is_avoided(), lost.contains(target.index))));
             }
         }
     }

@@ -428,7 +428,7 @@ impl Routes {
             region: info.region.clone(),
             zone: info.zone.clone(),
             address: info.address,
-            is_cordoned: target.cordoned.is_some(),
+            is_cordoned: target.is_avoided(),
         };
         let index = target.index as usize;
         self.targets.resize(self.targets.len().max(index + 1), None);

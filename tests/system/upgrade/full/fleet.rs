@@ -277,14 +277,13 @@ fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
     client.wait_until("the new release serves", |_| site.get(STORE, "/").starts_with("shop@2"));
     site.assert_keeps_data_and_secret(holder);
 
-    run(&client, "rollback shop --yes");
+    run(&client, "rollback shop");
     client.wait_until("the old release serves", |_| site.get(STORE, "/").starts_with("shop@1"));
     site.assert_keeps_data_and_secret(holder);
     site.servers.compare_chains().unwrap();
 
     restore_first_backup(&site);
     wait_until_shop_is_attached(&site);
-    run(&client, "deploy blog@1 --env production --yes");
     site.assert_keeps_data_and_secret(holder);
     GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
 }

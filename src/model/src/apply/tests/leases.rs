@@ -269,8 +269,11 @@ fn target_keeps_its_ports_when_it_leaves_an_environment_that_does_not_run_the_pi
     let id = start_in_staging(&mut world, "web", release);
     world.ok(RolloutAction::Abort { rollout: id, why: None });
     world.deployed(2, &file);
-    let edit =
-        EnvironmentEdit { selector: Some(labeled(0, "none").labels), ..EnvironmentEdit::default() };
+    let edit = EnvironmentEdit {
+        allow_outage: true,
+        selector: Some(labeled(0, "none").labels),
+        ..EnvironmentEdit::default()
+    };
     world.ok(EnvironmentAction::Edit { name: name("staging"), edit });
     assert_eq!(leased(&world, 0), ["http"]);
 }

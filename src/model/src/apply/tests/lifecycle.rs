@@ -73,7 +73,11 @@ fn gold() -> BTreeMap<String, String> {
 }
 
 pub(super) fn select(selector: BTreeMap<String, String>) -> EnvironmentAction {
-    let edit = EnvironmentEdit { selector: Some(selector), ..EnvironmentEdit::default() };
+    let edit = EnvironmentEdit {
+        allow_outage: true,
+        selector: Some(selector),
+        ..EnvironmentEdit::default()
+    };
     EnvironmentAction::Edit { name: name("production"), edit }
 }
 

@@ -8,6 +8,7 @@ use super::{Conditions, Next, serving_nothing};
 use crate::{
     command::RolloutAction,
     fleet::members,
+    placement::rollouts::waiting_givers,
     rollout::{
         Deployment, Rollout, TargetSample, WaitReason,
         availability::{at_risk, is_stepwise, max_unavailable, zones_of},
@@ -41,7 +42,9 @@ pub(super) fn next<T: ReadTables>(
         }
         return Ok(Next::act(RolloutAction::FinishRollback { rollout: rollout.id, unreachable }));
     }
-    let targets = step(tables, rollout, seen, &members, &unreverted)?;
+    let open = (&unreverted | &missing) & &seen.connected;
+    let waiting = if late { RoaringBitmap::new() } else { waiting_givers(tables, rollout, &open)? };
+    let targets = step(tables, rollout, seen, &members, &(&unreverted - &waiting))?;
     if !targets.is_empty() {
         return Ok(Next::act(RolloutAction::RevertTargets { rollout: rollout.id, targets }));
     }
@@ -49,7 +52,7 @@ pub(super) fn next<T: ReadTables>(
         // Targets that missed the deadline no longer hold up the others.
         return Ok(record_elapsed(rollout, seen));
     }
-    let on_the_way = at_risk(rollout, &members, &seen.lost);
+    let on_the_way = at_risk(rollout, &members, &seen.lost) | waiting;
     if on_the_way.is_empty() {
         return Ok(Next::wait(WaitReason::Connection {
             targets: TargetSample::of(tables, &unreverted)?,

@@ -6,7 +6,7 @@ use super::{Conditions, Next, serving_nothing, tasks};
 use crate::{
     command::RolloutAction,
     fleet::{cordoned_of, members, port_leases},
-    placement::rollouts::giving_up,
+    placement::rollouts::{is_vacuous, waiting_givers},
     release::{Release, release_key},
     rollout::{
         Deployment, Evidence, FailureCause, Gate, Purpose, Rollout, TargetSample, Verdict,
@@ -126,7 +126,7 @@ fn converge<T: ReadTables>(
     // Exclude targets that were left out and still lack ports. Otherwise they would take the places
     // of other targets in every batch.
     changeable -= without_ports(tables, rollout, &(&changeable & &sets.left_out))?;
-    let next = givers_last(tables, rollout, &changeable, &wave.pending)?;
+    let next = &changeable - waiting_givers(tables, rollout, &(&changeable | &wave.pending))?;
     let mut batch = batch(tables, rollout, &wave.tally.members, &next)?;
     let without_ports = without_ports(tables, rollout, &batch)?;
     batch -= &without_ports;
@@ -198,6 +198,9 @@ fn missing_data<T: ReadTables>(
         return Ok(None);
     }
     let (number, tally) = (rollout.wave, &wave.tally);
+    if is_vacuous(tables, rollout)? {
+        return Ok(Some(Next::wait(WaitReason::NoTargetsLeft { wave: number })));
+    }
     let away = &(&tally.healthy - &seen.connected) - &seen.lost;
     if !away.is_empty() {
         let targets = TargetSample::of(tables, &away)?;
@@ -237,23 +240,6 @@ fn missing_data<T: ReadTables>(
         },
     };
     Ok(Some(Next::wait(reason)))
-}
-
-/// The `changeable` targets whose turn has come. Those that give up a service wait for the rest of
-/// their wave, which takes the service over.
-fn givers_last<T: ReadTables>(
-    tables: &T,
-    rollout: &Rollout,
-    changeable: &RoaringBitmap,
-    pending: &RoaringBitmap,
-) -> Result<RoaringBitmap, TablesError> {
-    if changeable.is_empty() {
-        return Ok(RoaringBitmap::new());
-    }
-    let deployment = Deployment::load(tables, &rollout.deployment_id())?;
-    let open = changeable | pending;
-    let givers = giving_up(tables, &deployment, &rollout.release, &open)?;
-    Ok(if givers == open { changeable.clone() } else { changeable - givers })
 }
 
 /// Chooses the next batch of `changeable`. Targets that left the environment do not count as

@@ -31,6 +31,7 @@ impl History {
             ),
             _ => {
                 let edit = EnvironmentEdit {
+                    allow_outage: true,
                     selector: Some(self.other_selector(&name)),
                     ..EnvironmentEdit::default()
                 };
