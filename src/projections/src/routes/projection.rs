@@ -70,7 +70,8 @@ pub(super) enum Whereabouts {
     /// Its target is unknown, or has not reported.
     Unreported,
     Warm,
-    /// Its target is not a member of the environment. An instance that does not serve counts as
+    /// Its target is not a member of the environment, or only agents of version 0.1.0 run its
+    /// service, so that no inventory names it. An instance that does not serve counts as
     /// draining, so that the gateway remembers it until it serves again.
     Outside(InstanceState),
     /// The ordinary route has the instance, if it should get requests.
@@ -369,17 +370,18 @@ impl Routes {
         if self.targets.get(target as usize).is_none_or(Option::is_none) {
             return Whereabouts::Settled;
         }
-        if !self.deployed(service).is_some_and(|deployed| deployed.reported.contains(target)) {
-            return Whereabouts::Unreported;
-        }
+        let deployed = self.deployed(service).filter(|known| known.reported.contains(target));
+        let Some(deployed) = deployed else { return Whereabouts::Unreported };
 
         let instances = self.instances_in(&service.pipeline, &service.environment);
         let port = instance.address.port();
         let observed = instances.and_then(|all| all.at(&service.service, release, target, port));
         let members = self.members.get(&service.environment);
+        let is_member = members.is_some_and(|members| members.contains(target));
+        let is_routed = deployed.services.contains(&service.service);
         match observed {
             Some(observed) if observed.is_warm => Whereabouts::Warm,
-            _ if members.is_some_and(|members| members.contains(target)) => Whereabouts::Settled,
+            _ if is_member && is_routed => Whereabouts::Settled,
             Some(observed) => Whereabouts::Outside(observed.state),
             None => Whereabouts::Outside(InstanceState::Draining),
         }
