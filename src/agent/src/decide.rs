@@ -130,10 +130,14 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         return Some(Step::Fetch);
     }
     if view.is_switched_to(release) {
-        scale(view, release, alarm)
-    } else {
-        replace(view, release, alarm)
+        return scale(view, release, alarm);
     }
+
+    // A service without a predecessor interrupts nothing, and the others may need it to become
+    // healthy, as a web service needs its database.
+    let active = view.journal.active.as_ref();
+    let is_first = |name: &ServiceName| active.is_none_or(|active| !active.services.contains(name));
+    replace(view, release, alarm).or_else(|| start_in_place(view, release, is_first))
 }
 
 /// Starts `release` as a whole, and switches to it.
@@ -169,7 +173,7 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
             instance.role == Role::New && is_desired(instance) && !starts_beside(&instance.settings)
         });
     if (beside_is_ready || has_failed_in_place)
-        && let Some(start) = start_in_place(view, release)
+        && let Some(start) = start_in_place(view, release, |_| true)
     {
         return Some(start);
     }
@@ -230,12 +234,17 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
 /// Starts an in-place service that has no instance in its way. The backoff after a failure does not
 /// delay this, because nothing serves in the meantime. It happens only once: a failed instance
 /// stays in the journal, and `restarts` paces its restarts.
-fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
+fn start_in_place(
+    view: &View<'_>,
+    release: &DesiredRelease,
+    is_due: impl Fn(&ServiceName) -> bool,
+) -> Option<Step> {
     if view.is_refused() || view.lacks_secrets || !view.has_files(release) {
         return None;
     }
     release.services.iter().find_map(|(service, settings)| {
         if starts_beside(settings)
+            || !is_due(service)
             || !view.is_short(release, service)
             || view
                 .journal

@@ -238,7 +238,8 @@ impl Pipeline {
         }
     }
 
-    /// Whether secrets must be fetched for `release`. A return to the kept release needs no new ones.
+    /// Whether secrets must be fetched for `release`. A return to the kept release needs no new
+    /// ones.
     pub(super) fn lacks_secrets(&self, release: &DesiredRelease) -> bool {
         let step = self.assigned_by.filter(|_| self.kept.as_ref() != Some(release));
         self.secrets.lacks(release, step)

@@ -261,12 +261,29 @@ impl World {
         progress: Progress,
         serving: bool,
     ) {
-        let (pipeline, release) = (name("shop"), release.cloned());
-        let assigned_by = self.assigned_by(target).filter(|_| self.assigned(target) == release);
-        let instances = if serving { self.desired_instances(target) } else { Vec::new() };
+        self.report_on(&name("shop/production"), target, release, progress, serving);
+    }
+
+    /// Like [`Self::report`], for any deployment.
+    pub(crate) fn report_on(
+        &mut self,
+        id: &DeploymentId,
+        target: u32,
+        release: Option<&ReleaseId>,
+        progress: Progress,
+        serving: bool,
+    ) {
+        let record = self.tables.get(&key(target)).unwrap();
+        let state = record.map(|record| desired(&self.tables, &record, self.index).unwrap());
+        let assigned_by = state.and_then(|state| {
+            let assigned = state.deployments.get(id).map(|desired| &desired.release);
+            state.assigned_by.get(id).copied().filter(|_| assigned == release)
+        });
+        let release = release.cloned();
+        let instances = if serving { self.desired_instances_of(id, target) } else { Vec::new() };
         let report = Report {
-            pipeline,
-            environment: "production".parse().unwrap(),
+            pipeline: id.pipeline.clone(),
+            environment: id.environment.clone(),
             release,
             assigned_by,
             progress,

@@ -180,7 +180,8 @@ const FAILURE_TEXT_BYTES_MAX: usize = 1 << 10;
 /// The longest output of a failure that state keeps, in bytes.
 pub const FAILURE_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
-/// The maximum number of instances of one deployment on a target.
+/// The maximum number of instances of one deployment on a target: two releases of 64 services, with
+/// 32 instances each.
 const INSTANCES_MAX: usize = 4096;
 
 impl TargetFailure {
@@ -207,6 +208,7 @@ impl Report {
     /// limits.
     pub(crate) fn bounded(mut self) -> Self {
         self.failure = self.failure.map(TargetFailure::bounded);
+        self.instances.retain(|instance| instance.environment == self.environment);
         self.instances.truncate(INSTANCES_MAX);
         self
     }

@@ -18,12 +18,21 @@ use crate::{
 impl World {
     /// The instances of `shop/production` that `target` is told to run, all of them serving.
     pub(crate) fn desired_instances(&self, target: u32) -> Vec<InstanceObserved> {
+        self.desired_instances_of(&name("shop/production"), target)
+    }
+
+    /// Like [`Self::desired_instances`], for any deployment.
+    pub(crate) fn desired_instances_of(
+        &self,
+        id: &DeploymentId,
+        target: u32,
+    ) -> Vec<InstanceObserved> {
         let mut instances = Vec::new();
         let Some(target) = self.tables.get::<Target>(&key(target)).unwrap() else {
             return instances;
         };
         let desired = desired(&self.tables, &target, self.index).unwrap().deployments;
-        let Some(release) = desired.get(&name::<DeploymentId>("shop/production")) else {
+        let Some(release) = desired.get(id) else {
             return instances;
         };
 

@@ -244,9 +244,9 @@ fn promotion_waits_for_its_time_and_refuses_what_did_not_last() {
     let (lasting, id) = staged(&mut world, 2, &file);
     assert_eq!(world.refused(create(&brief, Purpose::Deploy, true)), "not_promoted");
     world.now.0 += 600_000;
-    world.report(0, Some(&lasting), Progress::Failed, false);
+    world.report_on(&name("shop/staging"), 0, Some(&lasting), Progress::Failed, false);
     assert_eq!(world.drive(id), "promotion");
-    world.report(0, Some(&lasting), Progress::Healthy, true);
+    world.report_on(&name("shop/staging"), 0, Some(&lasting), Progress::Healthy, true);
     assert_eq!(world.drive(id), "deployed");
     assert_eq!(world.refused(reconfigure(&lasting, &file)), "not_promoted");
 }

@@ -61,7 +61,8 @@ impl World {
                         let release = assigned_release(&deployment, Some(&rollout), target);
                         let is_healthy =
                             is_good(target) || rollout.state == RolloutState::RollingBack;
-                        self.report(
+                        self.report_on(
+                            &rollout.deployment_id(),
                             target,
                             release.as_ref(),
                             if is_healthy { Progress::Healthy } else { Progress::Failed },

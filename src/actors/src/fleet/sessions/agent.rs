@@ -439,7 +439,8 @@ impl Session<'_> {
             // The agent has these releases even if an earlier session sent them.
             self.known.clone_from(&identity.releases);
         }
-        // An agent must learn of a restore even if nothing changes, so that it refuses former servers.
+        // An agent must learn of a restore even if nothing changes, so that it refuses former
+        // servers.
         let is_restored =
             (1..projections.assignments.state_version().cluster).contains(&self.following.cluster);
         if self.is_behind || is_followed && is_answered && !is_restored {

@@ -105,6 +105,17 @@ fn all_instances_stay_warm_through_scaling_and_return_in_a_rollback() {
 }
 
 #[test]
+fn service_in_place_without_a_predecessor_does_not_wait_for_those_that_may_need_it() {
+    for mut world in [World::new(), World::serving(1)] {
+        world.broken.insert(2);
+        world.on_disk.insert(digest(2));
+        world.desire(Desired::Release(Box::new(release(2, true))));
+        world.reconcile();
+        assert!(matches!(world.steps[..], [Step::Start { .. }, Step::Start { .. }]));
+    }
+}
+
+#[test]
 fn restart_replaces_every_instance() {
     let mut world = World::new();
     deploy(&mut world, release(1, false), 3);

@@ -74,7 +74,8 @@ fn batch_takes_port_ranges_from_the_record_that_it_reads_for_cordons() {
     let reads = |has_ports: bool| {
         let (mut world, id, _) = rolling(1, ANY_ZONES);
         if !has_ports {
-            port_leases::free_all(&mut world.tables, &set([target(0)]), &name("shop")).unwrap();
+            port_leases::free_all(&mut world.tables, &set([target(0)]), &name("shop/production"))
+                .unwrap();
         }
         world.ok(assign(id, 0));
         world.reads

@@ -541,7 +541,8 @@ fn report_longer_than_any_agent_sends_is_cut() {
     world.ok(action);
     let kept: Observation = world.get(observation_key(&name("shop/production"), 0));
     let bytes = rmp_serde::to_vec_named(&kept).unwrap().len();
-    assert!(bytes < 64 << 10, "{bytes}");
+    assert!(bytes < 384 << 10, "{bytes}");
+    assert_eq!(kept.report.instances.len(), 2 * 64 * 32);
     assert_eq!(kept.report.failure.unwrap().output.len(), 4096);
 }
 
