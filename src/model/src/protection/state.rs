@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::EnvironmentName,
+    ids::{EnvironmentName, SecretName},
     principal::{Principal, Role},
     units::{Millis, Timestamp},
 };
@@ -130,6 +130,9 @@ pub struct Clearance {
     /// The time of the hold that ends when the release is deployed. A later hold stays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifts_hold_of: Option<Timestamp>,
+    /// The secrets whose rotation the rollout delivers.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub rotated_secrets: BTreeSet<SecretName>,
 }
 
 impl Clearance {

@@ -383,3 +383,15 @@ fn unhealthy_region_is_entered_only_by_force() {
     });
     assert_eq!(world.drive(id), "deployed");
 }
+
+#[test]
+fn clock_that_jumps_ahead_does_not_shorten_the_time_in_staging() {
+    let promotion =
+        Some(Promotion { from: name("staging"), healthy_for: Millis::from_secs(36_000) });
+    let operators = ["ada".to_owned()].into();
+    let (mut world, file) = world(Protection { promotion, operators, ..Protection::default() });
+    let (release, _) = staged(&mut world, 1, &file);
+    world.wall_offset = 86_400_000;
+    let id = created(&mut world, create(&release, Purpose::Deploy, false));
+    assert_eq!(world.rollout(id).clearance.promotion, None);
+}

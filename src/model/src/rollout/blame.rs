@@ -26,7 +26,9 @@ impl Rollout {
             Evidence::UnavailabilityExhausted { .. } => {
                 self.if_all_excused(&sets.changed - &sets.healthy)
             }
-            _ if sets.interrupted.len() * INTERRUPTED_ONE_IN >= sets.changed.len() => {
+            Evidence::Traffic(_) | Evidence::Fuse(_) | Evidence::Http { .. }
+                if sets.interrupted.len() * INTERRUPTED_ONE_IN >= sets.changed.len() =>
+            {
                 sets.interrupted.clone()
             }
             _ => RoaringBitmap::new(),

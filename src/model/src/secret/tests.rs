@@ -733,3 +733,19 @@ fn rotation_beside_an_open_rollout_reaches_whichever_release_stays() {
     world.ok(start());
     assert_eq!((world.deployment().next, world.deployment().rotation), (None, None));
 }
+
+#[test]
+fn rotation_that_has_not_started_outlives_a_rollback() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    let first = world.deployed(1, &file);
+    world.deployed(2, &file);
+    world.ok(set(None, shop()));
+    world.ok(rotate());
+
+    let back = world.start(&first, Rollback).unwrap();
+    world.complete(back);
+    world.ok(EnvironmentAction::StartRotation { name: name("production"), pipeline: name("shop") });
+    let copy = deploy_next(&mut world);
+    assert_eq!(given(&world, &copy), Some(2));
+}

@@ -11,6 +11,7 @@ use crate::{
     principal::Role,
     protection::{Protection, ProtectionAction},
     rollout::{BlownFuse, DeployOptions, Evidence, Gate, Purpose, RolloutState, Verdict},
+    task::TaskExit,
 };
 
 const SCRIPT: DeployOptions =
@@ -261,4 +262,14 @@ fn failed_rollout_needs_a_person_until_its_targets_recover() {
     assert!(needs_repair(&world.tables, &deployment, id).unwrap());
     world.report(0, Some(&release), Progress::Healthy, true);
     assert!(!needs_repair(&world.tables, &deployment, id).unwrap());
+}
+
+#[test]
+fn lost_target_does_not_excuse_a_failed_task() {
+    let (mut world, _, id) = baking();
+    let rollout = world.rollout(id);
+    lose(&mut world, rollout.sets.changed.min().unwrap());
+    let task = Evidence::Task { run: None, name: "smoke".into(), exit: Some(TaskExit::Status(1)) };
+    world.ok(rollout.verdict_of(rollout.gate, Verdict::Fail, task));
+    assert!(world.deployment().is_quarantined(&rollout.release));
 }

@@ -8,13 +8,13 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     ids::{EnvironmentName, ReleaseId, RolloutId},
     principal::Principal,
-    protection::rules::check_request,
+    protection::{Statement, rules::check_request},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     restore,
     rollout::{
         BlockReason, Deployment, EndReason, Gate, OpenRollout, Purpose, Quarantined,
-        RollbackReason, Rollout, RolloutHead, RolloutState, StartReason,
+        RollbackReason, Rollout, RolloutHead, RolloutState, Rotation, StartReason,
         apply::event_reason::EventReason,
         apply::hold,
         apply::steps::{end, named_event, save},
@@ -68,7 +68,7 @@ pub(crate) fn create<T: Tables>(
         &release,
         (request.purpose, request.is_forced),
         Some(&request.by),
-        context.at,
+        context.steady,
     )?;
     clearance.authors = clearance.authors.and(&request.by);
     if request.purpose == Purpose::Rollback
@@ -180,6 +180,7 @@ fn take_place<T: Tables>(
     };
     for id in older.into_iter().flatten() {
         let mut waiting = context.rollout(id)?;
+        requeue_rotation(context, &waiting)?;
         if rollout.purpose == Purpose::Rollback {
             waiting.preempted_by = Some(rollout.id);
             let reason =
@@ -196,6 +197,26 @@ fn take_place<T: Tables>(
     }
     *deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     Ok(())
+}
+
+/// Queues the rotation again that `waiting` would have delivered. A rotation that has started is not
+/// repeated, because its value may be the reason for a rollback.
+fn requeue_rotation<T: Tables>(
+    context: &mut Context<'_, T>,
+    waiting: &RolloutHead,
+) -> Result<(), RuleError> {
+    let secrets = &waiting.clearance.rotated_secrets;
+    if secrets.is_empty() {
+        return Ok(());
+    }
+
+    let why = waiting.start_reason.why().cloned();
+    let request = Statement { by: waiting.by.clone(), why, at: waiting.created_at };
+    let mut deployment = context.deployment(&waiting.environment, &waiting.pipeline)?;
+    let rotation =
+        deployment.rotation.get_or_insert(Rotation { secrets: Default::default(), request });
+    rotation.secrets.extend(secrets.iter().cloned());
+    context.put_deployment(&mut deployment)
 }
 
 /// Forbids deploying `release` to the environment until a person clears the quarantine.

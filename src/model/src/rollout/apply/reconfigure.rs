@@ -16,6 +16,7 @@ use crate::{
         DeployOptions, Deployment, Purpose, Rotation, StartReason,
         apply::{
             create::{Request, create},
+            steps::save_head,
             urgent,
         },
         reason::given,
@@ -158,7 +159,12 @@ fn roll_out_rotation<T: Tables>(
     let base = context.release(stable)?;
     let file = base.file.clone();
     let copy = copy_release(context, base, &file, &by, why.as_ref())?;
-    create(context, deploy_of(environment, &copy, kept, by, why))
+    let subject = create(context, deploy_of(environment, &copy, kept, by, why))?;
+
+    let Subject::Rollout(id) = subject else { return Ok(subject) };
+    let mut rollout = context.rollout_head(id)?;
+    rollout.clearance.rotated_secrets = rotation.secrets;
+    save_head(context, rollout)
 }
 
 fn deploy_of<'a>(
