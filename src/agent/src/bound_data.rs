@@ -116,7 +116,7 @@ impl BoundData {
 
         // A disk that hangs must not hold the lock, which the other deployments need too.
         let known = self.lock().clone();
-        let directories = look(wanted, known.get(wanted.deployment))?;
+        let directories = inspect(wanted, known.get(wanted.deployment))?;
         for directory in &directories {
             check_not_shared(wanted.deployment, &directory.path, &known)?;
             check(wanted, directory, &directories)?;
@@ -246,7 +246,7 @@ fn has_used(uses: &[Use], identity: Identity) -> bool {
 }
 
 /// Looks at the wanted directories. Parents come first.
-fn look(wanted: &Wanted<'_>, known: Option<&Uses>) -> Result<Vec<Directory>, Refusal> {
+fn inspect(wanted: &Wanted<'_>, known: Option<&Uses>) -> Result<Vec<Directory>, Refusal> {
     let mut directories = Vec::new();
     for entry in wanted.entries {
         let path = path_of(wanted.root, entry);

@@ -20,12 +20,12 @@
 //! - `step`: the possible decisions
 //! - `departure`: how instances leave
 //! - `scale`: changes of services and counts within a release
-//! - `room`: the ports of a new instance, and the instances that must be gone first
+//! - `capacity`: the ports of a new instance, and the instances that must be gone first
 //! - `warm`: the rules for instances that run beside their successors
 //! - `status`: whether instances are proven, and which state is reported for them
 
+mod capacity;
 mod departure;
-mod room;
 mod scale;
 mod status;
 mod step;
@@ -36,15 +36,15 @@ use std::collections::BTreeSet;
 
 pub use self::view::UNHEALTHY_AFTER_FAILURES;
 pub(super) use self::{
+    capacity::STUCK_AFTER_FAILED_STEPS,
     departure::{departure_of, is_confirmed, unconfirmed},
-    room::STUCK_AFTER_FAILED_STEPS,
     status::{hung_instances, instance_state, is_serving, progress, slow_starter},
     step::{Fault, Next, Step},
     view::{Desired, Observed, Process, View},
 };
 use self::{
+    capacity::{blocked, free_ports, give_way, is_in_the_way},
     departure::{departures, must_run, returns},
-    room::{blocked, free_ports, give_way, is_in_the_way},
     scale::{scale, surplus},
     status::{fault, is_ready},
     view::{Alarm, starts_beside},

@@ -25,11 +25,11 @@ enum Resource {
 /// The attempt of a task, or None for the services of a deployment.
 type Holder = Option<(TaskId, u32)>;
 
-type Held = BTreeMap<(DeploymentId, Holder), BTreeSet<Resource>>;
+type Reservations = BTreeMap<(DeploymentId, Holder), BTreeSet<Resource>>;
 
 /// The named users and fixed ports that are in use on this target.
 #[derive(Debug, Default)]
-pub(super) struct Exclusive(Mutex<Held>);
+pub(super) struct Exclusive(Mutex<Reservations>);
 
 impl Exclusive {
     /// Replaces what `holder` has by what its `instances` use and its `desired` services need.
@@ -41,21 +41,21 @@ impl Exclusive {
         instances: &[Instance],
         desired: Option<&DesiredRelease>,
     ) -> BTreeMap<ServiceName, Refusal> {
-        let mut held = self.lock();
+        let mut reserved = self.lock();
         let mut own: BTreeSet<Resource> =
             instances.iter().flat_map(|instance| resources(&instance.settings.settings)).collect();
 
         let mut refused = BTreeMap::new();
         for (name, service) in desired.iter().flat_map(|release| &release.services) {
             let needed = resources(&service.settings);
-            match needed.iter().find_map(|resource| conflict(&held, id, resource)) {
+            match needed.iter().find_map(|resource| conflict(&reserved, id, resource)) {
                 Some(refusal) => drop(refused.insert(name.clone(), refusal)),
                 None => own.extend(needed),
             }
         }
 
-        held.insert((id.clone(), holder), own);
-        held.retain(|_, resources| !resources.is_empty());
+        reserved.insert((id.clone(), holder), own);
+        reserved.retain(|_, resources| !resources.is_empty());
         refused
     }
 
@@ -64,7 +64,7 @@ impl Exclusive {
         self.lock().retain(|(_, holder), _| *holder != Some(attempt));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Held> {
+    fn lock(&self) -> MutexGuard<'_, Reservations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -77,8 +77,8 @@ fn resources(service: &Service) -> Vec<Resource> {
     ports.chain(service.user.clone().map(Resource::User)).collect()
 }
 
-fn conflict(held: &Held, id: &DeploymentId, resource: &Resource) -> Option<Refusal> {
-    let ((other, _), _) = held.iter().find(|((other, _), resources)| {
+fn conflict(reserved: &Reservations, id: &DeploymentId, resource: &Resource) -> Option<Refusal> {
+    let ((other, _), _) = reserved.iter().find(|((other, _), resources)| {
         other.pipeline == id.pipeline && other != id && resources.contains(resource)
     })?;
     let refusal = |what: String, instead: &str| Refusal {

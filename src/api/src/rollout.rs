@@ -358,7 +358,10 @@ impl RolloutView {
         let release: Option<Release> = tables.get(&release_key(&rollout.release))?;
         view.timing = release.map(|release| {
             let timing = Timing::of(&release.file, &release.file.deploy_to(&rollout.environment));
-            let timing = timing.within(&rollout.settings, rollout.stable.as_ref());
+            let mut timing = timing.within(&rollout.settings, rollout.stable.as_ref());
+            if rollout.clearance.bakes_skipped.is_some() {
+                timing.bake = Default::default();
+            }
             TimingView {
                 min_duration_ms: least_duration(&rollout.plan, &timing).0,
                 min_rollback_ms: least_rollback_duration(&rollout.plan, &timing).0,

@@ -10,7 +10,11 @@ interface Call {
 }
 
 /** The dry run and the real run of one request about the resource `name`. */
-function tryThenRun(name: string, done: string, send: (input: Input, call: Call) => Promise<Impact>): Pick<Action, "dryRun" | "run"> {
+function tryThenRun(
+  name: string,
+  done: string,
+  send: (input: Input, call: Call) => Promise<Impact>,
+): Pick<Action, "dryRun" | "run"> {
   return {
     dryRun: (input) => send(input, { params: { path: { name }, query: { dry_run: true } } }),
     async run(input, headers) {
@@ -31,7 +35,9 @@ export const scale = (pipeline: string, environment: string, { name, wanted }: S
   effect: "This starts or stops instances at once, without a release. The number holds until the one in `swell.toml` changes.",
   operation: "post /v1/environments/{name}/scale",
   reason: "optional",
-  fields: [{ name: "count", label: "Instances", placeholder: "1 to 1000", initial: `${wanted}`, required: true, pattern: "[0-9]{1,4}" }],
+  fields: [
+    { name: "count", label: "Instances", placeholder: "1 to 1000", initial: `${wanted}`, required: true, pattern: "[0-9]{1,4}" },
+  ],
   command: ({ texts }) => ["scale", pipeline, `${name}=${texts.count ?? ""}`, "--env", environment],
   ...tryThenRun(environment, `${name} is scaled.`, ({ texts, why }, call) => {
     const instances = { [name]: Number(texts.count) };

@@ -44,7 +44,8 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
 /** The deploy that ends a detachment. It asks what the cluster cannot know after a restore. */
 export const deployDetached = (pipeline: string, environment: string): Action => ({
   ...deploy(pipeline, environment),
-  effect: "This replaces what the targets have kept since the restore. The release gets the secrets and flags that the cluster has now.",
+  effect:
+    "This replaces what the targets have kept since the restore. The release gets the secrets and flags that the cluster has now.",
   choice: {
     label: "If the release has a migration",
     options: [
@@ -81,15 +82,15 @@ export const deployDetached = (pipeline: string, environment: string): Action =>
   },
 });
 
-const aftermath = "The release that is taken back is quarantined until an admin clears it. " + "Automatic deploys are put on hold until somebody resumes them or deploys another build by hand.";
+const aftermath =
+  "The release that is taken back is quarantined until an admin clears it. " +
+  "Automatic deploys are put on hold until somebody resumes them or deploys another build by hand.";
 
 export const rollBack = (pipeline: string, environment: string, release?: string): Action => ({
   label: "Roll back",
   icon: Undo2,
   title: `Roll back ${pipeline} in ${environment}`,
-  effect:
-    "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress. " +
-    aftermath,
+  effect: "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress. " + aftermath,
   operation: "post /v1/rollbacks",
   danger: true,
   reason: "optional",
@@ -156,7 +157,11 @@ export const promote = ({ id, release, wave, wait_code }: Rollout): Action => ({
   urgent: "Skip all later bakes too",
   command: ({ checked, urgent }) => ["promote", id, ...(urgent ? ["--all"] : []), ...(checked ? ["--force"] : [])],
   async run({ why, checked, urgent }, headers) {
-    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: checked, all: urgent }, headers });
+    await api.POST("/v1/rollouts/{id}/promote", {
+      params: { path: { id } },
+      body: { why, force: checked, all: urgent },
+      headers,
+    });
     if (urgent) return { done: `Rollout ${id} skips its bakes.` };
     return { done: wait_code === "region-unhealthy" ? `Rollout ${id} continues.` : `Rollout ${id} has skipped its gate.` };
   },

@@ -2,7 +2,7 @@
 //! itself, so one that fails holds up no other. Pure.
 
 use super::{
-    room::{blocked, free_ports, is_in_the_way},
+    capacity::{blocked, free_ports, is_in_the_way},
     status::{instance_state, is_ready},
     step::Step,
     view::{Alarm, View, count_of},

@@ -564,6 +564,10 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("pause", |world, file| {
         RolloutAction::Pause { rollout: rolling(world, file), why: Some("lunch".into()) }.into()
     }),
+    ("skip of bakes", |world, file| {
+        let why = Some("it burns".into());
+        RolloutAction::SkipBakes { rollout: rolling(world, file), force: false, why }.into()
+    }),
     ("abort", |world, file| {
         RolloutAction::Abort { rollout: changed(world, file).0, why: Some("it burns".into()) }
             .into()

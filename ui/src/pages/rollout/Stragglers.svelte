@@ -40,10 +40,10 @@
       {#each rollout.slowest as { target, progress, since, problem } (target)}
         <li class="row">
           <div class="grow">
-<p class="truncate"><a class="link" href={to.target(target)}>{target}</a></p>
-{#if problem}<p class="muted small">{problem}</p>{/if}
-</div>
-<Status state={progress ?? "waiting"} />
+            <p class="truncate"><a class="link" href={to.target(target)}>{target}</a></p>
+            {#if problem}<p class="muted small">{problem}</p>{/if}
+          </div>
+          <Status state={progress ?? "waiting"} />
           {#if since}<span class="muted figures nowrap">for {duration(now() - since)}</span>{/if}
         </li>
       {/each}

@@ -70,7 +70,7 @@ fn former<'a>(
 }
 
 /// The number of instances that `service` may have besides those of `release`: one whole set.
-fn spare_room(view: &View<'_>, release: &DesiredRelease, service: &ServiceName) -> usize {
+fn spare_capacity(view: &View<'_>, release: &DesiredRelease, service: &ServiceName) -> usize {
     let former = former(view, release, service);
     let warm = former.iter().filter(|instance| instance.role == Role::Warm).count();
     count_of(release, service).max(warm).max(former.len() - warm)
@@ -85,7 +85,7 @@ pub(super) fn give_way(
 ) -> Option<Step> {
     let former = former(view, release, service);
     let warm = former.iter().find(|instance| instance.role == Role::Warm)?;
-    (former.len() > spare_room(view, release, service)).then_some(Step::Leave(warm.id))
+    (former.len() > spare_capacity(view, release, service)).then_some(Step::Leave(warm.id))
 }
 
 /// Picks a free number for each port of the service. Returns `None` while the service has no room
@@ -99,7 +99,7 @@ pub(super) fn free_ports(
     service: &ServiceName,
     settings: &DesiredService,
 ) -> Result<Option<BTreeMap<PortName, u16>>, PortName> {
-    let room = count_of(release, service) + spare_room(view, release, service);
+    let capacity = count_of(release, service) + spare_capacity(view, release, service);
     let mut taken = view.ports_elsewhere.clone();
     taken.extend(view.journal.instances.iter().flat_map(|instance| instance.ports.values()));
 
@@ -114,7 +114,7 @@ pub(super) fn free_ports(
             // A fixed port. A service that starts beside its old instance shares the port with it.
             [number] if starts_beside(settings) || !own.contains(&number) => number,
             [_] => return Ok(None),
-            _ if own.len() >= room => return Ok(None),
+            _ if own.len() >= capacity => return Ok(None),
             _ => free_port(numbers, &BTreeSet::new(), &taken, view.port_range)
                 .filter(|number| !taken.contains(number))
                 .ok_or_else(|| port.clone())?,
