@@ -168,6 +168,12 @@ bake = "1s"
         assert!(dev.fails(&["pipeline", "rename", name, renamed], 7).contains("to keep serving"));
         dev.ok(&["undeploy", name, "-e", "production", "--yes"]);
         dev.ok(&["pipeline", "rename", name, renamed, "--yes"]);
+        for target in TARGETS {
+            let data = |name: &str| dev.data().join(format!("services/{target}/{name}~production"));
+            if data(name).exists() {
+                fs::rename(data(name), data(renamed)).unwrap();
+            }
+        }
         dev.ok(&["deploy", renamed, "-e", "production"]);
         self.wait_for_version(dev, renamed, "second");
         assert_eq!(

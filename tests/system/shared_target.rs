@@ -21,6 +21,8 @@ health = { command = ["test", "-s", "${data}/state/rows"], interval = "200ms", m
 stop = { drain = "0s" }
 [deploy.production]
 bake = "0s"
+[deploy.test]
+bake = "0s"
 [deploy.staging]
 bake = "0s"
 "#;
@@ -78,6 +80,13 @@ fn staging_and_production_on_one_target_cannot_read_each_others_data_or_secrets(
     assert!(fleet.contains("hello@1 in production") && fleet.contains("hello@2 in staging"));
     dev.ok(&["undeploy", "hello", "--env", "staging", "--yes"]);
     assert_eq!(run("production", "wc -l < $STATE/rows"), "1");
+
+    // The data of a renamed environment needs only its new name.
+    dev.ok(&["env", "rename", "staging", "test", "--yes"]);
+    let data = dev.data().join("services/web-1");
+    fs::rename(data.join("hello~staging"), data.join("hello~test")).unwrap();
+    dev.ok(&["deploy", "hello", "--env", "test"]);
+    assert_eq!(run("test", "wc -l < $STATE/rows"), "3");
 
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());

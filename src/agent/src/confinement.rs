@@ -150,8 +150,7 @@ impl Confinement {
         let (account, owner) = match &service.user {
             Some(name) => (Account::Named(name.clone()), named_user(name)?),
             None => {
-                let folder = self.layout.id_owner(deployment);
-                let id = ids.claim(&folder, !service.data.is_empty()).map_err(|error| {
+                let id = self.claim_id(ids, deployment, service).map_err(|error| {
                     let reason = format!(
                         "failed to claim a user id for {deployment} in {}: {error}",
                         ids.folder.display()
@@ -183,6 +182,15 @@ impl Confinement {
             hidden: self.hidden.clone(),
             writable: self.open_data(deployment, instance, Some(owner))?,
         }))
+    }
+
+    /// After a rename, a person moves the data to the new name. The user id follows the data.
+    fn claim_id(&self, ids: &IdClaims, id: &DeploymentId, service: &Service) -> io::Result<u32> {
+        let owner = self.layout.id_owner(id);
+        if let Some(user) = self.layout.data_owner(id) {
+            ids.take_over(user, &owner, |holder| self.layout.is_gone(holder))?;
+        }
+        ids.claim(&owner, !service.data.is_empty())
     }
 
     /// Version 0.1.0 did not record the environment of the data that an undeployed pipeline left.

@@ -51,6 +51,31 @@ impl IdClaims {
         }
     }
 
+    /// Gives `id` to `owner`, if `owner` has no id yet and the present holder `is_gone`.
+    pub fn take_over(
+        &self,
+        id: u32,
+        owner: &Path,
+        is_gone: impl Fn(&Path) -> bool,
+    ) -> io::Result<()> {
+        let claim = self.folder.join(id.to_string());
+        if !fs::read_link(&claim).is_ok_and(|holder| is_gone(&holder))
+            || self.find(owner)?.is_some()
+        {
+            return Ok(());
+        }
+
+        // The new link is made where `find` does not see it, in case the agent crashes.
+        let aside = self.folder.join("new");
+        let link = aside.join(id.to_string());
+        fs::create_dir_all(&aside)?;
+        fs::remove_file(&link).ok();
+        symlink(owner, &link)?;
+        fs::rename(&link, &claim)?;
+        fs::remove_dir(&aside).ok();
+        Ok(())
+    }
+
     /// Whether `owner` has an id that may own data.
     pub fn has_data(&self, owner: &Path) -> bool {
         self.find(owner).ok().flatten().is_some_and(|id| self.data_mark(id).exists())

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::symlink,
+    os::unix::fs::{MetadataExt, symlink},
     path::{Path, PathBuf},
 };
 
@@ -98,6 +98,24 @@ impl Layout {
     fn is_linked(&self, name: &str, pipeline: &PipelineName) -> bool {
         let link = fs::read_link(self.service_data.join(name));
         link.is_ok_and(|to| self.service_data.join(to) == self.service_data.join(pipeline.as_str()))
+    }
+
+    /// The user who owns the deployment's data. The directories above the data belong to root.
+    pub fn data_owner(&self, id: &DeploymentId) -> Option<u32> {
+        let mut path = self.data(id);
+        loop {
+            let metadata = fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_dir)?;
+            if metadata.uid() != 0 {
+                return Some(metadata.uid());
+            }
+            path = fs::read_dir(&path).ok()?.flatten().next()?.path();
+        }
+    }
+
+    /// Whether `id_owner` names a deployment of this agent that has neither instances nor data.
+    pub fn is_gone(&self, id_owner: &Path) -> bool {
+        let name = id_owner.strip_prefix(self.data_dir.join("pipelines"));
+        name.is_ok_and(|name| !id_owner.exists() && !self.service_data.join(name).exists())
     }
 
     /// Whether a deployment has inherited what version 0.1.0 kept for `pipeline`.

@@ -64,11 +64,11 @@ pub fn circumstance_hint<T: ReadTables>(
         return Ok(None);
     }
     let targets = reason::targets(&TargetSample::of(tables, &targets)?);
-    let trouble = match rollout.failures.iter().find(|failed| !failed.reverting) {
+    let mishap = match rollout.failures.iter().find(|failed| !failed.reverting) {
         Some(failed) => format!("could not start it; {}", failed.failure.hint),
         None => "rebooted or lost contact".to_owned(),
     };
     Ok(Some(format!(
-        "{release} is not quarantined, because {targets} {trouble}; try again with {deploy}"
+        "{release} is not quarantined, because {targets} {mishap}; try again with {deploy}"
     )))
 }

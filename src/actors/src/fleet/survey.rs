@@ -146,8 +146,8 @@ fn sightings_in(held: &HeldRoutes) -> BTreeMap<DeploymentId, Sighting> {
         let id = DeploymentId::new(&service.pipeline, &service.environment);
         let sighting = sightings.entry(id).or_default();
         for (release, instances) in &route.releases {
-            let room = SIGHTED_TARGETS_MAX - sighting.targets.len();
-            sighting.targets.extend(instances.iter().take(room).map(|one| one.target.clone()));
+            let capacity = SIGHTED_TARGETS_MAX - sighting.targets.len();
+            sighting.targets.extend(instances.iter().take(capacity).map(|one| one.target.clone()));
             sighting.newest_release = sighting.newest_release.max(release.number);
         }
     }

@@ -90,7 +90,9 @@ impl<'a> Change<'a> {
     pub fn rename(kind: Kind, name: &'a str, to: &str) -> Self {
         let next = match kind {
             Kind::Environment => {
-                format!("write {to} in pipeline files, and in the settings and tokens of gateways")
+                format!(
+                    "write {to} in pipeline files, and in the settings and tokens of gateways; rename its data directories on the targets"
+                )
             }
             Kind::Pipeline => format!(
                 "deploy it with `swell deploy {to}`; the host names of its services have the new name"

@@ -58,7 +58,7 @@ pub struct Keeper {
     thumbprints: HashMap<String, String>,
     /// The generation of the cluster that last offered each host's certificate.
     offered_in: BTreeMap<HostName, u64>,
-    /// The offered certificates that are older than this gateway's, because they come from a backup.
+    /// Offered certificates that come from a backup, and are older than those in `good`.
     outdated: BTreeMap<HostName, Digest>,
     /// The problems that were logged last.
     problems: BTreeMap<Source, String>,

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::{Flag, FlagAction, FlagEdit, FlagSet, FlagValues, OFF, ON};
+use super::state::{FLAGS_WITHHELD, Flag, FlagAction, FlagEdit, FlagSet, FlagValues, OFF, ON};
 use crate::{
     apply::context::{Context, invalid},
     event::{DataKey, EventKind, Subject},
     ids::{EnvironmentName, PipelineName},
     protection::rules::check_operator,
     rejection::RuleError,
-    restore::attach::FLAGS_WITHHELD,
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables},
     units::BasisPoints,
 };

@@ -11,4 +11,5 @@ mod state;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
+pub(crate) use self::state::FLAGS_WITHHELD;
 pub use self::state::{Evaluation, Flag, FlagAction, FlagEdit, FlagSet, FlagValues, OFF, ON};

@@ -132,6 +132,9 @@ impl fmt::Display for Flag {
     }
 }
 
+/// The revision of restored flags. Agents are not sent those, because theirs may be newer.
+pub(crate) const FLAGS_WITHHELD: u64 = 0;
+
 /// The flags of one deployment, as agents get them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlagValues {

@@ -16,7 +16,7 @@ use crate::{
 /// The members of one environment, by their state.
 pub(super) struct Pool {
     pub members: RoaringBitmap,
-    /// See [`Environment::leaving`].
+    /// The members that only wait for their instances to be replaced.
     pub leaving: RoaringBitmap,
     pub connected: RoaringBitmap,
     pub cordoned: RoaringBitmap,

@@ -57,6 +57,7 @@ impl Reported {
         }
     }
 
+    /// The instances of one service, which are none if no target reports it.
     pub fn service(&self, name: &ServiceName) -> ReportedService {
         self.0.get(name).cloned().unwrap_or_default()
     }

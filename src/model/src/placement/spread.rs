@@ -21,7 +21,7 @@ pub(super) struct Spread<'a> {
     pub per_target: u32,
     /// The targets of each zone.
     pub zones: &'a [RoaringBitmap],
-    /// See [`offset_of`].
+    /// Decides among targets that are equally good. It comes from [`offset_of`].
     pub offset: u32,
 }
 

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
-    flag::FlagSet,
+    flag::{FLAGS_WITHHELD, FlagSet},
     fleet::{members, port_leases},
     ids::DeploymentId,
     rejection::RuleError,
@@ -17,9 +17,6 @@ use crate::{
     tables::{ReadTables, Record, Tables, TablesError},
     task,
 };
-
-/// The revision of flags that agents are not sent, because theirs may be newer.
-pub(crate) const FLAGS_WITHHELD: u64 = 0;
 
 pub(super) fn detach<T: Tables>(
     context: &mut Context<'_, T>,

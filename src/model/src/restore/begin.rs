@@ -4,13 +4,13 @@
 use std::mem::take;
 
 use super::{
-    attach::{FLAGS_WITHHELD, detach},
+    attach::detach,
     rejection::RestoreRejection,
     state::{Detachment, Restore, number_past},
 };
 use crate::{
     apply::context::Context,
-    flag::FlagSet,
+    flag::{FLAGS_WITHHELD, FlagSet},
     fleet::{ObservedTargets, Presence, RegisteredGateway, observation::Observation},
     lifecycle::ReleaseNumbers,
     pipeline::Pipeline,

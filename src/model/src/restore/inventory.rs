@@ -16,14 +16,14 @@ pub(super) const HELD_MAX: usize = 1024;
 /// Everything that a target was assigned when the cluster lost track of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    pub deployments: BTreeMap<DeploymentId, Held>,
+    pub deployments: BTreeMap<DeploymentId, HeldRelease>,
     /// The highest number of a rollout to which the agent's reports refer.
     pub last_rollout: u64,
 }
 
 /// One deployment on one target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct HeldRelease {
     pub release: ReleaseId,
     pub artifact: Digest,
     /// [`flags_digest`] of the flags that its instances read.

@@ -7,7 +7,7 @@
 //! - `state`, `action`, `rejection`: the records, the commands and their refusals
 //! - `begin`: detaches all deployments
 //! - `inventory`, `survey`: what agents and gateways say that they have, and how it is recorded
-//! - `kept`: the releases that an agent keeps
+//! - `inherit`: the releases that an agent keeps
 //! - `difference`, `comparison`: how the fleet differs from the restored state
 //! - `rules`: what is refused, and what a first deploy asks
 //! - `attach`: ends a detachment
@@ -18,8 +18,8 @@ pub(crate) mod attach;
 mod begin;
 mod comparison;
 mod difference;
+mod inherit;
 mod inventory;
-mod kept;
 mod rejection;
 pub(crate) mod rules;
 mod state;
@@ -33,7 +33,7 @@ pub use self::{
     begin::has_stale_reports,
     comparison::Comparison,
     difference::{Difference, attachable},
-    inventory::{Held, HeldService, Inventory, Sighting, flags_digest},
+    inventory::{HeldRelease, HeldService, Inventory, Sighting, flags_digest},
     rejection::RestoreRejection,
     rules::{check_attached, is_earlier_task},
     state::{Detachment, Restore},

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{
     attach::{detach, flags_of},
-    inventory::{HELD_MAX, Held, Inventory, Sighting, flags_digest},
+    inventory::{HELD_MAX, HeldRelease, Inventory, Sighting, flags_digest},
     state::{Detachment, Restore, number_past},
 };
 use crate::{
@@ -55,7 +55,7 @@ fn add_keeper<T: Tables>(
     context: &mut Context<'_, T>,
     id: &DeploymentId,
     target: u32,
-    held: &Held,
+    held: &HeldRelease,
 ) -> Result<(), RuleError> {
     let mut deployment = discover(context, id)?;
     deployment.keepers.insert(target);

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     apply::testing::{FILE, World, artifact, commit, name},
     command::{EnvironmentAction, FleetAction, RolloutAction},
-    flag::{FlagAction, FlagEdit},
+    flag::{FLAGS_WITHHELD, FlagAction, FlagEdit},
     fleet::{
         connected,
         observation::{InstanceObserved, InstanceState, Progress, Report},
@@ -44,7 +44,8 @@ fn shop() -> DeploymentId {
 fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file: &PipelineFile) {
     let release: ReleaseId = name(release);
     let artifact = artifact(1).digest;
-    let mut held = Held { release: release.clone(), artifact, flags: None, services: [].into() };
+    let mut held =
+        HeldRelease { release: release.clone(), artifact, flags: None, services: [].into() };
     let mut instances = Vec::new();
     for (service, settings) in &file.service {
         let has_data = !settings.data.is_empty();
@@ -252,7 +253,7 @@ fn flag_is_withheld_until_it_is_set_even_to_the_value_of_the_backup() {
         |world: &World| attach::flags_of(&world.tables, &shop()).unwrap().values.revision;
     world.ok(off.clone());
     restore(&mut world);
-    assert_eq!(revision(&world), attach::FLAGS_WITHHELD);
+    assert_eq!(revision(&world), FLAGS_WITHHELD);
 
     world.ok(off);
     assert_eq!(revision(&world), world.index);

@@ -288,7 +288,7 @@ impl History {
         Ok(())
     }
 
-    /// Invariant 17.
+    /// Invariant 17: a healthy deployment has a serving instance of each service.
     fn check_health(&mut self) -> Step {
         if self.health() != HealthState::Healthy {
             return Ok(());

@@ -103,7 +103,7 @@ pub(crate) fn forget_migrations<T: Tables>(
     Ok(context.tables.put(&history)?)
 }
 
-/// Keeps a restored deployment from starting tasks: drops its schedules and cancels its queued runs.
+/// Keeps a restored deployment from starting tasks: drops its schedules and its queued runs.
 /// Runs that have started stay open, and their targets say how they ended.
 pub(crate) fn suspend<T: Tables>(
     context: &mut Context<'_, T>,

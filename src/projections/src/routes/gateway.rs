@@ -20,7 +20,7 @@ use swell_model::{
 };
 
 use super::{
-    held::{self, HeldRoutes},
+    inherited::{self, HeldRoutes},
     projection::{Candidate, Routes},
 };
 
@@ -52,7 +52,7 @@ pub struct GatewayRoutes {
     serves: ServedServices,
     subset: Subset,
     /// The gateway's own routes to detached deployments.
-    held: HeldRoutes,
+    inherited: HeldRoutes,
     /// State version and hash of the table that the gateway claims to have. `None` once that table
     /// has been compared with the routes.
     claimed: Option<(StateVersion, RoutesHash)>,
@@ -78,7 +78,7 @@ impl GatewayRoutes {
         Self {
             serves: hello.serves.clone(),
             subset: Subset::new(hello),
-            held: HeldRoutes::new(),
+            inherited: HeldRoutes::new(),
             claimed: Some((hello.state_version, hello.hash)),
             services: BTreeMap::new(),
             hash: RoutesHash::default(),
@@ -91,16 +91,18 @@ impl GatewayRoutes {
         }
     }
 
-    /// Lets the gateway keep those of `held` that lead to detached deployments.
-    pub fn holding(self, held: HeldRoutes) -> Self {
-        Self { held, ..self }
+    /// Lets the gateway keep those of `inherited` that lead to detached deployments.
+    pub fn holding(self, inherited: HeldRoutes) -> Self {
+        Self { inherited, ..self }
     }
 
     /// The route that this gateway should have to `service`.
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
         let reported = self.subset.route(routes, service);
-        match self.held.get(service).filter(|_| routes.detachment(service).is_some()) {
-            Some(held) => Some(held::complete(routes, service, reported.unwrap_or_default(), held)),
+        match self.inherited.get(service).filter(|_| routes.detachment(service).is_some()) {
+            Some(inherited) => {
+                Some(inherited::complete(routes, service, reported.unwrap_or_default(), inherited))
+            }
             None => reported,
         }
     }
@@ -119,7 +121,7 @@ impl GatewayRoutes {
             None => self.compare(routes),
         };
         self.compared = now;
-        self.held.retain(|service, _| routes.detachment(service).is_some());
+        self.inherited.retain(|service, _| routes.detachment(service).is_some());
         if step == Step::Wait {
             self.in_force = now;
         }
@@ -204,7 +206,7 @@ impl GatewayRoutes {
     ) -> Step {
         let mut services = BTreeMap::new();
         (self.services, self.hash) = (BTreeMap::new(), RoutesHash::default());
-        let keys: BTreeSet<&ServiceKey> = routes.services().chain(self.held.keys()).collect();
+        let keys: BTreeSet<&ServiceKey> = routes.services().chain(self.inherited.keys()).collect();
         for key in keys.into_iter().filter(|key| self.serves.contains(key)) {
             let Some(route) = self.route(routes, key) else { continue };
             let hash = route.hash(key);
@@ -239,7 +241,7 @@ impl GatewayRoutes {
         let mut changed: BTreeSet<ServiceKey> =
             changed.map_or_else(known, |changed| changed.into_iter().cloned().collect());
 
-        changed.extend(self.held.keys().cloned());
+        changed.extend(self.inherited.keys().cloned());
         let mut update = RouteUpdate {
             from: Some(self.sent),
             to: now,

@@ -4,12 +4,12 @@
 
 mod changes;
 mod gateway;
-mod held;
+mod inherited;
 mod instances;
 mod projection;
 
 pub use gateway::{GatewayRoutes, Step};
-pub use held::HeldRoutes;
+pub use inherited::HeldRoutes;
 pub use projection::Routes;
 
 #[cfg(test)]

@@ -199,8 +199,8 @@ fn take_place<T: Tables>(
     Ok(())
 }
 
-/// Queues the rotation again that `waiting` would have delivered. A rotation that has started is not
-/// repeated, because its value may be the reason for a rollback.
+/// Queues the rotation again that `waiting` would have delivered. A rotation that has started is
+/// not repeated, because its value may be the reason for a rollback.
 fn requeue_rotation<T: Tables>(
     context: &mut Context<'_, T>,
     waiting: &RolloutHead,

@@ -14,19 +14,21 @@ use super::projection::{Routes, Whereabouts};
 /// Routes by service, as a gateway showed them at the start of its session.
 pub type HeldRoutes = BTreeMap<ServiceKey, Arc<ServiceRoute>>;
 
-/// Adds to `route`, which the reports yield, the parts of `held` that no report contradicts.
+/// Adds to `route`, which the reports yield, the parts of `inherited` that no report contradicts.
 pub(super) fn complete(
     routes: &Routes,
     service: &ServiceKey,
     mut route: ServiceRoute,
-    held: &ServiceRoute,
+    inherited: &ServiceRoute,
 ) -> ServiceRoute {
     // A split between two other releases would starve the release of the first deploy.
     let is_deploying = routes.detachment(service).is_some_and(|known| known.has_deploy_started);
-    route.split = held.split.clone().filter(|_| !is_deploying);
-    let idle = held.split.as_deref().and_then(Split::idle_release).filter(|_| is_deploying);
+    route.split = inherited.split.clone().filter(|_| !is_deploying);
+    let idle = inherited.split.as_deref().and_then(Split::idle_release).filter(|_| is_deploying);
 
-    for (release, instances) in held.releases.iter().filter(|(release, _)| Some(*release) != idle) {
+    for (release, instances) in
+        inherited.releases.iter().filter(|(release, _)| Some(*release) != idle)
+    {
         for instance in instances {
             let split = route.split.as_deref();
             let Some(state) = state_now(routes, service, split, release, instance) else {
@@ -39,7 +41,7 @@ pub(super) fn complete(
     route
 }
 
-/// The state in which a held instance stays listed. `None` if the reports decide about it.
+/// The state in which an inherited instance stays listed. `None` if the reports decide about it.
 fn state_now(
     routes: &Routes,
     service: &ServiceKey,

@@ -1,6 +1,6 @@
 //! The agent's side of a restore: the releases that it keeps, and the inventory that it sends.
 
-use super::inventory::{Held, HeldService, Inventory};
+use super::inventory::{HeldRelease, HeldService, Inventory};
 use crate::{
     digest::Digest,
     fleet::observation::AssignedBy,
@@ -41,7 +41,7 @@ impl DesiredTarget {
         let mut inventory = Inventory::default();
         for (id, release) in self.releases() {
             let services = release.services.iter();
-            let held = Held {
+            let held = HeldRelease {
                 release: release.release.clone(),
                 artifact: release.artifact,
                 flags: flags(id),
