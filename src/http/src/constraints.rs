@@ -36,6 +36,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("certificates", "host") => {
             json!({ "pattern": r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$", "maxLength": 254 })
         }
+        ("gateways", "gateway") => pattern("[^/]+"),
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),

@@ -123,7 +123,7 @@ impl Upgrade {
             let standing = self.standing;
             peers.answer(&PROGRESS, move |_, ()| ready(Progress::Unconverted(standing)));
 
-            let mut heard = BTreeMap::from([(peers.id(), standing)]);
+            let mut standings = BTreeMap::from([(peers.id(), standing)]);
             let mut missing = Vec::new();
             let ask =
                 |server: u64| async move { (server, peers.call(server, &PROGRESS, &()).await) };
@@ -133,12 +133,12 @@ impl Upgrade {
                     Ok(Progress::Converted(after)) => {
                         return self.receive(after, peers).await.map(Some);
                     }
-                    Ok(Progress::Unconverted(other)) => heard.extend([(server, other)]),
+                    Ok(Progress::Unconverted(other)) => standings.extend([(server, other)]),
                     Err(error) => missing.push(error.to_string()),
                 }
             }
 
-            match decide(peers.id(), &heard, self.members.get_joint_config()) {
+            match decide(peers.id(), &standings, self.members.get_joint_config()) {
                 Decision::Wait => sleep(ASK_EVERY).await,
                 Decision::Back(server) => self.back(server).await?,
                 Decision::Convert { after_term } => {

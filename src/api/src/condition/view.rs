@@ -16,7 +16,7 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// What is wrong now.
+/// The conditions that hold now.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ConditionsView {
     /// The first 500 conditions, most severe first.

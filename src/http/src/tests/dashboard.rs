@@ -242,7 +242,7 @@ async fn rollout_names_the_targets_that_it_waits_for() {
         .await;
     assert_eq!(
         server.get("/v1/rollouts/r2").await.1["slowest"],
-        json!([{ "target": canary, "progress": null, "since": null }])
+        json!([{ "target": canary, "progress": null, "since": null, "problem": null }])
     );
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    apply::testing::{World, name},
+    apply::testing::World,
     fleet::{
         Target,
         observation::{InstanceObserved, InstanceState},
@@ -17,11 +17,12 @@ use crate::{
 
 impl World {
     /// The instances of `shop/production` that `target` is told to run, all of them serving.
+    #[cfg(test)]
     pub(crate) fn desired_instances(&self, target: u32) -> Vec<InstanceObserved> {
-        self.desired_instances_of(&name("shop/production"), target)
+        self.desired_instances_of(&"shop/production".parse().unwrap(), target)
     }
 
-    /// Like [`Self::desired_instances`], for any deployment.
+    /// The instances of a deployment that `target` is told to run, all of them serving.
     pub(crate) fn desired_instances_of(
         &self,
         id: &DeploymentId,

@@ -38,25 +38,25 @@ pub enum Decision {
     },
 }
 
-/// Decides for the server `own`. `heard` has its own standing and those of the servers that
+/// Decides for the server `own`. `standings` has its own standing and those of the servers that
 /// answered. `voters` has the voters according to its log: one set, or two during a change.
-pub fn decide(own: u64, heard: &BTreeMap<u64, Standing>, voters: &[BTreeSet<u64>]) -> Decision {
-    let Some(standing) = heard.get(&own) else { return Decision::Wait };
+pub fn decide(own: u64, standings: &BTreeMap<u64, Standing>, voters: &[BTreeSet<u64>]) -> Decision {
+    let Some(standing) = standings.get(&own) else { return Decision::Wait };
     if let Some(backed) = standing.backs {
-        let successor = heard.get(&backed).and_then(|backed| backed.backs);
+        let successor = standings.get(&backed).and_then(|backed| backed.backs);
         return successor.map_or(Decision::Wait, Decision::Back);
     }
 
     let is_backer = |server: &u64| {
-        *server == own || heard.get(server).is_some_and(|other| other.backs == Some(own))
+        *server == own || standings.get(server).is_some_and(|other| other.backs == Some(own))
     };
     if standing.is_voter && is_majority(voters, is_backer) {
-        let after_term = heard.values().map(|other| other.term).max().unwrap_or_default();
+        let after_term = standings.values().map(|other| other.term).max().unwrap_or_default();
         return Decision::Convert { after_term };
     }
 
     // Among equal logs, the server that has applied most leaves least to the new rules.
-    let best = heard
+    let best = standings
         .iter()
         .filter(|(_, other)| other.is_voter && other.last >= standing.last)
         .max_by_key(|(server, other)| (other.last, other.applied, **server));
@@ -95,9 +95,9 @@ mod tests {
                 if winners.contains(&own) {
                     continue;
                 }
-                let mut heard = all.clone();
-                heard.retain(|server, _| *server == own || reached & (1 << *server) != 0);
-                match decide(own, &heard, &voters) {
+                let mut standings = all.clone();
+                standings.retain(|server, _| *server == own || reached & (1 << *server) != 0);
+                match decide(own, &standings, &voters) {
                     Decision::Wait => {}
                     Decision::Back(other) => {
                         all.entry(own).and_modify(|standing| standing.backs = Some(other));
