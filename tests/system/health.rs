@@ -143,7 +143,7 @@ fn outage_is_said_everywhere_and_mended(dev: &Dev) {
     assert_says(&dev.fails(&["doctor"], 1), &["shop in production is down"]);
     assert_says(&dev.ok(&["fleet", "ls"]), &["shop@1 unhealthy"]);
     assert_says(&dev.ok(&["restart", "shop"]), &["2 of 2 targets restarted"]);
-    assert_says(&dev.ok(&["status"]), &["healthy 2/2"]);
+    assert_says(&dev.ok(&["status"]), &["healthy 4/4"]);
 }
 
 fn restart_fails_no_request(dev: &Dev) {
