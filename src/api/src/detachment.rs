@@ -52,7 +52,7 @@ fn phrase(difference: &Difference) -> Option<String> {
             format!("gateways route to {}, unknown to the backup", targets(sample))
         }
         Difference::Outside(sample) => {
-            format!("a deploy would stop it on {}, outside the environment", targets(sample))
+            format!("the environment lacks {}, where a deploy would stop it", targets(sample))
         }
         Difference::Instances => "its instances have moved or were scaled".to_owned(),
         Difference::Data { service, bound, reported } => format!(

@@ -50,9 +50,9 @@ fn aborted_first_deploy_and_a_reboot_return_to_the_lost_release_with_its_secrets
     site.set_password("shop", "second-password");
     let rollout = start_canary(&site, 3);
     site.client.wait_until("the canary's old instance is gone", |client| {
-        let processes = client.processes(&["python3", "shop.py"]).into_iter();
-        let folders = processes.filter_map(|pid| fs::read_link(format!("/proc/{pid}/cwd")).ok());
-        folders.filter(|folder| folder.starts_with(client.data())).count() == 4
+        let shown = ["web-1", "web-2"].map(|target| client.ok(&["fleet", "show", target]));
+        // Two instances are left in staging, and one on the other target.
+        shown.concat().matches("web shop@2 ").count() == 3
     });
     site.client.swell(&["abort", &rollout]);
     site.client.wait_until("the deploy is rolled back", |client| {

@@ -58,7 +58,7 @@ export const deployDetached = (pipeline: string, environment: string): Action =>
   command: ({ plan, choice, checked, forced, urgent }) => [
     "deploy",
     pipeline,
-    ...flag("--env", environment),
+    ...flag("--env", plan?.environment),
     ...flag("--release", plan?.release),
     ...flag("--migration", choice || undefined),
     ...(checked ? ["--allow-older"] : []),
@@ -68,7 +68,7 @@ export const deployDetached = (pipeline: string, environment: string): Action =>
   async run({ plan, why, choice, checked, forced, urgent }, headers) {
     const request = {
       pipeline,
-      environment,
+      environment: plan!.environment,
       release: plan!.release,
       if_plan: plan!.digest,
       migration: choice as "run" | "skip",

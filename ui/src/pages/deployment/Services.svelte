@@ -21,8 +21,12 @@
           {#if service.scaled}<span class="tag">scaled</span>{/if}
           {#if service.shortfall}<p class="muted small">{service.shortfall}</p>{/if}
         </td>
-        <td>{#if service.targets.count > 0}<TargetNames targets={service.targets} />{:else}–{/if}</td>
-        <td>{#if service.data}<TargetNames targets={service.data} />{:else}–{/if}</td>
+        <td>
+          {#if service.targets.count > 0}<TargetNames targets={service.targets} />{:else}–{/if}
+        </td>
+        <td>
+          {#if service.data}<TargetNames targets={service.data} />{:else}–{/if}
+        </td>
         <td class="end nowrap">
           {#if service.data}<ActionButton action={move(pipeline, environment, service.name)} small />{/if}
           <ActionButton action={scale(pipeline, environment, service)} small />

@@ -75,7 +75,9 @@
             </td>
             <td class="nowrap">
               <span class="row">
-                <Status state={health.state} /><span class="muted small">{number(instancesOf(health).serving)} of {number(instancesOf(health).wanted)}</span>
+                <Status state={health.state} /><span class="muted small">
+                  {number(instancesOf(health).serving)} of {number(instancesOf(health).wanted)}
+                </span>
               </span>
             </td>
             <td class="nowrap muted">

@@ -66,7 +66,9 @@
                     <li class="stack tight">
                       <div class="report">
                         <div>
-                          <h3><a href={to.pipeline(pipeline)}>{release ?? pipeline}</a> <span class="muted">in {environment}</span></h3>
+                          <h3>
+                            <a href={to.pipeline(pipeline)}>{release ?? pipeline}</a> <span class="muted">in {environment}</span>
+                          </h3>
                           <Status state={progress} tone={progress === "failed" ? "bad" : tone} />
                         </div>
                         <div class="stack tight">
