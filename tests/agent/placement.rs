@@ -108,7 +108,9 @@ async fn lost_directory_is_not_replaced_and_the_service_returns_with_it() {
     fs::rename(&state, &disk).unwrap();
     server.want(&target.name, &shop);
     target.start();
-    let hint = failure(&server, "shop", "state is missing").await.hint;
+    let missing = failure(&server, "shop", "state is missing").await;
+    assert_eq!(missing.service, None, "the release is not to blame");
+    let hint = missing.hint;
     assert!(hint.contains("swell move shop api --env test --to"), "{hint}");
 
     // This is what a disk that is not mounted leaves.

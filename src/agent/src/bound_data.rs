@@ -180,6 +180,7 @@ impl Directory {
 fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Result<(), Refusal> {
     let path = directory.path.display();
     let lost = |how: &str| Refusal {
+        blames_target: true,
         reason: format!("the data directory {path} {how}"),
         hint: format!(
             "mount its disk or put the data back; to start without the data, run `{}`",
@@ -206,7 +207,8 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     let is_first_use = all.iter().all(|one| one.used.is_none() && !one.is_expected);
     if wanted.data.starts_empty && is_first_use && !directory.is_empty() {
         let reason = format!("the data directory {path} should start empty, but holds files");
-        return Err(Refusal::new(reason, "move them away; the agent never deletes data"));
+        let hint = "move them away; the agent never deletes data".to_owned();
+        return Err(Refusal { blames_target: true, reason, hint });
     }
 
     let was_copied = directory.is_expected && !directory.is_familiar && wanted.data.binding > 0;
@@ -215,7 +217,11 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
         && found.entry_owners.iter().copied().any(is_foreign)
     {
         let reason = format!("files in the data directory {path} belong to another user");
-        return Err(Refusal { reason, hint: owner.chown_hint(&directory.path) });
+        return Err(Refusal {
+            blames_target: true,
+            reason,
+            hint: owner.chown_hint(&directory.path),
+        });
     }
     Ok(())
 }

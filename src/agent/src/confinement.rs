@@ -216,6 +216,7 @@ impl Confinement {
 
         let link = format!("ln -s {pipeline} {}~ENVIRONMENT", former.display());
         Err(Refusal {
+            blames_target: true,
             reason: format!("version 0.1.0 left data of {pipeline} for an unknown environment"),
             hint: format!("name the data's environment: run `{link}` on {}", self.target),
         })

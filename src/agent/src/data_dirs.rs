@@ -57,6 +57,7 @@ pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
     let folder = folder.display();
     let hint = "check the directory named in the service's `data`";
     let failed = |reason: String| Refusal {
+        blames_target: false,
         reason: format!("failed to prepare the data directory {folder}: {reason}"),
         hint: hint.to_owned(),
     };
@@ -64,6 +65,7 @@ pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
         Ok(found) => std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
             .map_err(|error| failed(error.to_string())),
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
+            blames_target: false,
             reason: format!("the data directory {folder} belongs to {owner}, not to {user}"),
             hint: chown_hint,
         }),

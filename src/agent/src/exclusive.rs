@@ -82,6 +82,7 @@ fn conflict(reserved: &Reservations, id: &DeploymentId, resource: &Resource) -> 
         other.pipeline == id.pipeline && other != id && resources.contains(resource)
     })?;
     let refusal = |what: String, instead: &str| Refusal {
+        blames_target: false,
         reason: format!("{other} has {what} on this target, and environments cannot share it"),
         hint: format!("{instead} in swell.toml, or run the environments on different targets"),
     };

@@ -120,6 +120,10 @@ pub(super) fn exit_text(record: &ExitRecord) -> String {
 pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> TargetFailure {
     let (reason, hint) = explain(instance, fault, seen);
     let hint = if seen.disk_full { DISK_FULL_HINT.to_owned() } else { hint };
+    if seen.refusal.as_ref().is_some_and(|refusal| refusal.blames_target) {
+        // A failure that belongs to no service does not quarantine the release.
+        return failure_without_instance(reason, hint);
+    }
     TargetFailure {
         service: Some(instance.service.clone()),
         reason: cut(reason),

@@ -160,6 +160,7 @@ impl Policy {
         let grant = self.grant_of(pipeline);
         let refuse = |what: String, instead: &str, setting: String| {
             Err(Refusal {
+                blames_target: false,
                 reason: format!("this target's policy refuses service {name} of {pipeline} {what}"),
                 hint: format!(
                     "{instead} in swell.toml, or ask the target's operator for {setting} in the agent's file"

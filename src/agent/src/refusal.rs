@@ -4,12 +4,14 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub(super) struct Refusal {
+    /// Whether any release would be refused, for example because a disk is not mounted.
+    pub blames_target: bool,
     pub reason: String,
     pub hint: String,
 }
 
 impl Refusal {
     pub fn new(reason: impl Into<String>, hint: &str) -> Self {
-        Self { reason: reason.into(), hint: hint.to_owned() }
+        Self { blames_target: false, reason: reason.into(), hint: hint.to_owned() }
     }
 }

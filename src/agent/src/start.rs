@@ -100,6 +100,7 @@ impl Pipeline {
             }
             Err(error) => {
                 return Err(Refusal {
+                    blames_target: false,
                     reason: format!(
                         "failed to start service {}: {}",
                         instance.service,
@@ -183,6 +184,7 @@ impl Pipeline {
         });
         let Ok(Some((name, port, who))) = looked.await else { return Ok(()) };
         Err(Refusal {
+            blames_target: false,
             reason: format!("port {port} ({name}) of service {} is in use by {who}", instance.service),
             hint: "stop that program, or change the agent's `ports`, or give the service another fixed port in swell.toml"
                 .to_owned(),

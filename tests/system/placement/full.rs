@@ -26,7 +26,8 @@ health = { port = 'sql', interval = '500ms', min_healthy = '1s' }
 stop = { drain = '0s', signal = 'INT' }
 
 [service.redis]
-command = ['redis-server', '--bind', '127.0.0.1', '--port', 'REDIS', '--dir', '${data}/redis']
+# Debian's redis-server is a link to this program, which acts on the name that it is given.
+command = ['bash', '-c', 'exec -a redis-server redis-check-rdb --bind 127.0.0.1 --port REDIS --dir ${data}/redis']
 ports.resp = REDIS
 data = ['redis']
 instances = 1
@@ -150,7 +151,9 @@ impl Databases {
             let runs = client.get("/v1/pipelines/store/tasks?environment=production");
             let mut runs = runs["items"].as_array().unwrap().iter();
             let dump = runs.find(|run| run["kind"] == "scheduled" && run["state"] == "succeeded");
-            dump.is_some_and(|run| client.ok(&["logs", run["id"].as_str().unwrap()]).contains(&row))
+            dump.is_some_and(|run| {
+                client.ok(&["task", "logs", run["id"].as_str().unwrap()]).contains(&row)
+            })
         });
     }
 }

@@ -111,7 +111,7 @@ impl Attempt {
         if spec.is_started {
             return Some(self.watch(runtime::adopt(&shim).await.ok().flatten()).await);
         }
-        if let Some((_, Refusal { reason, hint })) = refused.pop_first() {
+        if let Some((_, Refusal { reason, hint, .. })) = refused.pop_first() {
             return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
         }
         let prepared = tokio::select! {
@@ -120,7 +120,7 @@ impl Attempt {
         };
         let (shim_spec, secrets) = match prepared {
             Ok(prepared) => prepared,
-            Err(Refusal { reason, hint }) => {
+            Err(Refusal { reason, hint, .. }) => {
                 return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
             }
         };

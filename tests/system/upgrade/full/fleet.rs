@@ -284,7 +284,8 @@ fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
 
     restore_first_backup(&site);
     wait_until_shop_is_attached(&site);
-    site.assert_keeps_data_and_secret(holder);
+    assert_eq!(site.get(STORE, "/rows"), "/1/2");
+    assert_eq!(site.get(WEB, "/secret"), SECRET);
     GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
 }
 
