@@ -59,6 +59,21 @@ impl From<&Consequence> for ConsequenceView {
                 let code = if change.stops > 0 { "stops" } else { "starts" };
                 (code, Some(&change.deployment.pipeline), change_sentence(change))
             }
+            Consequence::DataForgotten { deployment, service, target, more } => {
+                let more = if *more == 0 { String::new() } else { format!(" and {more} more") };
+                let detail = format!(
+                    "the cluster forgets that {service} of {deployment} has data on {target}{more}, \
+                     so a later deploy under that name may start empty"
+                );
+                ("data_forgotten", Some(&deployment.pipeline), detail)
+            }
+            Consequence::RolloutStranded { pipeline, rollout } => {
+                let detail = format!(
+                    "rollout {rollout} loses its canary, and then waits until you promote or abort \
+                     it; better let it finish first"
+                );
+                ("rollout_stranded", Some(pipeline), detail)
+            }
             Consequence::Abandoned(deployment) => {
                 let detail = format!(
                     "{deployment} leaves the routes but keeps running there, unless `swell agent --drain` stops it"

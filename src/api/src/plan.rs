@@ -9,6 +9,7 @@ use swell_model::{
     fleet::Environment,
     ids::{EnvironmentName, ReleaseId},
     pipeline_file::{Start, Strategy},
+    placement::{ReleaseChange, release_changes},
     protection::rules::{approvals_needed, check_request, time_for},
     rejection::RuleError,
     release::{Artifact, Release, release_key},
@@ -248,6 +249,19 @@ fn data_warnings<T: ReadTables>(
     Ok(warnings)
 }
 
+fn change_warning(change: &ReleaseChange) -> String {
+    match change {
+        ReleaseChange::Count { service, from, to } => {
+            format!("the instances of {service} go from {from} to {to}")
+        }
+        ReleaseChange::Directory { new, unused } => {
+            format!(
+                "the directory `{new}` starts empty, and the data in `{unused}` is no longer used"
+            )
+        }
+    }
+}
+
 /// Warnings to show before `release` is deployed to `environment`: that the deploy would be
 /// refused, or what a rollback does not undo.
 fn warnings<T: ReadTables>(
@@ -264,6 +278,7 @@ fn warnings<T: ReadTables>(
         )
     }));
     warnings.extend(data_warnings(tables, release, environment)?);
+    warnings.extend(release_changes(tables, environment, release)?.iter().map(change_warning));
     let history = TaskHistory::load(tables, &id.pipeline, environment)?;
     let migrations: Vec<String> = history
         .migrations_since(id)

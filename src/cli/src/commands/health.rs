@@ -154,8 +154,9 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
         return lines;
     }
     let DeploymentView { pipeline, environment, health, .. } = deployment;
-    let mut out = sentence(deployment) + "\n" + hold_lines(deployment).trim_start();
+    let mut out = sentence(deployment) + "\n";
     out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+    out += hold_lines(deployment).trim_start();
     for version in &health.versions {
         out += &format!(
             "  {} on {}, {} healthy\n",

@@ -124,7 +124,8 @@ impl Changed {
         let client = context.client()?;
         let deployments = choose::deployments(&client, Some(pipeline)).await?;
         let named = choose::named_environment(context, args.env.clone());
-        let environment = match (named, deployments.as_slice()) {
+        let running = Vec::from_iter(deployments.iter().filter(|(one, _)| one.stable.is_some()));
+        let environment = match (named, running.as_slice()) {
             (None, [(only, _)]) => only.environment.clone(),
             (named, _) => choose::environment(context, &client, named).await?,
         };

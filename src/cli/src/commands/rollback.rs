@@ -64,7 +64,7 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
     ]);
     let rollout = client.post(&["v1", "rollbacks"], &request).await?;
     context.output.progress(format!(
-        "automatic deploys are on hold until you deploy by hand, or run `swell hold lift {pipeline} -e {environment}`"
+        "automatic deploys are on hold until you deploy from a terminal, or run `swell hold lift {pipeline} -e {environment}`"
     ));
     finish::started(context, &client, ResourceKind::Rollout, rollout, &args.follow).await
 }

@@ -4,7 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName, ServiceName},
+    ids::{
+        DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName, ServiceName, TargetName,
+    },
     placement::Shortfall,
 };
 
@@ -53,6 +55,18 @@ pub enum Consequence {
         targets: u64,
     },
     Instances(Box<InstanceChange>),
+    /// The cluster forgets that a service has data on `target`, and on `more` others.
+    DataForgotten {
+        deployment: DeploymentId,
+        service: ServiceName,
+        target: TargetName,
+        more: u64,
+    },
+    /// A rollout loses the only targets that run its release, and then needs a person.
+    RolloutStranded {
+        pipeline: PipelineName,
+        rollout: RolloutId,
+    },
     /// Instances on a removed target are taken out of the routes, but nothing stops them.
     Abandoned(DeploymentId),
     /// The pipeline's builds, rollouts, releases and artifacts are deleted.
@@ -106,6 +120,8 @@ impl Consequence {
         use Consequence::*;
         match self {
             Stops { .. }
+            | DataForgotten { .. }
+            | RolloutStranded { .. }
             | Abandoned(_)
             | HistoryDeleted(_)
             | RefsDeleted(_)

@@ -5,7 +5,7 @@ use crate::{
     build::PipelineLoad,
     command::{Action, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
     event::Subject,
-    fleet::{TargetByName, observed::running_on},
+    fleet::{Target, TargetByName, existing_of, observed::running_on},
     ids::{EnvironmentName, PipelineName},
     lifecycle::{Blocker, Consequence},
     pipeline::{Pipeline, PipelineEdit, Source},
@@ -125,6 +125,7 @@ pub fn consequences<T: ReadTables>(
             found.files_that_name(name)?
         }
         Action::Environment(EnvironmentAction::Remove { name }) => {
+            found.bound_data(deployments_in(tables, name)?)?;
             let secrets = of_environment(tables, name)?.into_iter();
             found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.name)));
             found.files_that_name(name)?;
@@ -141,6 +142,7 @@ pub fn consequences<T: ReadTables>(
         Action::Pipeline(PipelineAction::Rename { name, .. }) => found.data(name)?,
         Action::Pipeline(PipelineAction::Remove { name }) => {
             found.all.push(Consequence::HistoryDeleted(name.clone()));
+            found.bound_data(deployments_of(tables, name)?)?;
             found.data(name)?;
         }
         Action::Repository(RepositoryAction::Rename { name, .. }) => {
@@ -195,6 +197,23 @@ impl<T: ReadTables> Found<'_, T> {
                 environment: environment.clone(),
                 pipeline: pipeline.clone(),
             });
+        }
+        Ok(())
+    }
+
+    fn bound_data(&mut self, deployments: Vec<Deployment>) -> Result<(), TablesError> {
+        for deployment in deployments {
+            for (service, data) in &deployment.placement.data {
+                let owners = existing_of(self.tables, &data.owners())?;
+                let Some(first) = owners.min() else { continue };
+                let Some(target) = self.tables.get::<Target>(&key(first))? else { continue };
+                self.all.push(Consequence::DataForgotten {
+                    deployment: deployment.id(),
+                    service: service.clone(),
+                    target: target.info.name,
+                    more: owners.len() - 1,
+                });
+            }
         }
         Ok(())
     }

@@ -31,7 +31,8 @@ pub(super) fn counted(
     if bound.is_empty() || is_present(&data.owners(), pool, eligible) {
         let ready = pool.ready(eligible) - &data.vacated;
         let mut offers = Vec::new();
-        for candidates in [&bound & eligible, ready] {
+        let vacated = pool.ready(eligible) & &data.vacated;
+        for candidates in [&bound & eligible, ready, vacated] {
             offers.extend(preferred.iter().map(|first| Counts::each(&(first & &candidates), 1)));
             offers.push(Counts::each(&candidates, 1));
         }
@@ -45,6 +46,7 @@ pub(super) fn counted(
     let added = chosen.targets() - ordered;
     data.order.extend(&added & &bound);
     data.order.extend(&added - &bound);
+    data.bind_vacated(&added);
     data.bind(&added);
     data.order.iter().copied().take(spread.wanted as usize).collect()
 }

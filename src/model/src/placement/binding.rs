@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// What the servers know of a service's data on one target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Binding {
-    /// The log index of the move that made the binding, or 0 if no person made it.
+    /// 0 at first. It grows when data moves, so that agents forget what they knew of it.
     pub number: u64,
     /// The entries of `data` whose directories exist, and must therefore never be created.
     pub existing: BTreeSet<String>,
@@ -28,8 +28,8 @@ pub struct BoundData {
     pub order: Vec<u32>,
     /// The present N. 0 for a service without a count.
     pub(super) count: u32,
-    /// Targets from which a person moved the data. Their directories are out of date, so only
-    /// another move binds them again.
+    /// Targets from which a person moved the data. Their directories are out of date, so no
+    /// instance may start on them as they are.
     pub(super) vacated: RoaringBitmap,
 }
 
@@ -60,6 +60,17 @@ impl BoundData {
     pub(crate) fn bind(&mut self, targets: &RoaringBitmap) {
         let new = targets - self.targets() - &self.vacated;
         self.set(&new, Binding::default());
+    }
+
+    /// Binds the vacated ones among `targets`. Their agents refuse to start on the outdated files.
+    pub(super) fn bind_vacated(&mut self, targets: &RoaringBitmap) {
+        let returning = targets & &self.vacated;
+        let newest = self.groups.iter().map(|(binding, _)| binding.number).max().unwrap_or(0);
+        self.set(
+            &returning,
+            Binding { number: newest + 1, starts_empty: true, ..Binding::default() },
+        );
+        self.vacated -= returning;
     }
 
     /// Forgets `targets`, after a person has given up their instances.

@@ -14,7 +14,7 @@ use crate::{
     lifecycle::{Consequence, InstanceChange},
     principal::Principal,
     rejection::RuleError,
-    rollout::{Deployment, deployed::deployments_in},
+    rollout::{Deployment, Rollout, deployed::deployments_in},
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError},
 };
 
@@ -45,6 +45,11 @@ pub fn effects<T: ReadTables>(
                 continue;
             }
             let mut assigned = AssignedInstances::of(&after, &new)?.services;
+            if let Some(rollout) =
+                old.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten()
+            {
+                all.extend(stranded(&rollout, assigned.values()));
+            }
             for (service, before) in AssignedInstances::of(tables, &old)?.services {
                 let now = assigned.remove(&service).unwrap_or_default();
                 all.extend(change(tables, [&old, &new], service, [&before, &now])?);
@@ -52,6 +57,18 @@ pub fn effects<T: ReadTables>(
         }
     }
     Ok(all)
+}
+
+/// Says so if no instance stays on the targets of a rollout's first wave.
+fn stranded<'s>(
+    rollout: &Rollout,
+    mut services: impl Iterator<Item = &'s AssignedService>,
+) -> Option<Consequence> {
+    let wave =
+        rollout.plan.waves.first().filter(|_| rollout.wave == 0 && rollout.state.is_forward())?;
+    let is_empty = services.all(|service| service.placed.targets().is_disjoint(&wave.targets));
+    let pipeline = rollout.pipeline.clone();
+    is_empty.then_some(Consequence::RolloutStranded { pipeline, rollout: rollout.id })
 }
 
 fn moves_instances(action: &Action) -> bool {

@@ -5,7 +5,7 @@
 //! - `pool`, `reported`, `assigned`: what the rules read
 //! - `decide`, with `spread` and `bind`: where instances should run
 //! - `update`, `apply`, `moves`: the commands that change a placement
-//! - `outage`, `effects`: what a change would do to running services
+//! - `outage`, `effects`, `preview`: what a change would do to running services
 //! - `rollouts`, `restored`: what rollouts and restores ask of a placement
 
 mod action;
@@ -19,6 +19,7 @@ mod effects;
 mod moves;
 pub(crate) mod outage;
 mod pool;
+mod preview;
 mod rejection;
 mod reported;
 mod restored;
@@ -39,6 +40,7 @@ pub use self::{
     counts::Counts,
     decide::due_actions,
     effects::effects,
+    preview::{ReleaseChange, release_changes},
     rejection::PlacementRejection,
     restored::{DataConflict, data_conflicts, matches_reports},
     state::{Absence, Demand, INSTANCES_PER_TARGET_MAX, PlacedService, Placement, Shortfall},

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     apply::context::{Context, invalid},
     event::{DataKey, EventKind, Subject},
-    fleet::{Target, existing_of},
+    fleet::{Target, connected_of, existing_of},
     ids::ServiceName,
     rejection::RuleError,
     rollout::Deployment,
@@ -114,8 +114,14 @@ fn check_stopped<T: ReadTables>(
     let mut entries = deployment.placement.entries(service);
     let is_placed = entries.any(|entry| entry.running().on(from.index) > 0);
 
-    let may_run = if from.index == to {
-        // The instance stays on its target, where its directory was lost.
+    let binding = deployment.placement.binding(service, from.index);
+    let was_move_in_vain = binding.is_some_and(|binding| binding.number > 0)
+        && !reported.targets.is_empty()
+        && reported.with_data.is_empty()
+        && !connected_of(tables, &reported.targets)?.is_empty();
+
+    let may_run = if from.index == to || was_move_in_vain {
+        // The instance is refused its directory, because that was lost or never copied.
         !reported.serving.is_empty()
     } else {
         !reported.targets.is_empty() || is_placed && !deployment.is_detached()

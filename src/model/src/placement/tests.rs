@@ -8,9 +8,10 @@ use crate::{
     command::{EnvironmentAction, FleetAction, RolloutAction},
     fleet::{EnvironmentEdit, Target, connected, observation::Progress},
     health::{DeploymentHealth, HealthState, ServiceHealth},
-    lifecycle::Consequence,
+    lifecycle::{Consequence, consequences},
     pipeline_file::PipelineFile,
     principal::Principal,
+    release::release_key,
     rollout::{
         Purpose,
         decide::{Conditions, next},
@@ -373,6 +374,10 @@ fn data_moves_to_a_target_that_once_had_an_instance() {
     settle(&mut world);
     world.ok(move_to(1 - first, MovedData::Copied));
     assert_eq!(running(&world), [1 - first]);
+
+    world.ok(FleetAction::Uncordon { name: info(first).name });
+    world.ok(scale(2));
+    assert!(world.deployment().placement.binding(&name("web"), first).unwrap().starts_empty);
 }
 
 #[test]
@@ -401,4 +406,28 @@ fn canary_that_has_lost_its_instance_passes_no_gate() {
     let rollout = world.rollout(id);
     let seen = Conditions::from_state(&world.tables, &rollout, Millis(0)).unwrap();
     assert_eq!(next(&world.tables, &rollout, &seen).unwrap().action, None);
+}
+
+#[test]
+fn person_is_told_of_a_new_count_a_new_directory_and_forgotten_data() {
+    let mut world = deployed(2, DATA);
+    let id = world.release(2, &file("data = ['other']\ninstances = 2"));
+    let changes = release_changes(&world.tables, &name("production"), &world.get(release_key(&id)));
+    let directory = ReleaseChange::Directory { new: "other".into(), unused: "db".into() };
+    assert_eq!(
+        changes.unwrap(),
+        [directory, ReleaseChange::Count { service: name("web"), from: 1, to: 2 }]
+    );
+
+    let removal = EnvironmentAction::Remove { name: name("production") };
+    let told = consequences(&world.tables, &removal.into()).unwrap();
+    assert!(matches!(told[0], Consequence::DataForgotten { .. }), "{told:?}");
+}
+
+#[test]
+fn drain_of_the_only_canary_says_that_the_rollout_will_need_a_person() {
+    let mut world = deployed(2, "instances = 1");
+    let canary = next_batch(&mut world, 2, &file("instances = 1")).min().unwrap();
+    let told = effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
+    assert!(matches!(told.unwrap()[0], Consequence::RolloutStranded { .. }));
 }
