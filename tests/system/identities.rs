@@ -200,9 +200,10 @@ fn wrong_certificates_are_refused_on_both_ports_told_why_and_recorded() {
     )
     .unwrap();
     let removed = server_identity(&servers, 2).peer_configs().1;
-    assert_has(whoami(removed.clone(), peer), "404");
+    let call = || ask(removed.clone(), peer, Method::GET, "/2/unknown", |request| request);
+    assert_has(call(), "404");
     servers.at(1).ok(&["cluster", "remove", "2", "--force"]);
-    servers.wait_until("server 2 is refused", |_| whoami(removed.clone(), peer).starts_with("403"));
+    servers.wait_until("server 2 is refused", |_| call().starts_with("403"));
     for (tls, told, reason) in [
         (foreign.peer_configs().1, "does not belong to this cluster", "unknown-certificate"),
         (agent.client_config(), "has the role agent", "forbidden"),

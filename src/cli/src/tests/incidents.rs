@@ -13,7 +13,8 @@ async fn status_names_the_newest_quarantined_release_whichever_was_quarantined_l
     let server = Fake::start(|seen| {
         let quarantined =
             json!([{ "release": "shop@10", "at": 1 }, { "release": "shop@9", "at": 2 }]);
-        let deployment = json!({ "pipeline": "shop", "quarantined": quarantined });
+        let deployment =
+            json!({ "pipeline": "shop", "stable": "shop@8", "quarantined": quarantined });
         match seen.path.as_str() {
             "/v1/overview" => Reply::Json(200, overview(&json!([deployment]), json!({}))),
             _ => Reply::Json(200, json!({})),

@@ -106,7 +106,8 @@ fn short_help_matches_snapshot() {
     Commands:
       Getting started  dev init validate schema login ui doctor
       Build            pipeline repo forge trigger build retry tests artifact image
-      Deploy           plan deploy reconfigure restart undeploy flag run task
+      Deploy           plan deploy reconfigure undeploy flag run task
+      Instances        restart scale move
       Watch            status logs history diff events
       Steer a rollout  preview approve promote pause resume
       In an incident   why changes rollback abort hold override-freeze

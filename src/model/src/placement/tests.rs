@@ -409,7 +409,7 @@ fn canary_that_has_lost_its_instance_passes_no_gate() {
 }
 
 #[test]
-fn person_is_told_of_a_new_count_a_new_directory_and_forgotten_data() {
+fn previews_name_a_new_count_a_new_directory_and_forgotten_data() {
     let mut world = deployed(2, DATA);
     let id = world.release(2, &file("data = ['other']\ninstances = 2"));
     let changes = release_changes(&world.tables, &name("production"), &world.get(release_key(&id)));
@@ -420,14 +420,15 @@ fn person_is_told_of_a_new_count_a_new_directory_and_forgotten_data() {
     );
 
     let removal = EnvironmentAction::Remove { name: name("production") };
-    let told = consequences(&world.tables, &removal.into()).unwrap();
-    assert!(matches!(told[0], Consequence::DataForgotten { .. }), "{told:?}");
+    let announced = consequences(&world.tables, &removal.into()).unwrap();
+    assert!(matches!(announced[0], Consequence::DataForgotten { .. }), "{announced:?}");
 }
 
 #[test]
 fn drain_of_the_only_canary_says_that_the_rollout_will_need_a_person() {
     let mut world = deployed(2, "instances = 1");
     let canary = next_batch(&mut world, 2, &file("instances = 1")).min().unwrap();
-    let told = effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
-    assert!(matches!(told.unwrap()[0], Consequence::RolloutStranded { .. }));
+    let announced =
+        effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
+    assert!(matches!(announced.unwrap()[0], Consequence::RolloutStranded { .. }));
 }

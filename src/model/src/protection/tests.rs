@@ -282,8 +282,9 @@ fn window_blocks_deploys_until_the_leader_ends_it_but_no_rollback_and_no_overrid
     world.ok(ProtectionAction::AddWindow { environment: name("production"), window });
     let back = created(&mut world, create(&first, Purpose::Rollback, false));
     assert_eq!(world.drive(back), "deployed");
-    world
-        .ok(ProtectionAction::LiftHold { environment: name("production"), pipeline: name("shop") });
+    let lift =
+        ProtectionAction::LiftHold { environment: name("production"), pipeline: name("shop") };
+    world.by(Role::Admin, "root", lift).unwrap();
 
     let (_, urgent) = staged(&mut world, 3, &file);
     world
