@@ -206,7 +206,7 @@ bake = "1s"
         for shim in dev.processes(&[
             "shim",
             &dev.data().to_string_lossy(),
-            &format!("/pipelines/{pipeline}/"),
+            &format!("/pipelines/{pipeline}~production/"),
         ]) {
             // A probe may have ended meanwhile.
             descendants(shim)

@@ -79,8 +79,19 @@ impl Databases {
 
     /// The number of rows in each database that answers.
     fn counts(&self) -> [Option<u64>; 2] {
-        let rows = self.sql("select count(*) from rows").map(|count| count.parse().unwrap_or(0));
-        [rows, self.redis(&["llen", "rows"])]
+        [self.postgres_count(), self.redis(&["llen", "rows"])]
+    }
+
+    /// An empty database lacks the table. Any other error says nothing about the rows.
+    fn postgres_count(&self) -> Option<u64> {
+        let answer = self.sql("select count(*) from rows")?;
+        if answer.contains("does not exist") {
+            return Some(0);
+        }
+        if answer.parse::<u64>().is_err() {
+            println!("PostgreSQL answered {answer:?}");
+        }
+        answer.lines().next()?.parse().ok()
     }
 
     /// Asserts that both databases have every row, and adds one.
