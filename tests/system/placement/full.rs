@@ -177,6 +177,9 @@ fn restore(servers: &Servers) {
     servers.restart(1);
     servers.wait_ready(1);
     servers.at(1).wait_for_agents(3);
+    servers.at(1).wait_until("the deployment attaches", |client| {
+        client.get("/v1/deployments?pipeline=store")["items"][0]["detached"].is_null()
+    });
 }
 
 #[test]
