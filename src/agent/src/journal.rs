@@ -151,7 +151,7 @@ impl Attempt {
 }
 
 impl Instance {
-    /// Whether this stands for the command of a task, which no journal records.
+    /// Whether this represents the command of a task, which no journal records.
     pub fn is_task(&self) -> bool {
         self.id == 0
     }

@@ -36,7 +36,7 @@ impl OutageCheck {
         Ok(Self { target: target.clone(), before })
     }
 
-    /// The checks for many targets that leave an environment together. One target stands for the
+    /// The checks for many targets that leave an environment together. One target represents the
     /// services that run everywhere, and one for each of the other services.
     pub fn of_leaving<T: ReadTables>(
         tables: &T,
