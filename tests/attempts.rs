@@ -771,7 +771,8 @@ async fn a_build_is_followed_live_and_canceled() {
     let build = place.assign(&place.head());
     assert!(place.attempts.follow(build, 1, 0).is_none());
     let (stop, stopped) = watch::channel(false);
-    let (attempts, job) = (place.attempts.clone(), place.job(build));
+    let attempts = place.attempts.clone();
+    let job = place.job(build);
     let run = tokio::spawn(async move { attempts.run(job, stopped).await });
     eventually("the attempt is on disk", || place.attempts.on_disk() == [(build, 1)]).await;
     let mut lines = place.attempts.follow(build, 1, 0).unwrap();
@@ -808,7 +809,8 @@ async fn an_attempt_that_is_not_live_is_killed_and_removed() {
     place.assert_nothing_left();
     // The attempt is fenced while it runs, and finds out when it sends its next report.
     place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
-    let (attempts, job) = (place.attempts.clone(), place.job(build));
+    let attempts = place.attempts.clone();
+    let job = place.job(build);
     let (stop, stopped) = watch::channel(false);
     let run = tokio::spawn(async move { attempts.run(job, stopped).await });
     eventually("the phase runs", || place.state.build(build).attempts[1].phases.len() == 2).await;
@@ -1079,7 +1081,8 @@ async fn a_killed_shim_loses_the_attempt() {
     let place =
         Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
-    let (attempts, job) = (place.attempts.clone(), place.job(build));
+    let attempts = place.attempts.clone();
+    let job = place.job(build);
     let run = tokio::spawn(async move { attempts.run(job, watch::channel(false).1).await });
     let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build/child.pid"));
     eventually("the phase runs", || shim.exists()).await;

@@ -475,7 +475,8 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
 async fn end_by_a_real_time_signal_is_recorded() {
     needs_isolation!();
     for is_bare in [true, false] {
-        let (place, script) = (Place::new(), "kill -34 $$");
+        let place = Place::new();
+        let script = "kill -34 $$";
         let spec =
             if is_bare { place.spec(Isolation::Bare, script) } else { place.process(None, script) };
         assert_eq!(place.run(&spec).await.outcome, Outcome::Signaled(34), "bare: {is_bare}");

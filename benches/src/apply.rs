@@ -36,7 +36,8 @@ const FLAT: f64 = 1.5;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[]);
-    let (sizes, rounds) = (if setup.quick { [200, 400, 600] } else { SIZES }, setup.rounds(ROUNDS));
+    let sizes = if setup.quick { [200, 400, 600] } else { SIZES };
+    let rounds = setup.rounds(ROUNDS);
     let both = move || {
         measure(&report, sizes.map(|fleet| (fleet, sizes[0])), rounds)?;
         measure(&report, [sizes[0], sizes[2]].map(|fleet| (fleet, fleet)), rounds)
@@ -53,7 +54,8 @@ fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usiz
         .collect::<Result<Vec<_>>>()?;
     for (name, growth, prepare) in COMMANDS {
         let actions = worlds.iter_mut().map(prepare).collect::<Result<Vec<_>>>().context(*name)?;
-        let (smallest, its_action) = (&worlds[0], &actions[0]);
+        let smallest = &worlds[0];
+        let its_action = &actions[0];
         for (world, action) in worlds.iter().zip(&actions).skip(1) {
             let round = |_| {
                 Ok(Paired {

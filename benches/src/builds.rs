@@ -50,7 +50,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         cluster.servers[0].create_pipeline(&pipeline(number)).await?;
     }
     create_environments(&cluster.servers[0].api()?, 1).await?;
-    let (built, mut runners) = (Built::default(), Vec::new());
+    let built = Built::default();
+    let mut runners = Vec::new();
     for (place, server) in cluster.servers.iter().enumerate() {
         let token = server.create_token(Role::Runner, &format!("runner-{place}")).await?;
         runners.push(runner::run(Api { server: server.listen, token }, &built));
@@ -75,9 +76,11 @@ async fn measure(cluster: &Cluster, built: &Built, count: usize, report: &Report
     build(cluster, built, count, 0).await?;
     let events = cluster.figure(leader, "events").await? - before;
 
-    let (mut ticks, mut numbers, mut running) =
-        (interval(BUILD_EVERY), 0..count, FuturesUnordered::new());
-    let (mut delays, mut memory) = (Vec::new(), Vec::new());
+    let mut ticks = interval(BUILD_EVERY);
+    let mut numbers = 0..count;
+    let mut running = FuturesUnordered::new();
+    let mut delays = Vec::new();
+    let mut memory = Vec::new();
     while delays.len() < count {
         tokio::select! {
             _ = ticks.tick() => if let Some(number) = numbers.next() {
@@ -103,10 +106,8 @@ async fn measure(cluster: &Cluster, built: &Built, count: usize, report: &Report
         )?;
     }
     let tenths: Vec<f64> = memory.chunks(count / 10).filter_map(median).collect();
-    let (note, end) = (
-        format!("beside the sixth; each tenth: {tenths:.0?}"),
-        Paired { ours: tenths[9], peer: tenths[5] },
-    );
+    let note = format!("beside the sixth; each tenth: {tenths:.0?}");
+    let end = Paired { ours: tenths[9], peer: tenths[5] };
     report.compared(
         "the leader's heap in the last tenth of the run",
         &[end],

@@ -43,8 +43,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let git = installed("git", "git")?;
     report.versions(&[("git", version(&git, &["--version"]).await?)]);
     let history = env::var_os("SWELL_BENCH_HISTORY").map(fs::canonicalize).transpose();
-    let (history, folder) =
-        (history.context("failed to find the directory of SWELL_BENCH_HISTORY")?, folder()?);
+    let history = history.context("failed to find the directory of SWELL_BENCH_HISTORY")?;
+    let folder = folder()?;
     let server = Server::start_with(
         setup,
         &["--runner", "--runner-config", "/dev/null", "--cache-size", "40GiB"],
@@ -77,13 +77,15 @@ async fn restore(
     };
     let first = large.build("lock", &fill(large_mib)).await?;
     small.build("lock", &fill(small_mib)).await?;
-    let (mut restores, mut builds, mut unchanged) = (Vec::new(), Vec::new(), Vec::new());
+    let mut restores = Vec::new();
+    let mut builds = Vec::new();
+    let mut unchanged = Vec::new();
     for round in 0..setup.rounds(ROUNDS) {
         let script = format!("test -s deps/aaaaa # {round}");
         // Each measured build follows one that leaves nothing to clean up, so that neither side
         // pays for the other's cleanup.
-        let (ours, again) =
-            (large.build("lock", &script).await?, large.build("lock", &script).await?);
+        let ours = large.build("lock", &script).await?;
+        let again = large.build("lock", &script).await?;
         let peer = small.build("lock", &script).await?;
         small.build("lock", &script).await?;
         let checkout = |build: &Value| span(&build["attempts"][0]["phases"][0], "started_at");
@@ -92,10 +94,8 @@ async fn restore(
         ensure!(again["unchanged_since"] == ours["id"], "the same tree was built again: {again}");
         unchanged.push(span(&again, "created_at")?);
     }
-    let (case, note) = (
-        format!("checkout with {large_mib} MiB of cache"),
-        format!("beside {small_mib} MiB; both on the runner"),
-    );
+    let case = format!("checkout with {large_mib} MiB of cache");
+    let note = format!("beside {small_mib} MiB; both on the runner");
     report.compared(&case, &restores, "ms", Some(Goal::MaxRatio(1.2)), &note)?;
     report.compared("the whole build", &builds, "ms", Some(Goal::MaxRatio(1.2)), &note)?;
     report.alone(
@@ -130,7 +130,8 @@ async fn replay(
     history: &Path,
 ) -> Result<()> {
     let lock = env::var("SWELL_BENCH_LOCK_FILE").unwrap_or_else(|_| "Cargo.lock".to_owned());
-    let (commits, mut results) = (if setup.quick { 5 } else { COMMITS }, Vec::new());
+    let commits = if setup.quick { 5 } else { COMMITS };
+    let mut results = Vec::new();
     project.git(&["fetch", "--quiet", "--no-tags", &history.to_string_lossy(), "HEAD"]).await?;
     let oldest =
         project.git(&["cat-file", "-e", &format!("FETCH_HEAD~{}:{lock}", commits - 1)]).await;
@@ -221,8 +222,8 @@ impl<'a> Project<'a> {
         self.git(&["add", "--all"]).await?;
         self.git(&["commit", "--quiet", "--allow-empty", "--message", "next"]).await?;
         self.git(&["push", "--quiet", &self.url, "main"]).await?;
-        let (mut connection, deadline) =
-            (self.server.api()?.connect().await?, Instant::now() + WAIT_MAX);
+        let mut connection = self.server.api()?.connect().await?;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             let page = connection
                 .json(Method::GET, &format!("/v1/builds?pipeline={}&limit=1", self.name), None)

@@ -54,7 +54,8 @@ async fn measure(setup: &Setup, report: &Report, cluster: &mut Cluster) -> Resul
     for (case, failing, rate, most) in
         [("half of its requests fail", 0.5, 100, 25.0), ("every request fails", 1.0, 1000, 50.0)]
     {
-        let (users, mut failed) = (Users::start(cluster.gateway, rate), Vec::new());
+        let users = Users::start(cluster.gateway, rate);
+        let mut failed = Vec::new();
         for _ in 0..rounds {
             let before = users.met().failed;
             cluster.deploy(failing, "", "rolled-back").await?;
@@ -70,7 +71,8 @@ async fn measure(setup: &Setup, report: &Report, cluster: &mut Cluster) -> Resul
             &format!("each run: {failed:?}"),
         )?;
     }
-    let (users, mut times) = (Users::start(cluster.gateway, 1000), Vec::new());
+    let users = Users::start(cluster.gateway, 1000);
+    let mut times = Vec::new();
     for _ in 0..rounds {
         cluster.deploy(0.5, "bake = \"0s\"", "deployed").await?;
         sleep(Duration::from_secs(2)).await;
@@ -101,7 +103,9 @@ struct Cluster {
 
 impl Cluster {
     async fn start(setup: &Setup) -> Result<Self> {
-        let (folder, server, gateway) = (folder()?, free_address()?, free_address()?);
+        let folder = folder()?;
+        let server = free_address()?;
+        let gateway = free_address()?;
         // Services run as separate users, who must be able to traverse this directory.
         fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         let mut command = swell(&setup.swell);
@@ -240,12 +244,13 @@ struct Users {
 
 impl Users {
     fn start(gateway: SocketAddr, per_second: u32) -> Self {
-        let (met, mut arriving) = (Arc::<Mutex<Met>>::default(), JoinSet::new());
-        let (client, counted) =
-            (Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>(), Arc::clone(&met));
+        let met = Arc::<Mutex<Met>>::default();
+        let mut arriving = JoinSet::new();
+        let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
+        let counted = Arc::clone(&met);
         arriving.spawn(async move {
-            let (mut ticks, mut requests) =
-                (interval(Duration::from_secs(1) / per_second), JoinSet::new());
+            let mut ticks = interval(Duration::from_secs(1) / per_second);
+            let mut requests = JoinSet::new();
             loop {
                 ticks.tick().await;
                 while requests.try_join_next().is_some() {}
@@ -255,7 +260,8 @@ impl Users {
                 let Some(request) = request.ok().filter(|_| requests.len() < IN_FLIGHT_MAX) else {
                     continue;
                 };
-                let (answer, met) = (client.request(request), Arc::clone(&counted));
+                let answer = client.request(request);
+                let met = Arc::clone(&counted);
                 requests.spawn(async move {
                     let is_good = match answer.await {
                         Ok(answer) => {

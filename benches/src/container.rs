@@ -211,7 +211,8 @@ impl Place {
         let mounts = config["mounts"].as_array_mut().context("a configuration without mounts")?;
         // The shim binds most of these directories itself, so the copied configuration lacks them.
         for entry in fs::read_dir(rootfs.join("etc"))? {
-            let (entry, options) = (entry?, ["rbind", "nosuid", "nodev", "ro"]);
+            let entry = entry?;
+            let options = ["rbind", "nosuid", "nodev", "ro"];
             let path = json!(Path::new("/etc").join(entry.file_name()));
             if entry.file_type()?.is_dir()
                 && mounts.iter().all(|mount| mount["destination"] != path)
@@ -286,7 +287,8 @@ fn running(dir: &Path) -> Option<(Value, PathBuf)> {
 fn copy_root(from: &Path, to: &Path) -> Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let target = to.join(entry.file_name());
         if kind.is_symlink() {
             symlink(fs::read_link(entry.path())?, target)?;
         } else if kind.is_dir() {
@@ -295,7 +297,8 @@ fn copy_root(from: &Path, to: &Path) -> Result<()> {
     }
     for entry in fs::read_dir(from.join("etc"))? {
         let entry = entry?;
-        let (kind, target) = (entry.file_type()?, to.join("etc").join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let target = to.join("etc").join(entry.file_name());
         if kind.is_symlink() {
             symlink(fs::read_link(entry.path())?, target)?;
         } else if kind.is_file() {

@@ -38,7 +38,8 @@ const FLEET: Scenario = Scenario {
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     real::run(setup, &report).await?;
     let fleet = if setup.quick { Scenario { targets_each: 10, ..FLEET } } else { FLEET };
-    let (early, seconds) = (fleet.run(), |ms: u64| ms as f64 / 1000.0);
+    let early = fleet.run();
+    let seconds = |ms: u64| ms as f64 / 1000.0;
     let time = Paired { ours: seconds(early.last_ms), peer: fleet.bound_ms() / 1000.0 };
     let note =
         "the peer is the bound; 5 % of the targets are ten times slower, and 2 % fall silent";

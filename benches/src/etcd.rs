@@ -72,7 +72,8 @@ impl Etcd {
             .enumerate()
             .map(|(place, (_, peer))| format!("etcd-{place}=http://{peer}"))
             .collect();
-        let (name, ours) = (format!("etcd-{place}"), swell_raft::Options::new("", 1));
+        let name = format!("etcd-{place}");
+        let ours = swell_raft::Options::new("", 1);
         let mut command = Command::new(&self.program);
         command.env_clear().args(["--name", &name, "--data-dir"]).arg(self.folder.join(&name));
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);

@@ -45,15 +45,15 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for (case, is_silent, count) in [("kill -9", false, KILLS), ("SIGSTOP", true, STOPS)] {
         let mut rounds = Vec::new();
         for round in 1..=setup.rounds(count) {
-            let (ours, peer) =
-                (ours(&mut cluster, is_silent).await?, theirs(&mut etcd, is_silent).await?);
+            let ours = ours(&mut cluster, is_silent).await?;
+            let peer = theirs(&mut etcd, is_silent).await?;
             eprintln!("{case}, round {round}: swell {ours:.0} ms, etcd {peer:.0} ms");
             rounds.push(Paired { ours, peer });
         }
         let (ours, peer): (Vec<f64>, Vec<f64>) =
             rounds.iter().map(|round| (round.ours, round.peer)).unzip();
-        let (goal, note) =
-            ((!is_silent).then_some(Goal::MaxRatio(1.0)), "3 etcd with the same time-outs");
+        let goal = (!is_silent).then_some(Goal::MaxRatio(1.0));
+        let note = "3 etcd with the same time-outs";
         report.compared(
             &format!("{case} of the leader to the next write, median"),
             &rounds,
@@ -81,7 +81,8 @@ fn worst(values: &[f64]) -> f64 {
 }
 
 async fn ours(cluster: &mut Cluster, is_silent: bool) -> Result<f64> {
-    let (path, body) = (freeze_path(0), json!({ "why": "failover" }));
+    let path = freeze_path(0);
+    let body = json!({ "why": "failover" });
     let apis = cluster.servers.iter().map(|server| server.api()).collect::<Result<Vec<_>>>()?;
     settle(&apis, &path, &body).await?;
     let leader = cluster.leader().await?;
@@ -94,7 +95,8 @@ async fn ours(cluster: &mut Cluster, is_silent: bool) -> Result<f64> {
 }
 
 async fn theirs(etcd: &mut Etcd, is_silent: bool) -> Result<f64> {
-    let (path, body) = ("/v3/kv/put", serde_json::from_str(&put_json(b"why", b"failover"))?);
+    let path = "/v3/kv/put";
+    let body = serde_json::from_str(&put_json(b"why", b"failover"))?;
     let apis: Vec<Api> = (0..SERVERS).map(|place| etcd.api(place)).collect();
     settle(&apis, path, &body).await?;
     let leader = etcd.leader().await?;
@@ -115,8 +117,9 @@ async fn settle(apis: &[Api], path: &str, body: &Value) -> Result<()> {
 
 /// Milliseconds until a write is accepted.
 async fn next_write(api: &Api, path: &str, body: &Value) -> Result<f64> {
-    let (began, mut ticks, mut writes) =
-        (Instant::now(), interval(WRITE_EVERY), FuturesUnordered::new());
+    let began = Instant::now();
+    let mut ticks = interval(WRITE_EVERY);
+    let mut writes = FuturesUnordered::new();
     let accepted = async {
         loop {
             tokio::select! {
@@ -136,7 +139,8 @@ async fn next_write(api: &Api, path: &str, body: &Value) -> Result<f64> {
 /// benchmark.
 async fn transfers(setup: &Setup, cluster: &Cluster, report: &Report) -> Result<()> {
     let apis = cluster.servers.iter().map(|server| server.api()).collect::<Result<Vec<_>>>()?;
-    let (mut requests, mut pauses) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut pauses = Vec::new();
     for _ in 0..setup.rounds(TRANSFERS) {
         let load = Load::start(&apis, CLIENTS).await?;
         sleep(Duration::from_millis(200)).await;

@@ -25,16 +25,16 @@ const AGENTS: u32 = 10_000;
 /// Changes one flag five times.
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);
-    let (server, agents) = (Server::start(setup).await?, if setup.quick { 200 } else { AGENTS });
+    let server = Server::start(setup).await?;
+    let agents = if setup.quick { 200 } else { AGENTS };
     let fleet = Scale { agents, pipelines: 0, ..Scale::base(setup.quick) }.set_up(&server).await?;
     server.create_pipeline(&pipeline_name(0)).await?;
-    let (api, path, mut times) =
-        (server.api()?, format!("/v1/pipelines/{}/flags/checkout", pipeline_name(0)), Vec::new());
+    let api = server.api()?;
+    let path = format!("/v1/pipelines/{}/flags/checkout", pipeline_name(0));
+    let mut times = Vec::new();
     for round in 1..=5 {
-        let (variants, began) = (
-            json!({ "on": format!("{round}%"), "off": format!("{}%", 100 - round) }),
-            Instant::now(),
-        );
+        let variants = json!({ "on": format!("{round}%"), "off": format!("{}%", 100 - round) });
+        let began = Instant::now();
         api.post(&path, &json!({ "environment": ENVIRONMENT, "variants": variants })).await?;
         while fleet.counters().flag_frames.load(Ordering::Relaxed) < round * u64::from(agents) {
             ensure!(began.elapsed() < WAIT_MAX, "some agents never got the flag");

@@ -60,11 +60,9 @@ const HAPROXY: &str = "HAProxy";
 const SERVES_WITHIN: Duration = Duration::from_secs(60);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
-    let (haproxy, nginx, wrk) = (
-        installed("haproxy", "haproxy")?,
-        installed("nginx", "nginx-light")?,
-        installed("wrk", "wrk")?,
-    );
+    let haproxy = installed("haproxy", "haproxy")?;
+    let nginx = installed("nginx", "nginx-light")?;
+    let wrk = installed("wrk", "wrk")?;
     report.versions(&[
         ("haproxy", version(&haproxy, &["-v"]).await?),
         ("nginx", version(&nginx, &["-v"]).await?),
@@ -98,8 +96,9 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         let mut rounds = Vec::new();
         for round in 0..setup.rounds(ROUNDS) {
             let of = async |url| load(&wrk, &script, url, setup.quick).await;
-            let (ours, haproxy, nginx) =
-                (of(&urls[0]).await?, of(&urls[1]).await?, of(&urls[2]).await?);
+            let ours = of(&urls[0]).await?;
+            let haproxy = of(&urls[1]).await?;
+            let nginx = of(&urls[2]).await?;
             let [a, b, c] = [ours, haproxy, nginx].map(|load| load.per_second);
             eprintln!(
                 "round {}{over}: swell {a:.0}/s, haproxy {b:.0}/s, nginx {c:.0}/s",
@@ -249,7 +248,9 @@ impl Ours {
         let state = server.ended(&rollout, SERVES_WITHIN).await?;
         ensure!(state == "deployed", "the rollout ended as {state}");
 
-        let (address, https, admin) = (free_address()?, free_address()?, free_address()?);
+        let address = free_address()?;
+        let https = free_address()?;
+        let admin = free_address()?;
         let mut command = Command::new(&setup.swell);
         command.env_clear().env("SWELL_TOKEN", server.create_token(Role::Gateway, "bench").await?);
         command.args([
@@ -339,8 +340,10 @@ impl Proxy {
 }
 
 async fn start_haproxy(program: &Path, folder: &Path, upstream: SocketAddr) -> Result<Proxy> {
-    let (address, https) = (free_address()?, free_address()?);
-    let (config, home) = (folder.join("haproxy.cfg"), folder.display());
+    let address = free_address()?;
+    let https = free_address()?;
+    let config = folder.join("haproxy.cfg");
+    let home = folder.display();
     let text = format!(
         "global\n  maxconn 4096\n\
          defaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n  http-reuse always\n\
@@ -358,8 +361,10 @@ async fn start_haproxy(program: &Path, folder: &Path, upstream: SocketAddr) -> R
 }
 
 async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Result<Proxy> {
-    let (address, https) = (free_address()?, free_address()?);
-    let (config, home) = (folder.join("nginx.conf"), folder.display());
+    let address = free_address()?;
+    let https = free_address()?;
+    let config = folder.join("nginx.conf");
+    let home = folder.display();
     let user = if nix::unistd::geteuid().is_root() { "user root;\n" } else { "" };
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {home}/{kind};\n"))

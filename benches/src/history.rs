@@ -51,7 +51,8 @@ fn small() -> Size {
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-bench", env!("CARGO_PKG_VERSION").to_owned())]);
     let size = if setup.quick { small() } else { Size::default() };
-    let (old, young) = (measured(setup, size).await?, measured(setup, size.first_day()).await?);
+    let old = measured(setup, size).await?;
+    let young = measured(setup, size.first_day()).await?;
     let note = format!(
         "{} days, {} builds, {} events; peer: the first day",
         size.days, size.builds, size.events
@@ -94,8 +95,8 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
         let mut values = Vec::new();
         for round in 0..setup.rounds(ROUNDS) as u64 {
             let number = |count: u64| 1 + count * round / ROUNDS as u64;
-            let (build, rollout) =
-                (format!("b{}", number(size.builds)), format!("r{}", number(size.releases)));
+            let build = format!("b{}", number(size.builds));
+            let rollout = format!("r{}", number(size.releases));
             let path = path
                 .replace("BUILD", &build)
                 .replace("ROLLOUT", &rollout)
@@ -116,7 +117,8 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
     });
     server.kill().await?;
     for case in ["first snapshot, which hashes all files", "next snapshot"] {
-        let (data, began) = (server.data(), Instant::now());
+        let data = server.data();
+        let began = Instant::now();
         tokio::task::spawn_blocking(move || swell_raft::bulk::take_snapshot(&data)).await??;
         figures.push(Figure {
             case,

@@ -114,8 +114,9 @@ impl Site {
     }
 
     fn start_cluster(&self, setup: &Setup) -> Result<Process> {
-        let (config, ca_file, index) =
-            (self.folder.join("runner.toml"), self.folder.join("ca.pem"), self.index);
+        let config = self.folder.join("runner.toml");
+        let ca_file = self.folder.join("ca.pem");
+        let index = self.index;
         fs::write(
             &config,
             format!(
@@ -143,7 +144,9 @@ impl Site {
     }
 
     async fn measure(&self, [name, title, path, text]: [&str; 4], report: &Report) -> Result<()> {
-        let (source, api, git) = (self.fetch(name).await?, self.api()?, Path::new("git"));
+        let source = self.fetch(name).await?;
+        let api = self.api()?;
+        let git = Path::new("git");
         api.post("/v1/repositories", &json!({ "name": name })).await?;
         api.post("/v1/pipelines", &json!({ "name": name, "source": { "hosted": name } })).await?;
         run_git(git, &source, &["init", "--quiet", "--initial-branch=main"]).await?;
@@ -179,8 +182,8 @@ impl Site {
             let note = format!("cache {cache}, {:.1} MB from the index", received(attempt)? / 1e6);
             let rollout = ended(&api, "rollouts", name, before).await?;
             ensure!(rollout["state"] == "deployed", "the {round} was not deployed: {rollout:#}");
-            let (host, url) =
-                (format!("Host: web.{name}.production"), format!("http://{}{path}", self.gateway));
+            let host = format!("Host: web.{name}.production");
+            let url = format!("http://{}{path}", self.gateway);
             let page = output_of(Command::new("curl").args([
                 "-fsS",
                 "--noproxy",
@@ -208,8 +211,9 @@ impl Site {
     /// Puts a project's packages into the index, and returns the directory with its sources and its
     /// pipeline file.
     async fn fetch(&self, name: &str) -> Result<PathBuf> {
-        let (source, scratch, index) =
-            (self.folder.join(name), folder()?, format!("{INDEX}:{}", self.index.port()));
+        let source = self.folder.join(name);
+        let scratch = folder()?;
+        let index = format!("{INDEX}:{}", self.index.port());
         let mut command = Command::new("bash");
         command
             .arg(self.recipes.join("fetch.sh"))

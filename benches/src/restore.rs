@@ -28,15 +28,18 @@ const RECORDS_AT_ONCE: u64 = 5000;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-bench", env!("CARGO_PKG_VERSION").to_owned())]);
-    let (files, mebibytes) = (folder()?, if setup.quick { 4 } else { 1024 });
+    let files = folder()?;
+    let mebibytes = if setup.quick { 4 } else { 1024 };
     if !setup.quick {
         require_disk(files.path())?;
     }
     let mut server = Server::start(setup).await?;
-    let (address, token, data) =
-        (format!("http://{}", server.listen), server.admin_token()?, server.data());
+    let address = format!("http://{}", server.listen);
+    let token = server.admin_token()?;
+    let data = server.data();
     let seconds_of = async |line: &str| {
-        let (mut command, began) = (swell(&setup.swell), Instant::now());
+        let mut command = swell(&setup.swell);
+        let began = Instant::now();
         command
             .args(line.split(' '))
             .current_dir(files.path())
@@ -98,12 +101,13 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
 fn fill(data: &Path, bytes: usize) -> Result<u64> {
     let state = StateStore::open(&data.join("state"))?.current();
     let applied = state.applied().context("the server has no state")?;
-    let (mut records, mut written) = (0, 0);
+    let mut records = 0;
+    let mut written = 0;
     while written < bytes {
         let mut tx = state.transaction();
         for index in records..records + RECORDS_AT_ONCE {
-            let (random, last_event) =
-                (Digest::of(&u64::to_le_bytes(index)), EventSeq { index, ordinal: 0 });
+            let random = Digest::of(&u64::to_le_bytes(index));
+            let last_event = EventSeq { index, ordinal: 0 };
             let outcome = Outcome {
                 subject: Subject::Artifact(Digest::of(&random.0)),
                 created: Vec::new(),

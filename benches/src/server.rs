@@ -78,8 +78,9 @@ impl Server {
 
     fn new(setup: &Setup, folder: tempfile::TempDir, arguments: &[&str]) -> Result<Self> {
         let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        let (program, listen, peer_listen) =
-            (setup.swell.clone(), free_address()?, free_address()?);
+        let program = setup.swell.clone();
+        let listen = free_address()?;
+        let peer_listen = free_address()?;
         Ok(Self {
             program,
             arguments,
@@ -230,7 +231,8 @@ impl Server {
         content: impl AsRef<[u8]>,
     ) -> Result<String> {
         let source = folder()?;
-        let (toml, dir) = (source.path().join("swell.toml"), source.path().join("out"));
+        let toml = source.path().join("swell.toml");
+        let dir = source.path().join("out");
         fs::create_dir(&dir)?;
         fs::write(&toml, file)?;
         fs::write(dir.join("content"), content)?;

@@ -48,7 +48,8 @@ const MARK: &str = "began=";
 const PIPELINE: &str = "shop";
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
-    let (git, runc) = (installed("git", "git")?, installed("runc", "runc")?);
+    let git = installed("git", "git")?;
+    let runc = installed("runc", "runc")?;
     report.versions(&[
         ("git", version(&git, &["--version"]).await?),
         ("runc", version(&runc, &["--version"]).await?),
@@ -62,7 +63,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     create_repository(&git, &repository).await?;
     let token = server.create_token(Role::Developer, "bench").await?;
     let url = format!("http://bench:{token}@{}/git/{PIPELINE}", server.listen);
-    let (mut rounds, mut overheads) = (Vec::new(), Vec::new());
+    let mut rounds = Vec::new();
+    let mut overheads = Vec::new();
     for round in 0..setup.rounds(ROUNDS) + WARM_UP {
         fs::write(repository.join("round"), round.to_string())?;
         run_git(&git, &repository, &["add", "--all"]).await?;

@@ -136,7 +136,8 @@ pub struct Load {
 impl Load {
     /// Starts `count` clients at each of `apis`.
     pub async fn start(apis: &[Api], count: usize) -> Result<Self> {
-        let (stop, mut clients) = (watch::Sender::new(false), JoinSet::new());
+        let stop = watch::Sender::new(false);
+        let mut clients = JoinSet::new();
         for api in apis {
             for mut client in ours(api, count).await? {
                 let stop = stop.subscribe();

@@ -134,7 +134,8 @@ impl FleetOptions {
         admin: &Api,
         share: usize,
     ) -> Result<Vec<(TargetName, Credential)>, Error> {
-        let (mut connection, mut tokens) = (admin.connect().await?, Vec::new());
+        let mut connection = admin.connect().await?;
+        let mut tokens = Vec::new();
         for number in (self.first..self.first.saturating_add(self.agents))
             .skip(share)
             .step_by(ENROLLING_AT_ONCE)
@@ -268,7 +269,8 @@ async fn keep(
     mut wait: Duration,
     stop: CancellationToken,
 ) -> SimulatedTarget {
-    let (mut lost_at, mut servers) = (Instant::now() + wait, shared.servers.clone());
+    let mut lost_at = Instant::now() + wait;
+    let mut servers = shared.servers.clone();
     loop {
         random.shuffle(&mut servers);
         tokio::select! {

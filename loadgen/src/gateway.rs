@@ -58,7 +58,8 @@ pub async fn run(
     };
     session.send(&GatewayToServer::Hello(hello)).await?;
     let mut heartbeat_at = Instant::now() + HEARTBEAT_EVERY.as_duration();
-    let (mut trials, mut report_at) = (BTreeMap::new(), Instant::now());
+    let mut trials = BTreeMap::new();
+    let mut report_at = Instant::now();
     loop {
         let frame = tokio::select! {
             () = sleep_until(report_at), if !trials.is_empty() => {

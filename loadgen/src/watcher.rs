@@ -44,7 +44,8 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
         let answer = sender.send_request(request).await.map_err(broken)?;
         let status = answer.status().as_u16();
         if status != 200 {
-            let (method, path) = ("GET".to_owned(), "/v1/events".to_owned());
+            let method = "GET".to_owned();
+            let path = "/v1/events".to_owned();
             return Err(Error::Refused { method, path, status, answer: String::new() });
         }
         let mut body = answer.into_body();

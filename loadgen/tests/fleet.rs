@@ -110,7 +110,8 @@ impl FakeServer {
 
 async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditions) {
     let Some(AgentToServer::Hello(hello)) = receive(&mut socket).await else { return };
-    let (target, mut followed) = (hello.info.name.clone(), hello.desired_hash);
+    let target = hello.info.name.clone();
+    let mut followed = hello.desired_hash;
     let knows = conditions.healthy.load(Ordering::Relaxed) > 0;
     conditions.hellos.send(hello).await.unwrap();
     send(&mut socket, &ServerToAgent::Welcome { reports_known: knows }).await;
@@ -192,8 +193,8 @@ async fn fleet_follows_releases_and_counts_who_failed() {
     settled(fleet.counters(), &good).await;
     let bad = server.assign(2, "shop@2", 30);
     settled(fleet.counters(), &bad).await;
-    let (good, bad) =
-        (fleet.counters().timeline().release(&good), fleet.counters().timeline().release(&bad));
+    let good = fleet.counters().timeline().release(&good);
+    let bad = fleet.counters().timeline().release(&bad);
     assert_eq!((good.assigned.count, good.healthy.count, good.failed.count), (40, 40, 0));
     assert_eq!(bad.assigned.count, 40);
     assert!((4..=20).contains(&bad.failed.count), "about 30 %: {bad:?}");

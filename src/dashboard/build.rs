@@ -38,7 +38,8 @@ fn build() -> io::Result<()> {
     let out = PathBuf::from(
         env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?,
     );
-    let (ui, site) = (out.join("ui"), out.join("site"));
+    let ui = out.join("ui");
+    let site = out.join("site");
     for stale in
         [ui.join("src"), ui.join("scripts"), site.clone()].iter().filter(|folder| folder.exists())
     {
@@ -74,7 +75,8 @@ fn build() -> io::Result<()> {
 /// Copies a file or directory of the repository to the same relative path below `out`, and adds the
 /// files to `copied`.
 fn copy(input: &Path, out: &Path, copied: &mut Vec<PathBuf>) -> io::Result<()> {
-    let (from, to) = (Path::new(ROOT).join(input), out.join(input));
+    let from = Path::new(ROOT).join(input);
+    let to = out.join(input);
     if from.is_dir() {
         return fs::read_dir(from)?
             .try_for_each(|entry| copy(&input.join(entry?.file_name()), out, copied));

@@ -37,8 +37,8 @@ pub async fn open(
         ..EmbeddedOptions::default()
     };
     let disk = Embedded::open(folder, options).await?;
-    let (peers, node) =
-        (node.peers().context("this server has no peer port")?.clone(), node.clone());
+    let peers = node.peers().context("this server has no peer port")?.clone();
+    let node = node.clone();
     let voters: Voters = Box::new(move || {
         node.local_members()
             .servers

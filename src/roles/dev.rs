@@ -199,8 +199,8 @@ impl ChildProcess {
     fn agent(program: &Path, options: &Options, servers: &str, number: u16, token: &str) -> Self {
         let (name, zone) = name_and_zone(number);
         let data = options.data.join("agents").join(&name);
-        let (service_data, id_claims) =
-            (options.data.join("services").join(&name), options.data.join("ids"));
+        let service_data = options.data.join("services").join(&name);
+        let id_claims = options.data.join("ids");
         let first = options.first_port + (number - 1) * PORTS_EACH;
         let peer_port = first + PORTS_EACH - 1;
         let arguments = [

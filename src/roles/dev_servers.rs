@@ -48,17 +48,15 @@ pub fn is_member(server: &MemberOptions) -> Result<bool> {
 
 /// Founds the cluster with its `first` server.
 pub async fn found(program: &Path, first: &MemberOptions) -> Result<()> {
-    let (data, listen) =
-        (format!("--data={}", first.data.display()), format!("--listen={}", first.listen));
+    let data = format!("--data={}", first.data.display());
+    let listen = format!("--listen={}", first.listen);
     cluster(program, &["init", "--name", first.name.as_str(), &data, &listen]).await.map(drop)
 }
 
 /// Asks the running server `first` for a token with which another server can join.
 pub async fn join_token(program: &Path, first: &MemberOptions) -> Result<String> {
-    let (address, file) = (
-        format!("--addr=http://{}", first.listen),
-        format!("--token-file={}/tokens/admin", first.data.display()),
-    );
+    let address = format!("--addr=http://{}", first.listen);
+    let file = format!("--token-file={}/tokens/admin", first.data.display());
     cluster(program, &["token", "--role=server", &address, &file]).await
 }
 

@@ -19,7 +19,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Returns the secret of a valid token that matches `request`, which is a body for
 /// `POST /v1/tokens`. `data` is the data directory of `swell dev`.
 pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<String> {
-    let (folder, name) = (data.join("tokens"), request["name"].as_str().unwrap_or_default());
+    let folder = data.join("tokens");
+    let name = request["name"].as_str().unwrap_or_default();
     private_folder(&folder)?;
     let file = folder.join(name);
     let deadline = Instant::now() + ANSWER_WITHIN;

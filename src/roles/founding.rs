@@ -23,7 +23,8 @@ use super::{
 /// Founds a cluster, and prints the next steps.
 pub async fn run(options: MemberOptions, as_json: bool) -> Result<()> {
     found(&options).await?;
-    let (name, data) = (&options.name, options.data.display());
+    let name = &options.name;
+    let data = options.data.display();
     if as_json {
         println!(
             "{}",
@@ -51,7 +52,8 @@ pub async fn found(options: &MemberOptions) -> Result<()> {
     if ServerIdentity::load(data)?.is_some() {
         return Err(taken());
     }
-    let (raft, info) = (swell_raft::Options::new(data, Servers::FOUNDER), options.info());
+    let raft = swell_raft::Options::new(data, Servers::FOUNDER);
+    let info = options.info();
     if !has_log(data) {
         Node::found(&raft, info.peer_address.clone()).await?;
     }

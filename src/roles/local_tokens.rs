@@ -48,8 +48,10 @@ pub async fn keep(
 ) -> Result<PathBuf> {
     let folder = data.join("tokens");
     private_folder(&folder)?;
-    let (path, grant) = (folder.join(role.name()), Grant::new(role, name));
-    let (node, file) = (member.node.clone(), path.clone());
+    let path = folder.join(role.name());
+    let grant = Grant::new(role, name);
+    let node = member.node.clone();
+    let file = path.clone();
     if member.is_sole_voter() {
         refresh(&node, &path, &grant)
             .await
@@ -57,7 +59,8 @@ pub async fn keep(
     } else if !path.exists()
         && !matches!(timeout(FIRST_WITHIN, refresh(&node, &path, &grant)).await, Ok(Ok(())))
     {
-        let (file, peer_address) = (path.display(), &member.info.peer_address);
+        let file = path.display();
+        let peer_address = &member.info.peer_address;
         tracing::warn!(%file, peer_address, "no token yet, waiting for a leader to reach this server");
     }
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
@@ -82,10 +85,8 @@ async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
     let propose = |action: TokenAction| {
         node.propose(Proposal::new(action, Principal::system(&format!("server-{}", node.id()))))
     };
-    let (lifetime, why) = (
-        default_lifetime(grant.role),
-        Some(format!("for tokens/{} in the server's data directory", grant.role)),
-    );
+    let lifetime = default_lifetime(grant.role);
+    let why = Some(format!("for tokens/{} in the server's data directory", grant.role));
     let file = path.to_owned();
     let secret = spawn_blocking(move || tokens::read(&file)).await??;
     // Use a linearizable read, because lagging state would miss the newest tokens and revocations.
@@ -100,7 +101,8 @@ async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
                 .await?;
         }
         _ => {
-            let (secret, file) = (tokens::generate(grant.role)?, path.to_owned());
+            let secret = tokens::generate(grant.role)?;
+            let file = path.to_owned();
             propose(TokenAction::Create {
                 hash: tokens::hash(&secret),
                 grant: Box::new(grant.clone()),

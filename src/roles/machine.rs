@@ -71,8 +71,9 @@ impl Machine {
         if let Some(identity) =
             Identity::load(&self.data).map_err(|error| misconfigured(error.into()))?
         {
-            let (has, needs, data) =
-                (identity.claims().role, self.applicant.role(), self.data.display());
+            let has = identity.claims().role;
+            let needs = self.applicant.role();
+            let data = self.data.display();
             let wrong = || {
                 anyhow!(
                     "{data} has an identity of the role {has}; give the {needs} a directory of its own with --data"

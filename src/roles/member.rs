@@ -120,7 +120,8 @@ impl Member {
             let hint = "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data directory";
             tracing::warn!(data = %data.display(), hint, "join token ignored, it names another CA");
         }
-        let (id, is_new) = (identity.id, data.join(JOINING_FILE).exists());
+        let id = identity.id;
+        let is_new = data.join(JOINING_FILE).exists();
         if !is_new && !has_log(data) {
             let hint = format!(
                 "run `swell cluster remove {id}` on another server, empty this directory, and join again"
@@ -153,7 +154,8 @@ impl Member {
         }
         let closing = CancellationToken::new();
         authenticator.attach(&node, &info.api_address, &closing).await?;
-        let (serving, closed) = (peers.clone(), closing.clone().cancelled_owned());
+        let serving = peers.clone();
+        let closed = closing.clone().cancelled_owned();
         let peer_port = tokio::spawn(async move { serving.serve(listener, closed).await });
         let member = Self {
             id,

@@ -107,7 +107,8 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
 }
 
 fn prometheus(args: PrometheusArgs) -> Result<Option<PrometheusSettings>> {
-    let (url, token_file) = (args.prometheus, args.prometheus_token_file);
+    let url = args.prometheus;
+    let token_file = args.prometheus_token_file;
     ensure!(
         url.is_some() || token_file.is_none(),
         "--prometheus-token-file needs --prometheus: add the URL, or remove the token file"
@@ -355,7 +356,8 @@ mod tests {
             settings.collect::<Vec<_>>().join("\n")
         );
         let shown: toml::Table = table.parse().unwrap();
-        let (read, default) = (tuned(tuning(&table)).unwrap(), GatewayConfig::default());
+        let read = tuned(tuning(&table)).unwrap();
+        let default = GatewayConfig::default();
         let default = serde_json::to_value(default).unwrap();
         assert_eq!(serde_json::to_value(read).unwrap(), default);
         let bounds: Vec<&String> =

@@ -103,7 +103,8 @@ impl Recovery for LocalRecovery {
         server: MemberArgs,
     ) -> Result<NewGeneration> {
         let member = options::member(server)?;
-        let (data, info) = (&member.data, member.info());
+        let data = &member.data;
+        let info = member.info();
         private_folder(data)?;
         let lock =
             File::open(data).with_context(|| format!("failed to open {}", data.display()))?;
@@ -199,8 +200,9 @@ fn open_survivor(data: &Path) -> Result<OfflineFolder> {
 }
 
 fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
-    let (folder, content, seal_key) =
-        (open_survivor(data)?, open_content(data)?, SealKey::load(data)?);
+    let folder = open_survivor(data)?;
+    let content = open_content(data)?;
+    let seal_key = SealKey::load(data)?;
     // Check this before the first irreversible step.
     if !swell_model::upgrade::is_needed(&folder.state().view())? {
         check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
@@ -230,7 +232,8 @@ fn begin_generation(
     after: u64,
     further: Vec<Action>,
 ) -> Result<NewGeneration> {
-    let (view, authority) = (folder.state().view(), authority_in(&folder)?);
+    let view = folder.state().view();
+    let authority = authority_in(&folder)?;
     let server = Servers::load(&view)?.next_id;
     let missing_objects = if super::content::is_in_bucket(&data.join("content")) {
         0

@@ -87,7 +87,8 @@ impl PeerAuthenticator {
         self.refresh(node, &hosts)
             .await
             .context("failed to renew the certificate of this server")?;
-        let (this, node) = (Arc::clone(self), node.clone());
+        let this = Arc::clone(self);
+        let node = node.clone();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             let _recording = denials;
             loop {
@@ -107,8 +108,9 @@ impl PeerAuthenticator {
         let propose = |action: IdentityAction| {
             node.propose(Proposal::new(action, Principal::system("server")))
         };
-        let (server, key, view) =
-            (self.server.id, self.server.identity.public_key().hash, node.view());
+        let server = self.server.id;
+        let key = self.server.identity.public_key().hash;
+        let view = node.view();
         if Authority::read(&view)?.is_none()
             && let Some(first) = self.server.first_authority()?
         {
@@ -126,7 +128,8 @@ impl PeerAuthenticator {
     }
 
     async fn refresh(&self, node: &Node, hosts: &[String]) -> Result<()> {
-        let (view, identity) = (node.view(), &self.server.identity);
+        let view = node.view();
+        let identity = &self.server.identity;
         self.recognize(Servers::load(&view)?);
         let authority = Authority::read(&view)?
             .map_or_else(|| self.server.first_authority(), |recorded| Ok(Some(recorded)))?;
@@ -143,7 +146,8 @@ impl PeerAuthenticator {
         {
             return Ok(());
         }
-        let (server, hosts) = (self.server.clone(), hosts.to_vec());
+        let server = self.server.clone();
+        let hosts = hosts.to_vec();
         let renewed = spawn_blocking(move || server.renew(&authority, &hosts)).await?;
         self.is_renewed.store(renewed.is_ok(), Ordering::Relaxed);
         Ok(renewed?)

@@ -47,7 +47,8 @@ pub async fn run(member: &Member, data: &Path) -> anyhow::Error {
 /// Greets the other servers periodically. Replication does not reach a server that has moved or was
 /// removed, so the server must send its address and learn of its removal this way.
 async fn greet(member: &Member) -> Result<Infallible> {
-    let (id, removed) = (member.id, PeerRefusal::Removed(member.id).to_string());
+    let id = member.id;
+    let removed = PeerRefusal::Removed(member.id).to_string();
     loop {
         let greetings: Vec<_> = member
             .peers

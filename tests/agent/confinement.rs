@@ -105,7 +105,8 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, evil) = (free_ports(), free_port());
+    let ports = free_ports();
+    let evil = free_port();
     let _inherited = nix::unistd::dup(fs::File::open("/").unwrap()).unwrap();
     let data = json!({ "data": ["state"] });
     server.want(
@@ -187,10 +188,8 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
     target.start();
     server.until_healthy("shop", 1).await;
     let before = target.running("shop");
-    let (root, next_release) = (
-        target.data_dir.parent().unwrap(),
-        target.data_dir.join("pipelines/blog~test/releases/0a"),
-    );
+    let root = target.data_dir.parent().unwrap();
+    let next_release = target.data_dir.join("pipelines/blog~test/releases/0a");
     let drop_in = root.join("etc/systemd/system/cron.service.d");
     let attacks = [
         (json!({ "user": "root" }), "`users = [\"root\"]` under `[policy.grant.\"shop\"]`"),
@@ -232,7 +231,8 @@ async fn service_that_is_granted_more_has_exactly_that() {
     if !can_run() {
         return;
     }
-    let (server, root) = (FakeServer::start().await, tempfile::tempdir().unwrap());
+    let server = FakeServer::start().await;
+    let root = tempfile::tempdir().unwrap();
     let [shop, undeclared, plain, admin] = [(); 4].map(|()| free_port());
     // The granted directory contains all of the agent's directories.
     let folder = root.path().display().to_string();
@@ -386,7 +386,8 @@ async fn auto_port_passes_over_a_taken_one_and_follows_a_new_lease() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (leased, moved) = (free_ports(), free_ports());
+    let leased = free_ports();
+    let moved = free_ports();
     let _strangers = leased.map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
     target.start();
     for (number, ports) in (1..).zip([leased, leased, moved]) {

@@ -308,7 +308,8 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, more) = (free_ports(), free_ports());
+    let ports = free_ports();
+    let more = free_ports();
     let kept = target.data_of("shop").join("kept");
     let alive = "#!/bin/sh\ntest -e \"$KEPT/up\" || { echo not yet up; exit 1; }\n";
     let work = "#!/bin/sh\n{ id -un; pwd; } > \"$KEPT/new\"; mv \"$KEPT/new\" \"$KEPT/up\"; exec sleep 1000\n";

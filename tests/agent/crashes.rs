@@ -149,7 +149,8 @@ async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, armed) = (free_ports(), tempfile::tempdir().unwrap());
+    let ports = free_ports();
+    let armed = tempfile::tempdir().unwrap();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     target.start_with(&[("SWELL_CRASH_DIR", armed.path().to_str().unwrap())]);
@@ -200,7 +201,8 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (kept, armed) = (target.data_of("shop").join("kept"), tempfile::tempdir().unwrap());
+    let kept = target.data_of("shop").join("kept");
+    let armed = tempfile::tempdir().unwrap();
     // The service exits once. After that it runs, but never passes its probe.
     let work =
         "#!/bin/sh\ntest -e \"$KEPT/tried\" && exec sleep 1000\necho > \"$KEPT/tried\"; exit 3\n";

@@ -132,7 +132,8 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, more) = (free_ports(), free_ports());
+    let ports = free_ports();
+    let more = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     let shop = |number: u64| {
@@ -173,7 +174,8 @@ async fn another_server_is_found_when_one_goes() {
     if !can_run() {
         return;
     }
-    let (first, second) = (FakeServer::start().await, FakeServer::start().await);
+    let first = FakeServer::start().await;
+    let second = FakeServer::start().await;
     let mut target = Target::new(&[&first, &second]);
     let ports = free_ports();
     let pack = packed(&[("bin/web", WEB)]);

@@ -22,7 +22,8 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &free_ports()))])]);
     target.start();
     server.until_healthy("shop", 1).await;
-    let (reported, desired) = (server.history("shop").len(), server.sent_desired());
+    let reported = server.history("shop").len();
+    let desired = server.sent_desired();
     server.drop_sessions();
     eventually("the agent is back", || server.hellos().len() == 2).await;
     let hellos = server.hellos();

@@ -289,7 +289,8 @@ impl FakeServer {
         let range =
             request.headers()[header::RANGE].to_str().unwrap().strip_prefix("bytes=").unwrap();
         let (from, to) = range.split_once('-').unwrap();
-        let (from, to): (usize, usize) = (from.parse().unwrap(), to.parse().unwrap());
+        let from: usize = from.parse().unwrap();
+        let to: usize = to.parse().unwrap();
         let bytes = packed.archive[from..=to].to_vec();
         self.state.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         let content_range = format!("bytes {from}-{to}/{}", packed.archive.len());
@@ -369,7 +370,8 @@ impl FakeServer {
     /// does.
     fn apply(&self, hello: &AgentHello, sequence: u64, reports: Vec<Report>) {
         let mut newest = self.state.newest.lock().unwrap();
-        let (agent, incarnation) = (hello.agent.0.clone(), hello.incarnation);
+        let agent = hello.agent.0.clone();
+        let incarnation = hello.incarnation;
         if newest.0 == agent && (newest.1, newest.2) >= (incarnation, sequence) {
             return;
         }
@@ -419,7 +421,8 @@ impl FakeServer {
         let deployments =
             releases.iter().map(|release| (release.deployment_id(), release.clone())).collect();
         let state_version = StateVersion { cluster: 1, index };
-        let (target, assigned_by) = (target.parse().unwrap(), Default::default());
+        let target = target.parse().unwrap();
+        let assigned_by = Default::default();
         self.state.desired.send_replace(Some(DesiredTarget {
             kept: Default::default(),
             state_version,
@@ -695,8 +698,10 @@ impl Target {
     ) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("t-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let (data_dir, config) = (root.path().join(data), root.path().join("agent.toml"));
-        let (service_data, id_claims) = (root.path().join("services"), root.path().join("ids"));
+        let data_dir = root.path().join(data);
+        let config = root.path().join("agent.toml");
+        let service_data = root.path().join("services");
+        let id_claims = root.path().join("ids");
         let servers: Vec<String> =
             servers.iter().map(|server| server.address.to_string()).collect();
         let (first_port, last_port) = target_ports().into_inner();

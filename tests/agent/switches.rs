@@ -60,9 +60,11 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
     if !can_run() {
         return;
     }
-    let (first, second) = (FakeServer::start().await, FakeServer::start().await);
+    let first = FakeServer::start().await;
+    let second = FakeServer::start().await;
     let mut target = Target::new(&[&first, &second]);
-    let (ports, ends) = (free_ports(), Ends::new(&target));
+    let ports = free_ports();
+    let ends = Ends::new(&target);
     let pack = packed(&[("bin/web", WEB)]);
     let releases = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
     for server in [&first, &second] {
@@ -109,7 +111,8 @@ async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, ends) = (free_ports(), Ends::new(&target));
+    let ports = free_ports();
+    let ends = Ends::new(&target);
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     server.want(&target.name, &[shop(1, &pack, &ports, &ends.file())]);
@@ -137,7 +140,8 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, ends) = (free_ports(), Ends::new(&target));
+    let ports = free_ports();
+    let ends = Ends::new(&target);
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     let releases = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
@@ -165,7 +169,8 @@ async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_end
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, ends) = (free_ports(), Ends::new(&target));
+    let ports = free_ports();
+    let ends = Ends::new(&target);
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     let [old, new] = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
@@ -192,7 +197,8 @@ async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_end
     };
     assert!(server.history("shop")[reports_before..].iter().all(is_unaffected));
 
-    let (running, reports_before) = (target.running("shop"), server.history("shop").len());
+    let running = target.running("shop");
+    let reports_before = server.history("shop").len();
     target.kill();
     target.start();
     eventually("the agent is back", || server.hellos().len() > 1).await;

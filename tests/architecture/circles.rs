@@ -189,7 +189,8 @@ fn arrows_in_one_direction_pass() {
 
 #[test]
 fn known_arrow_is_passed_while_it_closes_a_circle_and_reported_afterwards() {
-    let (a, b) = ("src/raft/src/a.rs", "src/raft/src/b.rs");
+    let a = "src/raft/src/a.rs";
+    let b = "src/raft/src/b.rs";
     let circle = [
         ("src/raft/src/lib.rs", "mod a;\nmod b;"),
         (a, "use crate::b::B;\npub struct A;"),

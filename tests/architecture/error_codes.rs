@@ -300,8 +300,9 @@ pub fn unexplained(workspace: &Workspace) -> Vec<Violation> {
 
 #[test]
 fn planted_code_is_caught_until_it_has_a_meaning() {
-    let (http, cli, file) =
-        ("src/http/src/x.rs", "src/cli/src/x.rs", "src/model/src/pipeline_file/x.rs");
+    let http = "src/http/src/x.rs";
+    let cli = "src/cli/src/x.rs";
+    let file = "src/model/src/pipeline_file/x.rs";
     for (table, path, text) in [
         ("api", http, r#"fn f() { Problem::new(GONE, "lost", "detail", "hint"); }"#),
         (

@@ -105,7 +105,8 @@ fn matches(part: &str, wanted: &str) -> bool {
 
 /// Spans in back quotes with the numbers of their lines. Fenced blocks are left out.
 fn spans(text: &str) -> Vec<(usize, &str)> {
-    let (mut found, mut is_fenced) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_fenced = false;
     for (at, line) in text.lines().enumerate() {
         if line.trim_start().trim_start_matches("//!").trim_start().starts_with("```") {
             is_fenced = !is_fenced;

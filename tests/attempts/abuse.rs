@@ -92,8 +92,10 @@ async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
     let place =
         Place::new("[package]\nrun = 'touch /tmp/begun /dev/shm/begun $OUT/x begun; sleep 600'\n")
             .await;
-    let (neighbor, state) = (place.assign(&place.head()), place.root.join("runner"));
-    let ((stop, stopped), api) = (watch::channel(false), TcpListener::bind("127.0.0.1:0").unwrap());
+    let neighbor = place.assign(&place.head());
+    let state = place.root.join("runner");
+    let (stop, stopped) = watch::channel(false);
+    let api = TcpListener::bind("127.0.0.1:0").unwrap();
     let abuse = async {
         let folder = state.join("attempts/b1-1");
         eventually("the neighbor runs", || folder.join("disk/workspace/begun").exists()).await;

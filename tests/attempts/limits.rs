@@ -180,7 +180,8 @@ async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_it
     ))
     .await;
     let queued = place.build().await;
-    let (build, asked) = (queued.id, Resources { cpu_millis: 4000, memory: ByteSize(4 << 30) });
+    let build = queued.id;
+    let asked = Resources { cpu_millis: 4000, memory: ByteSize(4 << 30) };
     assert_eq!(
         (queued.state, queued.resources, queued.attempts[0].phases.len()),
         (BuildState::Queued, asked, 1)

@@ -100,7 +100,8 @@ async fn reports_that_are_links_pipes_or_huge_are_named_and_fail_no_build() {
     ))
     .await;
     let build = place.build().await;
-    let (log, tests) = (place.log_text(&build).await, build.attempts[0].facts.tests.unwrap());
+    let log = place.log_text(&build).await;
+    let tests = build.attempts[0].facts.tests.unwrap();
     assert_eq!(
         (build.state, tests.passed, tests.unread_reports),
         (BuildState::ReadyToDeploy, 1, 4),

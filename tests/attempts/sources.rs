@@ -40,7 +40,8 @@ async fn submodules_and_lfs_files_are_checked_out_unless_the_commit_leaves_them_
 #[tokio::test]
 async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
     needs_isolation!();
-    let (place, outside) = (Place::new(GOOD).await, tempfile::tempdir().unwrap());
+    let place = Place::new(GOOD).await;
+    let outside = tempfile::tempdir().unwrap();
     let first = place.head();
     for (change, reason) in [
         ("nest x ../mirrors $C", "local_roots"),

@@ -50,7 +50,8 @@ impl Page {
     /// GitHub numbers the anchors of repeated headings: `usage`, `usage-1`, `usage-2`.
     fn add_heading(&mut self, heading: &str) {
         let first = slug(heading);
-        let (mut anchor, mut number) = (first.clone(), 0);
+        let mut anchor = first.clone();
+        let mut number = 0;
         while !self.anchors.insert(anchor) {
             number += 1;
             anchor = format!("{first}-{number}");

@@ -53,7 +53,10 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     let servers = Servers::start(Setup { agents: 1, ..Setup::fleet() });
     let client = servers.at(1);
     let path = |name: &str| client.folder.path().join(name).display().to_string();
-    let (key, file, flipped, here) = (&path("key"), &path("backup"), &path("flipped"), &path(""));
+    let key = &path("key");
+    let file = &path("backup");
+    let flipped = &path("flipped");
+    let here = &path("");
     client.ok(&["repo", "create", "hello"]);
     client.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
     let repo = Repo::of(client.folder.path(), "hello", &example("hello"));
@@ -139,7 +142,8 @@ fn survivor_recovers_all_that_it_acknowledged_and_refuses_stale_servers() {
     let servers = Servers::start(Setup::default());
     let leader = servers.leader();
     let [survivor, stale] = servers.others(leader)[..] else { panic!("there are three servers") };
-    let (client, recover) = (servers.at(survivor), ["cluster", "recover", "--yes"]);
+    let client = servers.at(survivor);
+    let recover = ["cluster", "recover", "--yes"];
     servers.add_gateway(None);
     servers.wait_until("the gateway has joined", |servers| {
         servers.log("gateway").contains("session opened")
@@ -224,7 +228,8 @@ fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
 #[test]
 fn schedule_keeps_the_newest_backups() {
     let folder = tempfile::tempdir().unwrap();
-    let (key, backups) = (folder.path().join("key"), folder.path().join("backups"));
+    let key = folder.path().join("key");
+    let backups = folder.path().join("backups");
     assert_says(Command::new(SWELL).args(["backup", "keygen"]).arg(&key), 0, "key.pub");
     let public = key.with_extension("pub");
     let server_config = format!(

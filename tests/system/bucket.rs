@@ -17,7 +17,8 @@ pub struct Bucket {
 
 impl Bucket {
     pub fn start() -> Self {
-        let (folder, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let runtime = Runtime::new().unwrap();
         fs::create_dir_all(folder.path().join("s3/swell")).unwrap();
         fs::write(
             folder.path().join("credentials"),
@@ -27,8 +28,8 @@ impl Bucket {
         let mut builder =
             S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder.path().join("s3")).unwrap());
         builder.set_auth(SimpleAuth::from_single("key", "secret"));
-        let (service, listener) =
-            (builder.build(), runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap());
+        let service = builder.build();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();
         runtime.spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -42,7 +43,8 @@ impl Bucket {
 
     /// The lines of server configuration that store content in this bucket.
     pub fn server_config(&self) -> String {
-        let (address, credentials) = (self.address, self.folder.path().join("credentials"));
+        let address = self.address;
+        let credentials = self.folder.path().join("credentials");
         format!(
             "[content.s3]\nbucket = 'swell'\nprefix = 'test'\nendpoint = 'http://{address}'\ncredentials_file = {credentials:?}\n"
         )

@@ -93,7 +93,8 @@ fn cache_lies_unchanged_under_the_checkout_and_is_kept_from_other_branches() {
         "3",
         &format!("{} || true; {intact}; echo late >> deps/by", gate(&shop.dev)),
     );
-    let (sleeper, runner) = (wait_for_gate(&shop.dev), shop.dev.role("runner", "").unwrap());
+    let sleeper = wait_for_gate(&shop.dev);
+    let runner = shop.dev.role("runner", "").unwrap();
     Dev::kill(runner);
     shop.dev.wait_until("the next runner has mounted the cache", |dev| {
         let mounts = dev
@@ -112,7 +113,8 @@ fn cache_lies_unchanged_under_the_checkout_and_is_kept_from_other_branches() {
     shop.build("main", "3", "hit", last);
 
     let id = shop.push("main", "3", last);
-    let (earlier, unchanged) = (shop.succeeded("b8"), shop.succeeded(&id));
+    let earlier = shop.succeeded("b8");
+    let unchanged = shop.succeeded(&id);
     assert_eq!(
         (&unchanged["unchanged_since"], &unchanged["artifact"]),
         (&earlier["id"], &earlier["artifact"])

@@ -15,7 +15,8 @@ fn release_that_fails_half_of_its_requests_goes_back_and_a_good_one_can_be_rolle
         return;
     }
     let (dev, mut shop) = Shop::on_targets(2);
-    let (users, first) = (users(dev.gateway), instances(&dev));
+    let users = users(dev.gateway);
+    let first = instances(&dev);
     shop.assert_rolled_back(&dev, &users, FAILS_HALF, CANARY, "failed");
     let why = dev.ok(&["why", "r2"]);
     assert!(why.contains("requests") && why.contains("5%"), "{why}");

@@ -179,7 +179,8 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     let said = dev.fails(&["env", "rename", "production", "live"], 2);
     assert!(said.contains("the sections for production in the pipeline file of hello"), "{said}");
     dev.ok(&["env", "rename", "production", "live", "--yes"]);
-    let (history, why) = (dev.ok(&["history", "hello"]), dev.ok(&["why", "r1"]));
+    let history = dev.ok(&["history", "hello"]);
+    let why = dev.ok(&["why", "r1"]);
     assert!(
         history.contains("r1") && history.contains("production") && why.contains("deployed"),
         "{history}{why}"

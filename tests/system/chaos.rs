@@ -28,7 +28,8 @@ fn pushes_end_right_and_users_notice_nothing_whatever_is_killed() {
     if !isolation_is_here() {
         return;
     }
-    let (first, seeds) = (number_from("SEED", 1), number_from("SEEDS", SEEDS));
+    let first = number_from("SEED", 1);
+    let seeds = number_from("SEEDS", SEEDS);
     let mut scene = Scene::set_up(
         PIPELINES.min(seeds) as usize,
         Conditions::default(),

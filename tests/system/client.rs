@@ -176,7 +176,8 @@ impl Client {
             .bearer_auth(token.trim());
         self.shared.runtime.block_on(async {
             let answer = complete(request).send().await?;
-            let (status, body) = (answer.status().as_u16(), answer.bytes().await?);
+            let status = answer.status().as_u16();
+            let body = answer.bytes().await?;
             Ok((
                 status,
                 serde_json::from_slice(&body).unwrap_or_else(|_| Value::String(text(&body))),

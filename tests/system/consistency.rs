@@ -17,7 +17,9 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
         servers.at(server).request(Method::GET, path, |request| request.timeout(WAIT_MAX)).unwrap()
     };
     for round in 0..18 {
-        let (writer, reader, name) = (round % 3 + 1, (round + 1) % 3 + 1, format!("stage-{round}"));
+        let writer = round % 3 + 1;
+        let reader = (round + 1) % 3 + 1;
+        let name = format!("stage-{round}");
         // Pauses the reader so that it lags behind when the read arrives.
         let is_paused = reader != servers.leader();
         if is_paused {

@@ -34,7 +34,8 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     let leader = servers.leader();
     let [victim, survivor] = servers.others(leader)[..] else { panic!("three servers run") };
     let client = servers.at(survivor);
-    let (folder, token) = (client.folder.path(), client.token("developer"));
+    let folder = client.folder.path();
+    let token = client.token("developer");
     let url = |server: u64, name: &str| {
         format!("http://ada:{token}@{}/git/{name}", servers.at(server).api)
     };
@@ -121,7 +122,8 @@ fn build_waits_at_the_high_water_mark_until_there_is_space() {
         server_config,
         ..Setup::default()
     });
-    let (client, filler) = (servers.at(1), servers.data(1).join("filler"));
+    let client = servers.at(1);
+    let filler = servers.data(1).join("filler");
     let free = swell_system::disk_space::of(&servers.data(1)).unwrap().free;
     nix::fcntl::posix_fallocate(
         std::fs::File::create(&filler).unwrap(),

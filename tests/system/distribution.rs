@@ -138,7 +138,8 @@ mod full {
         let rollout = fleet.deploy("shop", SIZE, "waves = [1, '50%', '100%']\nbake = '1h'");
         fleet.wait_for_complete(&rollout, 20);
         assert_eq!(fleet.rollout(&rollout)["wave"], 1);
-        let (spread, served) = (fleet.spread(&rollout), fleet.metric(SERVED) - before);
+        let spread = fleet.spread(&rollout);
+        let served = fleet.metric(SERVED) - before;
         let from_caches = zones
             .map(|place| members(place).map(|name| fleet.received(&name, "caches")).sum::<u64>());
         let copies = |bytes: u64| bytes as f64 / SIZE as f64;
@@ -171,7 +172,8 @@ mod full {
             return;
         }
         let fleet = Fleet::of_one_zone(one_server(), 8, SLOWLY);
-        let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, CANARY));
+        let users = fleet.serve();
+        let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_until_midway(&rollout);
         let canary = fleet.canary(&rollout);
         let killed: Vec<&str> = fleet
@@ -211,7 +213,8 @@ mod full {
             SLOWLY,
         );
         // Without a canary, the zone gets every piece through the cache.
-        let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, AT_ONCE));
+        let users = fleet.serve();
+        let rollout = fleet.deploy("shop", SIZE, AT_ONCE);
         fleet.servers.wait_until("the cache has sent some pieces", |_| {
             fleet.spread(&rollout)["cache_bytes"].as_u64() > Some(SIZE / 6)
         });
@@ -231,7 +234,8 @@ mod full {
             return;
         }
         let fleet = Fleet::of_one_zone(Setup::default(), 5, SLOWLY);
-        let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, CANARY));
+        let users = fleet.serve();
+        let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_until_midway(&rollout);
         fleet.servers.kill(fleet.servers.leader());
         fleet.wait_for_complete(&rollout, 5);
@@ -285,11 +289,13 @@ mod full {
             return;
         }
         let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
-        let (users, (keep_flooding, ended)) = (fleet.serve(), std::sync::mpsc::channel::<()>());
+        let users = fleet.serve();
+        let (keep_flooding, ended) = std::sync::mpsc::channel::<()>();
         let ports: Vec<_> =
             fleet.machines.values().map(|machine| (machine.address, PEER_PORT).into()).collect();
         let flood = std::thread::spawn(move || {
-            let (mut open, mut made) = (std::collections::VecDeque::new(), 0);
+            let mut open = std::collections::VecDeque::new();
+            let mut made = 0;
             while ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
                 for mut stream in ports
                     .iter()
@@ -357,7 +363,8 @@ mod full {
         (1..=4)
             .for_each(|number| fleet.add(&format!("web-{number}"), "eu", "a", "--label=role=web"));
         fleet.wait_for_agents();
-        let (users, early) = (fleet.serve(), fleet.deploy("other", SIZE, CANARY));
+        let users = fleet.serve();
+        let early = fleet.deploy("other", SIZE, CANARY);
         fleet.wait_for_complete(&early, 4);
         // Unpacking a release takes twice its size. That fits only if the agent evicts the archive
         // that it prefetched.

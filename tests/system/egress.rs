@@ -95,7 +95,8 @@ fn relays(client: &Client) -> Vec<i32> {
 
 fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
     let client = servers.at(1);
-    let (api, peer) = (client.api.port(), servers.peer(1).port());
+    let api = client.api.port();
+    let peer = servers.peer(1).port();
     let cluster = format!("loopback.test:{api} loopback.test:{peer}");
     let outcomes = [
         (
@@ -109,8 +110,8 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
         ("proxy-failed", "denied.example:80"),
     ];
     let listed: Vec<_> = outcomes.iter().flat_map(|(_, hosts)| hosts.split(' ')).collect();
-    let (tricks, download) =
-        (include_str!("egress/inside.py"), "curl -fsS -o /dev/null https://index.test/large");
+    let tricks = include_str!("egress/inside.py");
+    let download = "curl -fsS -o /dev/null https://index.test/large";
     let script =
         format!("{download}\n{} || python3 - {api} {peer} <<'END'\n{tricks}END\n", gate(&client));
     let id = push_build(

@@ -51,7 +51,8 @@ fn follow_events(client: &Client, token: &str) -> (u16, BufReader<TcpStream>) {
         "GET /v1/events HTTP/1.1\r\nHost: swell\r\nAccept: text/event-stream\r\nAuthorization: Bearer {token}\r\n\r\n"
     )
     .unwrap();
-    let (mut stream, mut line) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut line = String::new();
     stream.read_line(&mut line).unwrap();
     (line.split(' ').nth(1).unwrap().parse().unwrap(), stream)
 }
@@ -137,8 +138,8 @@ fn build_and_rollout_end_once_and_users_notice_nothing_though_the_leader_is_kill
     let [first, second] = servers.others(leader)[..] else { panic!("not three servers") };
     let mut pusher = deploy(&servers, first, first, [second; 3]);
     let client = servers.at(second);
-    let (users, targets) =
-        (Traffic::start(client.gateway, &pusher.host, 2), target_revisions(&client));
+    let users = Traffic::start(client.gateway, &pusher.host, 2);
+    let targets = target_revisions(&client);
     assert_eq!(
         started_and_stopped(&servers.at(first)),
         (3, 0),
@@ -209,8 +210,10 @@ fn server_that_is_cut_off_sends_everybody_away_and_instances_wait_for_its_gatewa
     let cut_off = servers.leader();
     let majority = servers.others(cut_off);
     deploy(&servers, majority[0], cut_off, [majority[0], majority[1], cut_off]);
-    let (client, minority) = (servers.at(majority[0]), servers.at(cut_off));
-    let (token, targets) = (client.token("admin"), target_revisions(&client));
+    let client = servers.at(majority[0]);
+    let minority = servers.at(cut_off);
+    let token = client.token("admin");
+    let targets = target_revisions(&client);
     let events = follow_events(&minority, &token);
 
     // While paused, the gateway and the agent cannot move to another server.

@@ -78,7 +78,8 @@ fn isolated_leader_acknowledges_nothing_and_returns_without_an_election() {
         begin_work(work);
         let returns_quietly = |round| {
             let leader = servers.leader();
-            let (minority, majority) = (servers.at(leader), servers.others(leader));
+            let minority = servers.at(leader);
+            let majority = servers.others(leader);
             servers.links().isolate(leader);
             assert!(!work.register.write(&minority, None), "a minority acknowledged a write");
             assert!(
@@ -168,7 +169,8 @@ fn verdicts(client: &Client) -> Vec<Value> {
 fn jumps_of_the_leaders_clock_shorten_no_bake_revive_no_token_and_delete_nothing() {
     row(Setup::fleet(), |work, servers| {
         let leader = servers.leader();
-        let (jumping, steady) = (servers.at(leader), servers.at(servers.others(leader)[0]));
+        let jumping = servers.at(leader);
+        let steady = servers.at(servers.others(leader)[0]);
         let secret = jumping.create_token(&["brief", "--role", "viewer", "--lifetime", "1s"]);
         let bearer = || {
             [(reqwest::header::AUTHORIZATION, format!("Bearer {secret}").parse().unwrap())]

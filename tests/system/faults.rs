@@ -146,7 +146,8 @@ impl Drop for Ledger {
     fn drop(&mut self) {
         eprintln!("{self:?}");
         let Some(path) = std::env::var_os("FAULTS_LEDGER") else { return };
-        let (injected, endings) = (&self.injected, &self.endings);
+        let injected = &self.injected;
+        let endings = &self.endings;
         let line = json!({ "injected": injected, "endings": endings, "requests": self.requests, "failed": self.failed });
         let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
         if let Err(error) = file.and_then(|mut file| writeln!(file, "{line}")) {

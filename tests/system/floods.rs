@@ -35,7 +35,10 @@ fn floods_are_limited_and_neither_they_nor_a_stop_alarm_the_log() {
     assert!((0..500).any(|_| is_refused()));
     server.ok(&["repo", "create", "shop"]);
 
-    let (headers, reset, settings, ping) = (1, 3, 4, 6);
+    let headers = 1;
+    let reset = 3;
+    let settings = 4;
+    let ping = 6;
     let mut bytes =
         [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
     for stream in (1..200).step_by(2) {

@@ -37,8 +37,8 @@ pub struct Forges {
 impl Forges {
     pub fn start() -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (url, folder) =
-            (format!("http://{}", listener.local_addr().unwrap()), tempfile::tempdir().unwrap());
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let folder = tempfile::tempdir().unwrap();
         let forges =
             Arc::new(Self { url, is_down: false.into(), folder, statuses: Mutex::default() });
         for provider in PROVIDERS {
@@ -178,7 +178,8 @@ fn piped(
 /// The event name and the body of the webhook by which `provider` reports that `trunk` is at
 /// `commit`.
 pub fn push_event(provider: &str, commit: &str) -> (&'static str, String) {
-    let (git_ref, repository) = ("refs/heads/trunk", json!({ "full_name": "Team/shop" }));
+    let git_ref = "refs/heads/trunk";
+    let repository = json!({ "full_name": "Team/shop" });
     let (event, body) = match provider {
         "gitlab" => {
             let project = json!({ "path_with_namespace": "team/shop" });

@@ -83,7 +83,8 @@ fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
     }
     let dev = deployed();
     assert_says(&dev.ok(&["status", "r1"]), &["on 2 targets, all healthy"]);
-    let (all, last) = (dev.ok(&["logs", "b1"]), dev.ok(&["logs", "b1", "--tail", "100"]));
+    let all = dev.ok(&["logs", "b1"]);
+    let last = dev.ok(&["logs", "b1", "--tail", "100"]);
     assert!(
         all.lines().count() > 300_000 && last.lines().count() == 100 && all.ends_with(&last),
         "{last}"
@@ -105,7 +106,8 @@ fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
 
     // A second `swell dev` must stop no instance, which the count of starts below verifies. It gets
     // the first one's port, so that it exits even if the directory's lock does not work.
-    let (data, api) = (dev.data().display().to_string(), dev.api.to_string());
+    let data = dev.data().display().to_string();
+    let api = dev.api.to_string();
     assert_says(
         &dev.fails(&["dev", "--data", &data, "--listen", &api], 2),
         &["another `swell dev` is running"],
@@ -148,8 +150,8 @@ fn outage_is_said_everywhere_and_mended(dev: &Dev) {
 
 fn restart_fails_no_request(dev: &Dev) {
     dev.wait_until("the gateway routes", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
-    let (users, before) =
-        (Traffic::start(dev.gateway, HOST, 2), ["web-1", "web-2"].map(|target| port(dev, target)));
+    let users = Traffic::start(dev.gateway, HOST, 2);
+    let before = ["web-1", "web-2"].map(|target| port(dev, target));
     dev.ok(&["restart", "shop", "--detach"]);
     dev.wait_until("the restart has ended", |dev| {
         let deployment = dev.get("/v1/deployments")["items"][0].take();

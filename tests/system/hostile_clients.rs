@@ -42,7 +42,8 @@ fn deploy(dev: &Dev, pipeline: &str, environment: &str) {
     fs::create_dir(&out).unwrap();
     fs::write(out.join("echo.py"), ECHO).unwrap();
     fs::write(out.join("swell.toml"), format!("{SERVICE}[deploy.{environment}]\n")).unwrap();
-    let (out, commit) = (out.to_str().unwrap(), "a".repeat(40));
+    let out = out.to_str().unwrap();
+    let commit = "a".repeat(40);
     dev.ok(&["env", "create", environment]);
     dev.ok(&["repo", "create", pipeline]);
     dev.ok(&["pipeline", "create", pipeline, "--repo", pipeline]);
@@ -64,7 +65,8 @@ fn send(address: SocketAddr, request: &str) -> (u16, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
-    let (mut answer, mut line) = (BufReader::new(stream), String::new());
+    let mut answer = BufReader::new(stream);
+    let mut line = String::new();
     answer.read_line(&mut line).unwrap();
     (line.split(' ').nth(1).unwrap().parse().unwrap(), answer)
 }

@@ -102,8 +102,10 @@ fn wait_for_log(servers: &Servers, machine: &str, part: &str) {
 fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let token = |more: &[&str]| servers.join_token(&[&["--role=agent"], more].concat());
-    let (expired, once, many, revoked) =
-        (token(&["--ttl=1s"]), token(&[]), token(&["--uses=9", "--label=role=web"]), token(&[]));
+    let expired = token(&["--ttl=1s"]);
+    let once = token(&[]);
+    let many = token(&["--uses=9", "--label=role=web"]);
+    let revoked = token(&[]);
     let id = |token: &str| {
         swell_model::ids::TokenId::of(&swell_security::tokens::hash(
             token.split('.').next().unwrap(),
@@ -116,8 +118,8 @@ fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
     servers.at(1).wait_until("the token has expired", |client| {
         client.get(&format!("/v1/tokens/{}", id(&expired)))["state"] == "expired"
     });
-    let (wrong, of_runner) =
-        (many.replacen("agent_", "agent_0", 1), servers.join_token(&["--role=runner"]));
+    let wrong = many.replacen("agent_", "agent_0", 1);
+    let of_runner = servers.join_token(&["--role=runner"]);
     let attempts = [
         (
             &wrong,
@@ -172,7 +174,9 @@ fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
 #[test]
 fn wrong_certificates_are_refused_on_both_ports_told_why_and_recorded() {
     let servers = Servers::start(Setup { servers: 2, ..Setup::default() });
-    let (api, peer, own) = (servers.at(1).api, servers.peer(1), server_identity(&servers, 1));
+    let api = servers.at(1).api;
+    let peer = servers.peer(1);
+    let own = server_identity(&servers, 1);
     let token = servers.join_token(&["--role=agent", "--uses=2"]);
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &token]);
     let agent = join(&token.parse().unwrap(), "web-2");

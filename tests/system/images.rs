@@ -89,7 +89,8 @@ impl Drop for Registry {
 /// Waits for a build to end in `state`, and returns its log.
 #[track_caller]
 fn log_of(client: &Client, id: &str, state: &str) -> String {
-    let (build, log) = (client.ended_build(id), text(&client.swell(&["logs", id]).stdout));
+    let build = client.ended_build(id);
+    let log = text(&client.swell(&["logs", id]).stdout);
     assert_eq!(build["state"], state, "{build:#}\n{log}");
     log
 }
@@ -99,7 +100,8 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
     if !isolation_is_here() {
         return;
     }
-    let (temporary, address) = (tempfile::tempdir().unwrap(), free_port());
+    let temporary = tempfile::tempdir().unwrap();
+    let address = free_port();
     let folder = temporary.path();
     let path = |name: &str| folder.join(name).display().to_string();
     let registry = Registry::start(folder, address);
@@ -116,7 +118,8 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
         env: vec![("NO_PROXY", "127.0.0.1".to_owned())],
         ..Setup::default()
     });
-    let (client, other) = (servers.at(1), servers.at(2));
+    let client = servers.at(1);
+    let other = servers.at(2);
     client.wait_until("the registry listens", |_| TcpStream::connect(address).is_ok());
     let index = sh(folder, &format!("/usr/bin/python3 images.py push {address}"));
     let refused = |arguments: &[&str], words: &str| {

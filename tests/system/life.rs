@@ -135,7 +135,8 @@ bake = "1s"
     }
 
     fn live(&self, dev: &Dev) {
-        let (name, renamed) = (self.name, &*format!("new-{}", self.name));
+        let name = self.name;
+        let renamed = &*format!("new-{}", self.name);
         dev.ok(&["repo", "create", name]);
         dev.ok(&["pipeline", "create", name, "--repo", name]);
         let repo = Repo::of(dev.folder.path(), name, &example("hello"));
@@ -318,8 +319,8 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
     let caches = names_in(&dev.data().join("server/repositories"));
     assert!(!caches.iter().any(|name| name.ends_with(".git")), "{caches:?}");
     for target in TARGETS {
-        let (agent, data) =
-            (dev.data().join("agents").join(target), dev.data().join("services").join(target));
+        let agent = dev.data().join("agents").join(target);
+        let data = dev.data().join("services").join(target);
         assert_eq!(
             [names_in(&agent.join("pipelines")), names_in(&agent.join("current"))].concat(),
             Vec::<String>::new()

@@ -44,8 +44,8 @@ impl Links {
 
     /// Forwards connections from `front` to the peer port of `server` at `back`.
     pub fn connect(&self, server: u64, front: SocketAddr, back: SocketAddr) {
-        let (listener, cables) =
-            (self.runtime.block_on(TcpListener::bind(front)).unwrap(), Arc::clone(&self.cables));
+        let listener = self.runtime.block_on(TcpListener::bind(front)).unwrap();
+        let cables = Arc::clone(&self.cables);
         self.runtime.spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
@@ -99,7 +99,8 @@ impl Cables {
             .ok_or(io::ErrorKind::NotFound)?;
         front.set_nodelay(true)?;
         back.set_nodelay(true)?;
-        let (front, back) = (front.split(), back.split());
+        let front = front.split();
+        let back = back.split();
         tokio::try_join!(
             self.copy((from, to), front.0, back.1),
             self.copy((from, to), back.0, front.1)
@@ -113,7 +114,8 @@ impl Cables {
         mut source: ReadHalf<'_>,
         mut sink: WriteHalf<'_>,
     ) -> io::Result<()> {
-        let (mut buffer, mut cut) = (vec![0; 64 << 10], self.cut.subscribe());
+        let mut buffer = vec![0; 64 << 10];
+        let mut cut = self.cut.subscribe();
         loop {
             let read = source.read(&mut buffer).await;
             cut.wait_for(|cut| !cut.contains(&cable)).await.map(drop).map_err(io::Error::other)?;

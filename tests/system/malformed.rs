@@ -90,7 +90,8 @@ fn with_mutated_certificate(random: &mut Rng, tls: &ClientConfig) -> ClientConfi
 /// Asserts that a request succeeds on `connection`, which stays open.
 fn assert_served(connection: &mut (impl io::Read + io::Write)) {
     connection.write_all(b"HEAD /v1/whoami HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
-    let (mut head, mut byte) = (Vec::new(), [0]);
+    let mut head = Vec::new();
+    let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {
         connection.read_exact(&mut byte).unwrap();
         head.extend(byte);
@@ -105,7 +106,9 @@ fn malformed_bytes_end_only_their_own_connection() {
     };
     let random = &mut Rng::with_seed(setting("SEED", 1));
     let servers = Servers::start(Setup { servers: 2, ..Setup::default() });
-    let (api, peer, own) = (servers.at(1).api, servers.peer(1), server_identity(&servers, 1));
+    let api = servers.at(1).api;
+    let peer = servers.peer(1);
+    let own = server_identity(&servers, 1);
     let token: JoinToken = servers
         .join_token(&["--role=agent", "--uses=99999", "--zone=*", "--label=role=*"])
         .parse()

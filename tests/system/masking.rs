@@ -104,7 +104,8 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     if !isolation_is_here() {
         return;
     }
-    let (dev, values) = (Dev::start(1), tempfile::tempdir().unwrap());
+    let dev = Dev::start(1);
+    let values = tempfile::tempdir().unwrap();
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "shop"]);
     dev.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
@@ -123,8 +124,8 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
             "--services",
         ]);
     }
-    let (needles, repo) =
-        (needles(values.path()), Repo::of(dev.folder.path(), "shop", &example("hello")));
+    let needles = needles(values.path());
+    let repo = Repo::of(dev.folder.path(), "shop", &example("hello"));
     let file = |last: &str| format!("[build]\ndisk = '64MiB'{}", FILE.replace("GATE", last));
     repo.write("leak", LEAK)
         .write("swell.toml", &file(&format!("{} || exit 1", gate(&dev))))

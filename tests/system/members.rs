@@ -63,7 +63,8 @@ fn changed(
     program: impl AsRef<OsStr>,
     dropped: Option<&str>,
 ) -> Command {
-    let (usual, mut command) = (servers.server_command(server), Command::new(program));
+    let usual = servers.server_command(server);
+    let mut command = Command::new(program);
     command.args(
         usual.get_args().filter(|word| {
             dropped.is_none_or(|dropped| !word.to_string_lossy().starts_with(dropped))
@@ -115,8 +116,8 @@ fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
     );
 
     // The cluster needs the vote of server 2 to commit that server's new address.
-    let (mut moved, address) =
-        (changed(&servers, 2, SWELL, Some("--peer-")), servers.peer(8).to_string());
+    let mut moved = changed(&servers, 2, SWELL, Some("--peer-"));
+    let address = servers.peer(8).to_string();
     moved.args(["--peer-listen", &address]);
     servers.spawn(2, moved);
     servers.wait_until("the address is recorded", |_| {
@@ -201,7 +202,8 @@ fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
     }
     let servers = Servers::start(Setup { disk: Some("512m"), ..Setup::default() });
     let full = servers.leader();
-    let (other, data) = (servers.others(full)[0], servers.data(full));
+    let other = servers.others(full)[0];
+    let data = servers.data(full);
     let length = swell_system::disk_space::of(&data).unwrap().free - (8 << 20);
     nix::fcntl::posix_fallocate(
         std::fs::File::create(data.join("filler")).unwrap(),
@@ -226,7 +228,8 @@ fn write_until(servers: &Servers, in_use: &Mutex<u64>, done: &mpsc::Receiver<()>
     while done.recv_timeout(std::time::Duration::from_millis(20))
         == Err(mpsc::RecvTimeoutError::Timeout)
     {
-        let (server, body) = (in_use.lock().unwrap(), json!({ "name": format!("load-{written}") }));
+        let server = in_use.lock().unwrap();
+        let body = json!({ "name": format!("load-{written}") });
         let (status, answer) = servers
             .at(*server)
             .request(Method::POST, "/v1/repositories", |request| request.json(&body))
@@ -343,7 +346,8 @@ fn server_without_a_majority_is_not_ready_until_it_has_one_again() {
     let servers = Servers::start(Setup::default());
     wait_for_voters(&servers, 1, &[1, 2, 3]);
     let last = servers.leader();
-    let (client, others) = (servers.at(last), servers.others(last));
+    let client = servers.at(last);
+    let others = servers.others(last);
     others.iter().for_each(|server| servers.kill(*server));
     client.wait_until("it is not ready", |client| {
         client.request(Method::GET, "/readyz", |request| request).unwrap().0 == 503

@@ -38,10 +38,9 @@ impl Machine {
             address: Ipv4Addr::new(10, 77, 1, number),
             namespace: made.join().unwrap().unwrap().unwrap(),
         };
-        let (address, namespace) = (
-            machine.address,
-            format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd()),
-        );
+        let address = machine.address;
+        let namespace =
+            format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd());
         let link = format!("link add name to{number} type veth peer name eth0 netns {namespace}");
         ip(
             &mut Command::new("ip"),

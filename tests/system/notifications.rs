@@ -61,7 +61,8 @@ fn failed_builds_reach_a_receiver_across_a_crash_while_another_never_answers() {
     let secret = tempfile::NamedTempFile::new().unwrap();
     fs::write(&secret, SECRET).unwrap();
     let webhooks = [("silent", &silent), ("chat", &chat)].map(|(name, listener)| {
-        let (address, file) = (listener.local_addr().unwrap(), secret.path().display());
+        let address = listener.local_addr().unwrap();
+        let file = secret.path().display();
         format!(
             "[[webhook]]\nname = '{name}'\nurl = 'http://{address}/hush'\nsecret_file = '{file}'\n"
         )

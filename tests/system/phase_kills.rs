@@ -61,7 +61,8 @@ fn advance_to(client: &Client, phase: &str) -> i32 {
 /// Lets build `id` reach `phase` and keeps it there. Returns the process of its gate, if it has
 /// one.
 fn hold_in(servers: &Servers, id: &str, phase: &str) -> Option<i32> {
-    let (client, attempt) = (servers.at(1), servers.data(RUNNER).join(format!("attempts/{id}-1")));
+    let client = servers.at(1);
+    let attempt = servers.data(RUNNER).join(format!("attempts/{id}-1"));
     let has_logged = |text: &str| {
         Command::new("grep")
             .args(["-rqs", text])
@@ -89,7 +90,8 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
         return;
     }
     let servers = Servers::start(Setup { servers: 1, runners: 1, ..Setup::default() });
-    let (client, attempts) = (servers.at(1), servers.data(RUNNER).join("attempts"));
+    let client = servers.at(1);
+    let attempts = servers.data(RUNNER).join("attempts");
     client.ok(&["repo", "create", "shop"]);
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
     let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
@@ -100,7 +102,8 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
         .collect();
     let first = number_from("SEED", 0);
     for (earlier, seed) in (first..first + number_from("SEEDS", 5)).enumerate() {
-        let (mut dice, (phase, victim)) = (Dice::new(seed), CASES[seed as usize % CASES.len()]);
+        let mut dice = Dice::new(seed);
+        let (phase, victim) = CASES[seed as usize % CASES.len()];
         eprintln!("seed {seed}: {} in {phase}", victim.name());
         servers.inject(
             RUNNER,
@@ -137,7 +140,8 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
 
         // A phase dies with its shim. The build then needs a second attempt, because a phase is
         // never rerun on its own leftovers.
-        let (build, needed) = (client.ended_build(&id), if victim == Victim::Shim { 2 } else { 1 });
+        let build = client.ended_build(&id);
+        let needed = if victim == Victim::Shim { 2 } else { 1 };
         assert!(
             build["state"] == "ready-to-deploy"
                 && build["attempts"].as_array().unwrap().len() == needed,

@@ -22,10 +22,8 @@ const TOKEN: &str = "token-of-the-forge";
 /// Creates a repository in `host`. Its file `large` is stored in LFS, and contains the repository's
 /// name.
 fn repository(host: &Path, name: &str) -> Repo {
-    let (repo, oid) = (
-        Repo::of(host, name, tempfile::tempdir().unwrap().path()),
-        Digest::of(name.as_bytes()).hex(),
-    );
+    let repo = Repo::of(host, name, tempfile::tempdir().unwrap().path());
+    let oid = Digest::of(name.as_bytes()).hex();
     fs::create_dir_all(host.join("objects")).unwrap();
     fs::write(host.join("objects").join(&oid), name).unwrap();
     repo.write(
@@ -80,7 +78,8 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
     let ports = BufReader::new(host.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let [https_host, ssh_host] =
         [0, 1].map(|index| format!("127.0.0.1:{}", ports.split(' ').nth(index).unwrap()));
-    let (https, ssh) = (format!("https://{https_host}"), format!("ssh://root@{ssh_host}/shop"));
+    let https = format!("https://{https_host}");
+    let ssh = format!("ssh://root@{ssh_host}/shop");
 
     let [shop, lib, deep] = ["shop", "lib", "deep"].map(|name| repository(folder.path(), name));
     let package = |check: &str| format!("[package]\nrun = '{check}; cp large $OUT'\n");
@@ -103,7 +102,8 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
         env: vec![("no_proxy", "*".to_owned())],
         ..Setup::default()
     });
-    let (client, join) = (servers.at(1), servers.join_token(&["--role", "runner"]));
+    let client = servers.at(1);
+    let join = servers.join_token(&["--role", "runner"]);
     servers.spawn(
         "runner-1",
         servers.command("runner-1", &["runner", "--config", &file("runner.toml"), "--join", &join]),

@@ -94,7 +94,8 @@ impl Pusher {
     /// the rollout.
     #[track_caller]
     pub fn assert_right_ending(&mut self, dev: &Client, gateways: &[SocketAddr]) -> &'static str {
-        let (name, (seed, version)) = (&self.name, self.pushed);
+        let name = &self.name;
+        let (seed, version) = self.pushed;
         // The server may still be killed repeatedly, so a missing answer is not a failure yet.
         dev.wait_until(&format!("seed {seed}: the push to {name} is built"), |dev| {
             let builds =
@@ -121,7 +122,8 @@ impl Pusher {
     /// has ended.
     #[track_caller]
     pub fn assert_nothing_repeated(&self, dev: &Client) {
-        let (name, (seed, _)) = (&self.name, self.pushed);
+        let name = &self.name;
+        let (seed, _) = self.pushed;
         let count = |path: &str| dev.get(path)["items"].as_array().unwrap().len();
         assert_eq!(
             count(&format!("/v1/builds?pipeline={name}&limit=500")),
@@ -158,7 +160,8 @@ pub fn assert_serves(
             observations.any(|seen| seen["release"] == *release && seen["progress"] == "healthy")
         })
     });
-    let (host, page) = (host(pipeline), format!("hello {version} "));
+    let host = host(pipeline);
+    let page = format!("hello {version} ");
     for gateway in gateways {
         dev.wait_until(
             &format!("gateway {gateway} shows version {version} of {pipeline}"),

@@ -84,7 +84,8 @@ fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
     repo.write("swell.toml", &file).commit("on a branch");
     let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
     repo.git(&["push", &url, "short-lived"]);
-    let (build, waiting) = (dev.newest_build("hello", 1), wait_for_gate(&dev));
+    let build = dev.newest_build("hello", 1);
+    let waiting = wait_for_gate(&dev);
     repo.git(&["push", &url, "--delete", "short-lived"]);
     Dev::kill(waiting);
     let build = dev.ended_build(&build);

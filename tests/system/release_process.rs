@@ -38,8 +38,8 @@ struct Call {
 
 impl Ledger {
     fn start() -> Self {
-        let (listener, (sender, calls)) =
-            (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (sender, calls) = mpsc::channel();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
             listener.incoming().flatten().try_for_each(|stream| {
@@ -99,8 +99,8 @@ impl Project {
 
     /// Imports a release with `file`, and returns the id of its rollout to production.
     fn deploy(&self, file: &str) -> String {
-        let (number, folder) =
-            (self.releases.replace(self.releases.get() + 1) + 1, self.client.folder.path());
+        let number = self.releases.replace(self.releases.get() + 1) + 1;
+        let folder = self.client.folder.path();
         fs::create_dir_all(folder.join("out")).unwrap();
         fs::write(folder.join("out/VERSION"), format!("{number}\n")).unwrap();
         fs::write(folder.join("swell.toml"), format!("{file}\n")).unwrap();
@@ -183,7 +183,8 @@ fn failing_migration_changes_no_target_and_a_command_gets_the_release_and_a_term
     if !isolation_is_here() {
         return;
     }
-    let (dev, ledger) = (dev_with_production(1), Ledger::start());
+    let dev = dev_with_production(1);
+    let ledger = Ledger::start();
     let shop = Project::create(&dev, "shop");
     let with_input = |arguments: &[&str], input: &str| {
         let mut child = dev

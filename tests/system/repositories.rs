@@ -208,8 +208,8 @@ fn default_branch_is_built_before_500_that_were_pushed_earlier() {
     let built = dev.ended_build(&id.unwrap());
     assert_eq!(built["state"], "ready-to-deploy", "{built:#}");
     let pushed = dev.get("/v1/repositories/shop")["refs"][500]["moved_at"].as_u64().unwrap();
-    let (queued, ended) =
-        (built["created_at"].as_u64().unwrap(), built["ended_at"].as_u64().unwrap());
+    let queued = built["created_at"].as_u64().unwrap();
+    let ended = built["ended_at"].as_u64().unwrap();
     eprintln!(
         "main was queued {} ms and built {} ms after its push",
         queued - pushed,

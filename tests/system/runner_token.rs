@@ -65,8 +65,8 @@ impl Intruder {
     /// Offers to take work, and keeps claiming the first attempt of the first build. Returns that
     /// build once it is assigned.
     fn take_build(&self) -> Build {
-        let ((mut session, _), (assign, mut assigned)) =
-            (self.hello(PROTOCOL_VERSION), watch::channel(None));
+        let (mut session, _) = self.hello(PROTOCOL_VERSION);
+        let (assign, mut assigned) = watch::channel(None);
         self.runtime.spawn(async move {
             let heartbeat = RunnerToServer::Heartbeat(RunnerStatus {
                 attempts: [(BuildId(1), 1)].into(),
@@ -130,8 +130,9 @@ impl Intruder {
 
     /// Uploads a manifest which says that `build` made `packed`.
     fn describe(&self, packed: Packed, build: &Build) -> StoredArtifact {
-        let (digest, size, unpacked_size) =
-            (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
+        let digest = packed.digest;
+        let size = ByteSize(packed.size);
+        let unpacked_size = ByteSize(packed.unpacked_size);
         let origin = Origin {
             pipeline: build.pipeline.clone(),
             build: Some(build.id),
@@ -268,7 +269,8 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
 /// Tries to make a release from forged artifacts, then makes a real one. Returns the real artifact.
 fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
     for phase in Phase::ALL {
-        let (started_at, skipped) = (Timestamp(0), false);
+        let started_at = Timestamp(0);
+        let skipped = false;
         let record = PhaseRecord {
             phase,
             started_at,
@@ -283,7 +285,8 @@ fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
     let succeed = |artifact, file: &str| {
         owner.report(&AttemptReport::Succeeded { artifact, file: file.into(), log: None })
     };
-    let (mut archive, file) = (Vec::new(), "[package]\nrun = 'true'");
+    let mut archive = Vec::new();
+    let file = "[package]\nrun = 'true'";
     let packed = pack(&example("hello"), &mut archive, PackOptions { mtime_secs: 0 }).unwrap();
     let artifact = owner.describe(packed.clone(), build);
 

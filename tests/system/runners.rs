@@ -21,7 +21,8 @@ struct OwnRunner(Child);
 impl OwnRunner {
     fn start(dev: &Dev, name: &str) -> Self {
         let data = dev.data().join(name);
-        let (config, token) = (data.with_extension("toml"), data.with_extension("token"));
+        let config = data.with_extension("toml");
+        let token = data.with_extension("token");
         std::fs::write(&token, dev.create_token(&[name, "--role", "runner"])).unwrap();
         std::fs::write(
             &config,

@@ -67,7 +67,8 @@ impl Scene {
         if let Some(users) = users {
             let met = users.so_far();
             ledger.users_met(&met);
-            let (requests, failures) = (met.requests(), met.failures.len());
+            let requests = met.requests();
+            let failures = met.failures.len();
             let first_ones = &met.failures[..failures.min(20)];
             assert_eq!(
                 failures, 0,

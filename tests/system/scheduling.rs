@@ -255,7 +255,8 @@ fn runner_with_a_full_disk_frees_what_it_can_and_gets_no_build_until_it_has_spac
         return;
     }
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
-    let (client, disk) = (servers.at(1), servers.data("runner-1"));
+    let client = servers.at(1);
+    let disk = servers.data("runner-1");
     fs::create_dir(&disk).unwrap();
     mount(&["-t", "tmpfs", "-o", "size=128m,mode=700", "tmpfs", &disk.to_string_lossy()]);
     fs::write(disk.join("others"), vec![1_u8; 116 << 20]).unwrap();

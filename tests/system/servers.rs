@@ -115,7 +115,8 @@ impl Servers {
 
     /// Like `start`, with another `swell` for all processes and clients.
     pub fn start_program(setup: Setup, program: PathBuf) -> Self {
-        let (client, links) = (Client::new(free_port(), free_port()), setup.links.then(Links::new));
+        let client = Client::new(free_port(), free_port());
+        let links = setup.links.then(Links::new);
         let mut servers = Self { client, setup: setup.clone(), processes: Mutex::default(), links };
         servers.install(program);
         servers.client.gateway = servers.address(0);
@@ -194,11 +195,9 @@ impl Servers {
 
     /// Like `add_agent`, with `labels` in the form `--label=NAME=VALUE`.
     pub fn add_agent_with(&self, number: u16, labels: &[&str], pinned: Option<u64>) {
-        let (name, first, data) = (
-            format!("web-{number}"),
-            self.client.first_port + number * PORTS_EACH,
-            self.client.data(),
-        );
+        let name = format!("web-{number}");
+        let first = self.client.first_port + number * PORTS_EACH;
+        let data = self.client.data();
         let ports = format!("--ports={first}-{}", first + PORTS_EACH - 2);
         let peer_port = format!("--peer-port={}", first + PORTS_EACH - 1);
         let service_data = format!("--service-data={}/services/{name}", data.display());
@@ -489,7 +488,8 @@ impl Servers {
 
     #[track_caller]
     fn compare_heads(&self, servers: &[u64]) -> Result<(), String> {
-        let (mut views, mut ended) = (Vec::<Value>::new(), None);
+        let mut views = Vec::<Value>::new();
+        let mut ended = None;
         self.wait_until("all servers have the same last event", |_| {
             ended = servers.iter().find(|server| self.exit(**server).is_some());
             views = servers

@@ -142,11 +142,12 @@ fn status_with(client: &Client, token: &str, method: Method, path: &str) -> u16 
 
 fn start_fleet(vault: &Vault) -> Servers {
     let servers = Servers::start(Setup { server_config: vault.settings(), ..Setup::default() });
-    let (client, token) =
-        (servers.at(1), servers.join_token(&["--role", "agent", "--uses", &TARGETS.to_string()]));
+    let client = servers.at(1);
+    let token = servers.join_token(&["--role", "agent", "--uses", &TARGETS.to_string()]);
     for number in 1..=TARGETS {
-        let (name, first, data) =
-            (format!("web-{number}"), client.first_port + 100 + number * 50, client.data());
+        let name = format!("web-{number}");
+        let first = client.first_port + 100 + number * 50;
+        let data = client.data();
         let mut agent =
             servers.command(name.as_str(), &["agent", "--config", "/dev/null", "--join", &token]);
         agent
@@ -292,7 +293,8 @@ fn only_an_administrator_reveals_a_secret_and_each_time_is_an_event() {
     vault.store.lock().unwrap().versions.push(KEYS[0].to_owned());
     let servers =
         Servers::start(Setup { servers: 1, server_config: vault.settings(), ..Setup::default() });
-    let (client, bytes) = (servers.at(1), Vec::from_iter((0..=255_u8).cycle().take(64 << 10)));
+    let client = servers.at(1);
+    let bytes = Vec::from_iter((0..=255_u8).cycle().take(64 << 10));
     fs::write(client.folder.path().join("store"), &bytes).unwrap();
     client.ok(&["secret", "set", "store", "--file", "store"]);
     assert!(client.swell(&["secret", "reveal", "store"]).stdout == bytes);

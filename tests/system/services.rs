@@ -45,10 +45,8 @@ impl Shop {
 
     /// Deploys `app.py` with the pipeline file `file`, and returns the rollout once it has ended.
     fn deploy(&self, file: &str) -> Value {
-        let (number, out) = (
-            self.releases.replace(self.releases.get() + 1) + 1,
-            self.client.folder.path().join("out"),
-        );
+        let number = self.releases.replace(self.releases.get() + 1) + 1;
+        let out = self.client.folder.path().join("out");
         fs::create_dir_all(&out).unwrap();
         fs::write(out.join("app.py"), APP).unwrap();
         fs::write(self.client.folder.path().join("swell.toml"), file).unwrap();

@@ -20,7 +20,8 @@ pub struct SpareGateway {
 
 impl SpareGateway {
     pub fn start(dev: &Dev) -> Self {
-        let (address, admin) = (free_port(), free_port());
+        let address = free_port();
+        let admin = free_port();
         Self { address, admin, child: spawn(dev, address, admin) }
     }
 

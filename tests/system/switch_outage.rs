@@ -42,8 +42,8 @@ struct Artifact {
 
 impl Artifact {
     fn build(folder: &Path, version: u64) -> Self {
-        let (source, output) =
-            (folder.join(format!("source-{version}")), folder.join(format!("artifact-{version}")));
+        let source = folder.join(format!("source-{version}"));
+        let output = folder.join(format!("artifact-{version}"));
         copy(&example("hello"), &source);
         std::fs::write(source.join("VERSION"), format!("{version}\n")).unwrap();
         let pipeline_file = source.join("swell.toml");
@@ -62,7 +62,8 @@ impl Artifact {
     /// Uploads the artifact, which starts a deploy.
     fn push(&self, dev: &Dev, pipeline: &str) {
         let commit = format!("{:040x}", self.version);
-        let (folder, file) = (self.folder.to_string_lossy(), self.pipeline_file.to_string_lossy());
+        let folder = self.folder.to_string_lossy();
+        let file = self.pipeline_file.to_string_lossy();
         dev.ok(&[
             "artifact",
             "push",
@@ -123,8 +124,8 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
     if !isolation_is_here() {
         return;
     }
-    let (wanted, away) =
-        (number_from("MOMENTS", MOMENTS), Duration::from_secs(number_from("AWAY_S", AWAY_S)));
+    let wanted = number_from("MOMENTS", MOMENTS);
+    let away = Duration::from_secs(number_from("AWAY_S", AWAY_S));
     let mut dev = Dev::start(3);
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "shops"]);

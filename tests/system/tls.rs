@@ -137,7 +137,8 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
         return;
     }
     let servers = Servers::start(Setup { servers: 1, agents: 1, ..Setup::fleet() });
-    let (first, second) = (servers.at(1), servers.at(2));
+    let first = servers.at(1);
+    let second = servers.at(2);
     let addr = [1, 2, 3].map(|server| format!("https://{}", servers.at(server).api)).join(",");
     let ada = Person { client: first.clone(), addr };
     let hash = identity(&servers, "web-1").authority();
@@ -160,8 +161,10 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
     let test = format!("[test]\nrun = 'seq 100; {} || seq 101 200'\n", gate(&first));
     repo.write("swell.toml", &(file.clone() + &test)).write("VERSION", "second\n").commit("wait");
     ada.pushes(&repo, &said);
-    let (build, waiting) = (first.newest_build("shop", 1), wait_for_gate(&first));
-    let (built, counted) = (ada.follows(&format!("logs {build}")), ada.follows("logs shop"));
+    let build = first.newest_build("shop", 1);
+    let waiting = wait_for_gate(&first);
+    let built = ada.follows(&format!("logs {build}"));
+    let counted = ada.follows("logs shop");
     first.wait_until("both logs are followed", |_| {
         built.numbers().len() == 100 && !counted.numbers().is_empty()
     });
@@ -260,7 +263,8 @@ fn try_the_port(servers: &Servers, outside: &str) {
     servers.wait_ready(1);
 
     let answer = |request: &[u8]| {
-        let (mut stream, mut answer) = (TcpStream::connect(outside).unwrap(), Vec::new());
+        let mut stream = TcpStream::connect(outside).unwrap();
+        let mut answer = Vec::new();
         stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.write_all(request).unwrap();
         stream.read_to_end(&mut answer).unwrap();
@@ -273,10 +277,8 @@ fn try_the_port(servers: &Servers, outside: &str) {
     let whoami = |authority: &str| {
         format!("whoami --token-file admin-token --ca-file data/{authority}/identity/ca.pem")
     };
-    let (by_name, by_address) = (
-        at(format!("https://localhost:{}", servers.at(1).api.port())),
-        at(format!("https://{outside}")),
-    );
+    let by_name = at(format!("https://localhost:{}", servers.at(1).api.port()));
+    let by_address = at(format!("https://{outside}"));
     by_name.runs(&whoami("public"), 0, "admin");
     by_name.runs(&whoami("server-1"), 8, "swell login --ca-hash");
     by_address.runs(&whoami("server-1"), 0, "admin");

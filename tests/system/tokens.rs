@@ -113,8 +113,8 @@ fn gateway_gets_only_the_routes_of_its_environments() {
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
     dev.wait_until("there are routes", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
     let gateway = |environment: &str, wish: &str| {
-        let (token, admin) =
-            (dev.create_token(&["edge", "--role", "gateway", "--env", environment]), free_port());
+        let token = dev.create_token(&["edge", "--role", "gateway", "--env", environment]);
+        let admin = free_port();
         (
             Machine::start(
                 &dev,

@@ -178,15 +178,16 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
     if !isolation_is_here() {
         return;
     }
-    let (seed, length) =
-        (number_from("SEED", 1), Duration::from_secs(60 * number_from("MINUTES", 2)));
+    let seed = number_from("SEED", 1);
+    let length = Duration::from_secs(60 * number_from("MINUTES", 2));
     let faults = SERVER_FAULTS.iter().chain(FLEET_FAULTS).map(|(name, _)| *name);
     let kinds: Vec<_> = faults.chain(["API read", "API write", "API conditional write"]).collect();
     Workload::run(Setup { runners: 2, disk: Some("1g"), ..Setup::fleet() }, &kinds, |work| {
         let store = Store::with_rows(&work.servers.at(1));
         let home = store.target_of("web");
         let mut stored = Vec::new();
-        let (end, is_over) = (Instant::now() + length, &AtomicBool::new(false));
+        let end = Instant::now() + length;
+        let is_over = &AtomicBool::new(false);
         let dice = |thread: u64| Dice::new(seed * 8 + thread);
         let fail_together = || Finally(|| work.servers.at(1).give_up_if_panicking());
         thread::scope(|scope| {
@@ -200,7 +201,8 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
             });
             for pipeline in 0..PIPELINES.len() {
                 scope.spawn(move || {
-                    let (_end, mut dice) = (fail_together(), dice(2 + pipeline as u64));
+                    let _end = fail_together();
+                    let mut dice = dice(2 + pipeline as u64);
                     // The first push of one pipeline is bad, so that the shortest run has a
                     // rollback.
                     for number in

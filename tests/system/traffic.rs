@@ -42,9 +42,12 @@ impl Traffic {
 
     /// Like `start`, but each user cycles through `hosts`.
     pub fn start_on_all(gateway: SocketAddr, hosts: &[String], users: usize) -> Self {
-        let (met, stop) = (Arc::new(Mutex::new(Met::default())), Arc::new(AtomicBool::new(false)));
+        let met = Arc::new(Mutex::new(Met::default()));
+        let stop = Arc::new(AtomicBool::new(false));
         let threads = (0..users).map(|user| {
-            let (met, stop, hosts) = (Arc::clone(&met), Arc::clone(&stop), hosts.to_owned());
+            let met = Arc::clone(&met);
+            let stop = Arc::clone(&stop);
+            let hosts = hosts.to_owned();
             std::thread::spawn(move || {
                 for host in hosts.iter().cycle().skip(user) {
                     if stop.load(Ordering::Relaxed) {

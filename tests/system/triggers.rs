@@ -73,7 +73,8 @@ fn built(server: &Client, pipeline: &str, commit: &str, state: &str) -> Value {
 }
 
 fn all_builds(server: &Client) -> Vec<Value> {
-    let (mut builds, mut cursor) = (Vec::new(), String::new());
+    let mut builds = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = server.get(&format!("/v1/builds?limit=500{cursor}"));
         builds.extend_from_slice(page["items"].as_array().unwrap());
@@ -101,12 +102,14 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
     let index: Value =
         serde_json::from_slice(&fs::read(folder.join("index.json")).unwrap()).unwrap();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
-    let (server, mut wrong) = (servers.at(1), Vec::new());
+    let server = servers.at(1);
+    let mut wrong = Vec::new();
     let entries = index["entries"].as_array().unwrap();
     for (number, entry) in entries.iter().enumerate() {
         let field = |name: &str| entry[name].as_str().unwrap_or_default();
-        let (provider, secret, body) =
-            (field("provider"), field("secret"), fs::read(folder.join(field("file"))).unwrap());
+        let provider = field("provider");
+        let secret = field("secret");
+        let body = fs::read(folder.join(field("file"))).unwrap();
         assert_eq!(Digest::of(&body).hex(), field("sha256"));
         let name = format!("secret-{number}");
         let mut register =
@@ -133,10 +136,8 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
         {
             // The server's clock is far from the time that was signed.
             Some(secs) => {
-                let (provider, header) =
-                    (serde_json::from_value(json!(provider)).unwrap(), |name: &str| {
-                        headers.get(name).copied()
-                    });
+                let provider = serde_json::from_value(json!(provider)).unwrap();
+                let header = |name: &str| headers.get(name).copied();
                 status == 401
                     && verify(provider, header, &body, secret.as_bytes(), Timestamp(secs * 1000))
                         == is_good
@@ -173,7 +174,8 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     }
     let forges = Forges::start();
     let servers = cluster(1, &forges);
-    let (server, trunk) = (servers.at(1), "refs/heads/trunk");
+    let server = servers.at(1);
+    let trunk = "refs/heads/trunk";
     let commit = |git_ref: &str, script: &str| forges.commit("github", git_ref, &file(script));
     let shows = |words: &str| {
         server.wait_until(words, |server| server.ok(&["trigger", "show", "shop"]).contains(words))
@@ -181,7 +183,8 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     let has_status = |commit: &str, state: &str| {
         server.wait_until(state, |_| forges.status("github", commit)["state"] == state)
     };
-    let (first, old_fork) = (commit(trunk, "echo 1"), commit("refs/pull/1/head", "false"));
+    let first = commit(trunk, "echo 1");
+    let old_fork = commit("refs/pull/1/head", "false");
     server.ok(&["pipeline", "create", "shop", "--url", &forges.source("github")]);
     shows("builds no pushes");
     assert_eq!(
@@ -260,16 +263,19 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
     if !isolation_is_here() {
         return;
     }
-    let (total, mut dice) = (number_from("DELIVERIES", 140), Dice::new(number_from("SEED", 1)));
+    let total = number_from("DELIVERIES", 140);
+    let mut dice = Dice::new(number_from("SEED", 1));
     let forges = Forges::start();
     let servers = cluster(3, &forges);
     for provider in PROVIDERS {
         register(&servers.at(1), &forges, provider);
         servers.at(1).ok(&["pipeline", "create", provider, "--url", &forges.source(provider)]);
     }
-    let (mut heads, mut answers, mut accepted) =
-        (BTreeMap::new(), BTreeMap::<_, u64>::new(), BTreeSet::new());
-    let (mut kills, mut slowest) = (0, Duration::ZERO);
+    let mut heads = BTreeMap::new();
+    let mut answers = BTreeMap::<_, u64>::new();
+    let mut accepted = BTreeSet::new();
+    let mut kills = 0;
+    let mut slowest = Duration::ZERO;
     for first in (0..total).step_by(ROUND as usize) {
         for number in first..total.min(first + ROUND) {
             let provider = PROVIDERS[number as usize % PROVIDERS.len()];

@@ -73,7 +73,8 @@ fn an_upstream_server_builds_passes_its_tests_and_runs_beside_another_pipeline()
     if !isolation_is_here() {
         return;
     }
-    let (mut dev, upstream) = (Dev::start(2), tempfile::tempdir().unwrap());
+    let mut dev = Dev::start(2);
+    let upstream = tempfile::tempdir().unwrap();
     dev.ok(&["env", "create", "production"]);
     for name in ["lighttpd", "pair"] {
         dev.ok(&["repo", "create", name]);

@@ -30,9 +30,10 @@ pub struct Vault {
 
 impl Vault {
     pub fn start() -> Self {
-        let (listener, store) =
-            (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Store::default())));
-        let (address, weak) = (listener.local_addr().unwrap(), Arc::downgrade(&store));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let store = Arc::new(Mutex::new(Store::default()));
+        let address = listener.local_addr().unwrap();
+        let weak = Arc::downgrade(&store);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let Some(store) = weak.upgrade() else { return };

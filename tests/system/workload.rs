@@ -46,15 +46,14 @@ impl Workload {
         let servers = Servers::start(Setup { links: true, ..setup });
         let first = servers.at(1);
         let pushers = PIPELINES.map(|name| Mutex::new(Pusher::new(&first, name)));
-        let (register, ledger) = (Register::create(&first), Mutex::new(Ledger::of(kinds)));
+        let register = Register::create(&first);
+        let ledger = Mutex::new(Ledger::of(kinds));
         let work = &Self { servers, register, ledger, pushers, versions: AtomicU64::new(1) };
         (0..PIPELINES.len()).for_each(|pipeline| work.push(pipeline, 1, Version::Good));
         work.assert_right_endings(1);
 
-        let (users, is_over) = (
-            Traffic::start_on_all(first.gateway, &PIPELINES.map(host), 1),
-            &AtomicBool::new(false),
-        );
+        let users = Traffic::start_on_all(first.gateway, &PIPELINES.map(host), 1);
+        let is_over = &AtomicBool::new(false);
         std::thread::scope(|scope| {
             let _end = Finally(|| is_over.store(true, Ordering::Relaxed));
             for server in work.servers.numbers() {
@@ -66,7 +65,8 @@ impl Workload {
             work.servers.assert_all_run();
             first.wait_for_agents(3);
         });
-        let (met, mut ledger) = (users.stop(), work.ledger.lock().unwrap());
+        let met = users.stop();
+        let mut ledger = work.ledger.lock().unwrap();
         ledger.users_met(&met);
         assert!(
             met.failures.is_empty(),

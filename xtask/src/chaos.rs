@@ -33,7 +33,10 @@ impl Options {
     /// Parses the options. If only `--seeds` or only `--moments` is given, the other kind of test
     /// is skipped.
     pub fn parse(arguments: &[&str]) -> Result<Self> {
-        let (mut seed, mut seeds, mut moments, mut away_secs) = (1, None, None, 120);
+        let mut seed = 1;
+        let mut seeds = None;
+        let mut moments = None;
+        let mut away_secs = 120;
         let mut arguments = arguments.iter();
         while let Some(argument) = arguments.next() {
             let mut value = |read: fn(&str) -> Option<u64>| {

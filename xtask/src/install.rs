@@ -73,7 +73,8 @@ mod tests {
     fn program_is_replaced_as_a_whole_or_not_at_all() {
         let folder = std::env::temp_dir().join(format!("xtask-install-{}", std::process::id()));
         steps::empty_folder(&folder).unwrap();
-        let (program, bin) = (folder.join("built"), folder.join("bin"));
+        let program = folder.join("built");
+        let bin = folder.join("bin");
         let install_text = |text: &str| {
             fs::write(&program, text).unwrap();
             fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();

@@ -16,7 +16,8 @@ pub fn run(arguments: &[&str]) -> Result<()> {
 }
 
 fn parse(arguments: &[&str]) -> Option<(u32, u64)> {
-    let (mut seed, mut minutes) = (1, 20);
+    let mut seed = 1;
+    let mut minutes = 20;
     for option in arguments.chunks(2) {
         match option {
             ["--seed", value] => seed = value.parse().ok()?,

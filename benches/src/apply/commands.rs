@@ -135,7 +135,8 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     }),
     ("record 100 reports", Growth::None, |world| ok(world.healthy(0..100, AssignedBy::Change)?)),
     ("record elapsed time", Growth::None, |world| {
-        let (rollout, targets_assigned) = (world.rollout, world.head()?.targets_assigned());
+        let rollout = world.rollout;
+        let targets_assigned = world.head()?.targets_assigned();
         ok(RolloutAction::RecordElapsed {
             rollout,
             wave: 0,
@@ -184,7 +185,9 @@ fn newcomer(world: &World) -> Result<TargetInfo> {
 }
 
 fn request(number: u8) -> Result<BuildAction> {
-    let (pipeline, commit, resources) = (PIPELINE.parse()?, commit(number)?, Resources::default());
+    let pipeline = PIPELINE.parse()?;
+    let commit = commit(number)?;
+    let resources = Resources::default();
     Ok(BuildAction::Request {
         pipeline,
         commit,
@@ -196,7 +199,8 @@ fn request(number: u8) -> Result<BuildAction> {
 }
 
 fn record_phase(world: &World, phase: Phase) -> BuildAction {
-    let (started_at, ended_at) = (Timestamp(1), Some(Timestamp(2)));
+    let started_at = Timestamp(1);
+    let ended_at = Some(Timestamp(2));
     let phase = PhaseRecord {
         phase,
         started_at,

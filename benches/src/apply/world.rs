@@ -121,7 +121,9 @@ impl World {
 
     /// Times a command without changing the state.
     pub fn time(&self, action: &Action) -> Result<Duration> {
-        let (db, action, began) = (self.state.current(), action.clone(), Instant::now());
+        let db = self.state.current();
+        let action = action.clone();
+        let began = Instant::now();
         self.run(&mut db.transaction(), action)?;
         Ok(began.elapsed())
     }
@@ -158,8 +160,8 @@ impl World {
 
     /// Creates a rollout of the release `number`.
     pub fn deploy(number: u8) -> Result<RolloutAction> {
-        let (environment, release) =
-            (ENVIRONMENT.parse()?, format!("{PIPELINE}@{number}").parse()?);
+        let environment = ENVIRONMENT.parse()?;
+        let release = format!("{PIPELINE}@{number}").parse()?;
         Ok(RolloutAction::Create {
             environment,
             release,
@@ -273,7 +275,8 @@ pub fn create_environment(name: &str) -> Result<EnvironmentAction> {
 
 /// Makes a release of the commit `number`.
 pub fn import(number: u8) -> Result<BuildAction> {
-    let (pipeline, commit) = (PIPELINE.parse()?, commit(number)?);
+    let pipeline = PIPELINE.parse()?;
+    let commit = commit(number)?;
     Ok(BuildAction::ImportArtifact {
         pipeline,
         commit,
@@ -288,7 +291,8 @@ pub fn commit(number: u8) -> Result<CommitId> {
 }
 
 pub fn artifact(number: u8) -> StoredArtifact {
-    let (digest, manifest) = (Digest::of(&[number]), Digest::of(&[number, 1]));
+    let digest = Digest::of(&[number]);
+    let manifest = Digest::of(&[number, 1]);
     StoredArtifact {
         digest,
         size: ByteSize(100),

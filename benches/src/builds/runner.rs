@@ -51,7 +51,9 @@ async fn attempt(
     api: &Api,
     Assignment { build, attempt, .. }: Assignment,
 ) -> Result<(String, Instant)> {
-    let (began, id, at) = (Instant::now(), build.id, build.created_at);
+    let began = Instant::now();
+    let id = build.id;
+    let at = build.created_at;
     let mut connection = api.connect().await?;
     let mut post = async |path: &str, body: Vec<u8>| {
         let (status, answer) = connection
@@ -81,12 +83,15 @@ async fn attempt(
         sleep(PHASE).await;
         post("reports", rmp_serde::to_vec_named(&AttemptReport::Phase(ended))?).await?;
     }
-    let (out, mut archive) = (folder()?, Vec::new());
+    let out = folder()?;
+    let mut archive = Vec::new();
     fs::write(out.path().join("build"), id.to_string())?;
     let packed = pack(out.path(), &mut archive, PackOptions { mtime_secs: 0 })?;
-    let (digest, size, unpacked_size) =
-        (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
-    let (pipeline, commit) = (build.pipeline, build.commit.as_str().to_owned());
+    let digest = packed.digest;
+    let size = ByteSize(packed.size);
+    let unpacked_size = ByteSize(packed.unpacked_size);
+    let pipeline = build.pipeline;
+    let commit = build.commit.as_str().to_owned();
     let origin = Origin {
         pipeline,
         build: Some(id),

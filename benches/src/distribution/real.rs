@@ -53,7 +53,8 @@ pub async fn run(setup: &Setup, report: &Report) -> Result<()> {
     network::enter();
     let (agents, size, large): (u8, usize, usize) =
         if setup.quick { (5, 3_000_000, 3_000_000) } else { (40, 50_000_000, 200_000_000) };
-    let (origin, machines) = (Machine::new(250), Vec::from_iter((1..=agents).map(Machine::new)));
+    let origin = Machine::new(250);
+    let machines = Vec::from_iter((1..=agents).map(Machine::new));
     few_targets(setup, report, &machines[..3], large).await?;
 
     for machine in machines.iter().chain([&origin]) {
@@ -148,7 +149,8 @@ async fn few_targets(
     let rolled_back = began.elapsed().as_secs_f64();
 
     let new = fleet.push(size, "waves = [1, '100%']\nbake = '1h'").await?;
-    let (began, rollout) = (Instant::now(), fleet.server.deploy("shop", "production", &new).await?);
+    let began = Instant::now();
+    let rollout = fleet.server.deploy("shop", "production", &new).await?;
     fleet
         .wait_for(&format!("/v1/rollouts/{rollout}"), |rollout| rollout["gate"]["gate"] == "bake")
         .await?;
@@ -172,8 +174,8 @@ async fn few_targets(
 async fn spread_time(setup: &Setup, machines: &[Machine], size: usize, flags: &str) -> Result<f64> {
     let fleet = Fleet::start(setup, machines, flags).await?;
     let release = fleet.push(size, AT_ONCE).await?;
-    let (began, rollout) =
-        (Instant::now(), fleet.server.deploy("shop", "production", &release).await?);
+    let began = Instant::now();
+    let rollout = fleet.server.deploy("shop", "production", &release).await?;
     let spread = fleet
         .wait_for(&format!("/v1/rollouts/{rollout}/spread"), |spread| {
             spread["complete"] == machines.len()
@@ -212,8 +214,9 @@ impl Fleet {
     ) -> Result<()> {
         let token = self.server.join_token(machines.len() as u32, &[]).await?;
         for machine in machines {
-            let (mut command, address, root) =
-                (swell(&setup.swell), machine.address, self.folder.path());
+            let mut command = swell(&setup.swell);
+            let address = machine.address;
+            let root = self.folder.path();
             let name = name_of(address);
             let line = format!(
                 "agent --config=/dev/null --region=simulated --zone=zone-0 --join={token} --name={name} {flags}"
@@ -270,8 +273,8 @@ impl Fleet {
     }
 
     async fn wait_for(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
-        let (deadline, mut connection) =
-            (Instant::now() + WAIT_MAX, self.server.api()?.connect().await?);
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut connection = self.server.api()?.connect().await?;
         loop {
             let answer = connection.json(hyper::Method::GET, path, None).await?;
             if condition(&answer) {

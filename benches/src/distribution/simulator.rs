@@ -58,8 +58,8 @@ impl Scenario {
     /// N·S/(u_source + N·u)), after Kumar and Ross, "Peer-assisted file distribution: the minimum
     /// distribution time" (2006). Here u is the mean upload rate, slow targets included.
     pub fn bound_ms(&self) -> f64 {
-        let (size, targets) =
-            (self.size(), (self.regions * self.zones_each * self.targets_each) as f64);
+        let size = self.size();
+        let targets = (self.regions * self.zones_each * self.targets_each) as f64;
         let slow = if self.slow_one_in == 0 { 0.0 } else { 1.0 / self.slow_one_in as f64 };
         let all_uploads = self.origin_rate + targets * self.upload_rate * (1.0 - 0.9 * slow);
         1000.0
@@ -161,8 +161,8 @@ struct World {
 
 impl World {
     fn new(scenario: Scenario) -> Self {
-        let (zones, none) =
-            (scenario.regions * scenario.zones_each, PieceSet::empty(scenario.pieces));
+        let zones = scenario.regions * scenario.zones_each;
+        let none = PieceSet::empty(scenario.pieces);
         let origin = zones * scenario.targets_each;
         let link = |upload_rate, download_rate, uploads_max, cached| Link {
             upload_rate,
@@ -173,7 +173,8 @@ impl World {
             sent: 0.0,
             cached,
         };
-        let (mut targets, mut links) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut links = Vec::new();
         for zone in 0..zones {
             let members = zone * scenario.targets_each..(zone + 1) * scenario.targets_each;
             let mut neighborhood = Neighborhood::default();
@@ -224,7 +225,9 @@ impl World {
 
     fn enqueue(&mut self, from: usize, to: usize, request: Request) -> u64 {
         self.transfers += 1;
-        let (number, asked_at, left) = (self.transfers, self.now, self.scenario.piece_bytes);
+        let number = self.transfers;
+        let asked_at = self.now;
+        let left = self.scenario.piece_bytes;
         self.links[from].waiting.push_back(Transfer {
             number,
             to,
@@ -262,7 +265,9 @@ impl World {
     /// Drops canceled transfers, gives free upload slots to waiting transfers, and refuses those
     /// that have waited too long.
     fn start_uploads(&mut self) {
-        let (origin, mut pulls, mut refused) = (self.targets.len(), Vec::new(), Vec::new());
+        let origin = self.targets.len();
+        let mut pulls = Vec::new();
+        let mut refused = Vec::new();
         for (from, link) in self.links.iter_mut().enumerate() {
             let is_open = |transfer: &Transfer| {
                 self.targets

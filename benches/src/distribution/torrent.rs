@@ -32,9 +32,11 @@ pub async fn spread_time(
     machines: &[Machine],
     content: &[u8],
 ) -> Result<f64> {
-    let (folder, tracker, mut tasks) =
-        (folder()?, TcpListener::bind((ROUTER, 0)).await?, JoinSet::new());
-    let (root, announce) = (folder.path(), format!("http://{}/announce", tracker.local_addr()?));
+    let folder = folder()?;
+    let tracker = TcpListener::bind((ROUTER, 0)).await?;
+    let mut tasks = JoinSet::new();
+    let root = folder.path();
+    let announce = format!("http://{}/announce", tracker.local_addr()?);
     let hashes = content
         .chunks(PIECE_BYTES)
         .flat_map(|piece| digest(&SHA1_FOR_LEGACY_USE_ONLY, piece).as_ref().to_vec());
@@ -70,7 +72,8 @@ pub async fn spread_time(
         }
     });
     let start = |machine: &Machine| {
-        let (mut command, name) = (Command::new(aria2), machine.address.to_string());
+        let mut command = Command::new(aria2);
+        let name = machine.address.to_string();
         let flags = "--no-conf --enable-dht=false --check-integrity --seed-ratio=0 --file-allocation=none --show-console-readout=false";
         command
             .env_clear()
@@ -83,10 +86,11 @@ pub async fn spread_time(
     };
     let mut seed = start(origin)?;
     seed.listens((origin.address, PORT).into()).await?;
-    let (began, mut fetching) =
-        (Instant::now(), machines.iter().map(start).collect::<Result<Vec<_>>>()?);
+    let began = Instant::now();
+    let mut fetching = machines.iter().map(start).collect::<Result<Vec<_>>>()?;
     // The hook prints the number of files and the path of the first.
-    let (mut seeding, complete) = (Vec::new(), format!(" 1 {}", root.display()));
+    let mut seeding = Vec::new();
+    let complete = format!(" 1 {}", root.display());
     while let Some(last) = fetching.last() {
         ensure!(
             began.elapsed() < WAIT_MAX,

@@ -92,8 +92,8 @@ pub async fn generate() -> Result<()> {
             let Some(_) = input.next_line().await? else { return Ok(()) };
             fleet = stopped.start()?;
         }
-        let (totals, releases) =
-            (fleet.counters().totals(), fleet.counters().take_releases().into_iter());
+        let totals = fleet.counters().totals();
+        let releases = fleet.counters().take_releases().into_iter();
         let releases = releases
             .map(|(id, spans)| {
                 (id, [spans.assigned.count, spans.healthy.count, spans.failed.count])

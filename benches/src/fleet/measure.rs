@@ -197,8 +197,9 @@ pub async fn abort(
         .await?;
 
     counters.clear_timeline();
-    let (api, path, began) =
-        (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
+    let api = server.api()?;
+    let path = format!("/v1/rollouts/{rollout}/abort");
+    let began = Instant::now();
     // The request gets its own thread, because a person's request would not queue behind the
     // simulated agents of this process.
     let request =

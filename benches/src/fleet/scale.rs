@@ -76,7 +76,8 @@ impl Scale {
         )
         .await?;
         for group in 0..self.groups {
-            let (name, size) = (group_name(group), self.others / self.groups);
+            let name = group_name(group);
+            let size = self.others / self.groups;
             api.post("/v1/environments", &json!({ "name": name, "selector": { GROUP: name } }))
                 .await?;
             let mut options = FleetOptions::new(server.listen, size);

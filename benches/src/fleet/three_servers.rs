@@ -111,7 +111,8 @@ impl Bench<'_> {
             self.generators.push(Generator::start(share, Arc::clone(&self.counters)).await?);
         }
         settle(self.setup).await;
-        let (server, pipeline) = (self.first(), pipeline_name(0));
+        let server = self.first();
+        let pipeline = pipeline_name(0);
         let release = server.push(&pipeline, &rolling(0, 0), &self.agents().to_string()).await?;
         let state =
             server.ended(&server.deploy(&pipeline, ENVIRONMENT, &release).await?, WAIT_MAX).await?;
@@ -126,7 +127,8 @@ impl Bench<'_> {
         let leader = self.cluster.leader().await?;
         let status = self.cluster.servers[leader].api()?.get("/v1/cluster").await?;
         let cursor = status["last_event"].as_str().context("a cluster without events")?.to_owned();
-        let (reports, began) = (self.report_frames(), Instant::now());
+        let reports = self.report_frames();
+        let began = Instant::now();
         self.cluster.servers[leader].kill().await?;
         if returns {
             self.cluster.servers[leader].resume().await?;
@@ -169,18 +171,14 @@ impl Bench<'_> {
         try_join_all(self.generators.iter_mut().map(Generator::leave)).await?;
         try_join_all(self.cluster.servers.iter_mut().map(Server::kill)).await?;
         try_join_all(self.cluster.servers.iter_mut().map(Server::resume)).await?;
-        let (encrypted, plain) = (
-            f64::from(self.generators[0].agents),
-            f64::from(self.agents() - self.generators[0].agents),
-        );
+        let encrypted = f64::from(self.generators[0].agents);
+        let plain = f64::from(self.agents() - self.generators[0].agents);
         let without = self.settled_memory().await?;
         try_join_all(self.generators[1..].iter_mut().map(Generator::come)).await?;
         let with_plain = self.settled_memory().await?;
         self.generators[0].come().await?;
-        let (each_plain, each_encrypted) = (
-            (with_plain - without) / plain,
-            (self.settled_memory().await? - with_plain) / encrypted,
-        );
+        let each_plain = (with_plain - without) / plain;
+        let each_encrypted = (self.settled_memory().await? - with_plain) / encrypted;
         self.figure("memory a session without TLS", each_plain / 1024.0, "KiB", Some(16.0))?;
         self.figure("memory a session with TLS", each_encrypted / 1024.0, "KiB", Some(16.0))?;
         let extrapolated = largest + (each_encrypted - each_plain) * plain / 3.0;

@@ -91,7 +91,8 @@ impl Size {
 
     /// Reads `--days N` and the like.
     pub fn parse(arguments: &[String]) -> Result<(PathBuf, Self)> {
-        let (mut folder, mut size) = (None, Self::default());
+        let mut folder = None;
+        let mut size = Self::default();
         let mut arguments = arguments.iter();
         while let Some(argument) = arguments.next() {
             let field = match argument.as_str() {
@@ -181,8 +182,8 @@ impl Maker {
     ) -> Result<Self> {
         let file = *file()?;
         let from = Timestamp(to.0.saturating_sub(size.days * DAY_MS));
-        let (settings, writer) =
-            (ArchiveSettings::default(), Some(EventsWriter::new(Digest::default())));
+        let settings = ArchiveSettings::default();
+        let writer = Some(EventsWriter::new(Digest::default()));
         Ok(Self { folder, content, size, from, to, settings, file, writer, events: 0 })
     }
 
@@ -276,7 +277,9 @@ impl Maker {
     /// Writes the builds with these numbers, each from its request to its end, and the events
     /// between them.
     async fn builds(&mut self, numbers: std::ops::Range<u64>) -> Result<()> {
-        let (size, before, environment) = (self.size, self.events, ENVIRONMENT.parse()?);
+        let size = self.size;
+        let before = self.events;
+        let environment = ENVIRONMENT.parse()?;
         let wanted = |builds: u64| {
             (u128::from(size.events) * u128::from(builds) / u128::from(size.builds)) as u64
         };
@@ -439,7 +442,8 @@ impl Maker {
     /// directory.
     async fn finish(self) -> Result<()> {
         let Self { folder, content, settings, to, from, .. } = self;
-        let (began, events) = (Instant::now(), folder.events());
+        let began = Instant::now();
+        let events = folder.events();
         let source = Arc::new(Shared { folder: Mutex::new(Some(folder)), events });
         let mut archiver =
             Archiver::new(Arc::clone(&source) as Arc<dyn ArchiveSource>, content, settings);
@@ -511,7 +515,8 @@ fn one_build(
     commands: Vec<Command>,
     environment: &EnvironmentName,
 ) -> Result<Vec<Event>, RuleError> {
-    let (mut id, mut events) = (BuildId(0), Vec::new());
+    let mut id = BuildId(0);
+    let mut events = Vec::new();
     for mut command in commands {
         if let Action::Build(
             BuildAction::Assign { build, .. }

@@ -139,8 +139,9 @@ impl Actor for Leader {
         myself: ActorRef<LeaderMessage>,
         arguments: LeaderArguments,
     ) -> Result<LeaderState, ActorProcessingErr> {
-        let (epoch, server, sessions) =
-            (arguments.epoch, arguments.server, arguments.sessions.clone());
+        let epoch = arguments.epoch;
+        let server = arguments.server;
+        let sessions = arguments.sessions.clone();
         let context = Arc::new(LeaderContext::start(arguments)?);
         begin_epoch(&context, server).await?;
         // Agents that were connected before this server restarted may be gone. Update their
@@ -465,8 +466,10 @@ mod tests {
             restart_at: BTreeMap::new(),
             _tasks: [(); 3].map(|()| AbortOnDropHandle::new(tokio::spawn(async {}))),
         };
-        let (objects, aside) = (dir.path().join("content/objects"), dir.path().join("aside"));
-        let (mut sweep, mut recorded) = (SweepTask::default(), Vec::new());
+        let objects = dir.path().join("content/objects");
+        let aside = dir.path().join("aside");
+        let mut sweep = SweepTask::default();
+        let mut recorded = Vec::new();
         std::fs::rename(&objects, &aside).unwrap();
         for run in 1..=4 {
             if run == 4 {

@@ -102,9 +102,10 @@ impl Handle {
 /// When an actor cannot be started at all.
 pub async fn start(options: Options) -> Result<Handle, SpawnErr> {
     let failed = |error: std::io::Error| SpawnErr::StartupFailed(error.into());
-    let (threads, agent_threads) =
-        (Threads::start("actors", 1).map_err(failed)?, Threads::for_sessions().map_err(failed)?);
-    let (node, content) = (options.node.clone(), Arc::clone(&options.content));
+    let threads = Threads::start("actors", 1).map_err(failed)?;
+    let agent_threads = Threads::for_sessions().map_err(failed)?;
+    let node = options.node.clone();
+    let content = Arc::clone(&options.content);
     let (sessions, tasks) = Sessions::start(node, options.server, content, &threads);
     let started = threads.run(Actor::spawn(None, NodeActor, (options, sessions.clone()))).await;
     let (root, ended) =
@@ -215,8 +216,8 @@ async fn watch_leadership(
 ) {
     let mut leadership = node.leadership();
     loop {
-        let (now, is_expired) =
-            (*leadership.borrow_and_update(), *lease.borrow() == Lease::Expired);
+        let now = *leadership.borrow_and_update();
+        let is_expired = *lease.borrow() == Lease::Expired;
         if root
             .send_message(NodeMessage::Leadership(Leadership {
                 is_leader: now.is_leader && !is_expired,

@@ -17,7 +17,8 @@ const MADE_ABOVE_BYTES: u64 = BALLAST_BYTES * 4;
 /// Removes the ballast from the data directory `data` if the disk is full and `may_remove` is set.
 /// Creates the ballast if there is enough space.
 pub(super) fn adjust(data: &Path, may_remove: bool) -> io::Result<()> {
-    let (path, space) = (data.join(FILE), disk_space::of(data)?);
+    let path = data.join(FILE);
+    let space = disk_space::of(data)?;
     let bytes = fs::metadata(&path).ok().map(|metadata| metadata.len());
     if may_remove && space.free < REMOVED_BELOW_BYTES && bytes.is_some() {
         tracing::warn!(path = %path.display(), "disk is full, removing the ballast");

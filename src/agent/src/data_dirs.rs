@@ -102,7 +102,8 @@ fn root() -> Result<OwnedFd, DataDirError> {
 fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirError> {
     let mut ahead = VecDeque::from(steps(path));
     let mut at = root()?;
-    let (mut links, mut tries) = (0, 0);
+    let mut links = 0;
+    let mut tries = 0;
     while let Some(name) = ahead.pop_front() {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         match openat(&at, name.as_os_str(), flags, Mode::empty()) {
@@ -300,7 +301,8 @@ mod tests {
             return;
         }
         let root = tempfile::tempdir().unwrap();
-        let (victim, own) = (root.path().join("victim"), root.path().join("own"));
+        let victim = root.path().join("victim");
+        let own = root.path().join("own");
         fs::create_dir(&victim).unwrap();
         make_folder(&own, Some(user(nobody))).unwrap();
         for folder in [own.join("data"), own.join("data/below")] {

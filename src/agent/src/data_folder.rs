@@ -169,7 +169,8 @@ mod tests {
     #[test]
     fn restarted_agent_keeps_its_id_in_a_later_incarnation() {
         let root = tempfile::tempdir().unwrap();
-        let (one, two) = (root.path().join("one"), root.path().join("two"));
+        let one = root.path().join("one");
+        let two = root.path().join("two");
         let first = begin(&one);
         assert_eq!(first.id.0.len(), 32);
         let second = begin(&one);
@@ -219,7 +220,8 @@ mod tests {
         let first = begin(root.path());
         // A directory in place of the temporary file makes saving fail.
         fs::create_dir(root.path().join("incarnation.tmp")).unwrap();
-        let (second, third) = (begin(root.path()), begin(root.path()));
+        let second = begin(root.path());
+        let third = begin(root.path());
         assert!(first.id != second.id && second.id != third.id);
     }
 

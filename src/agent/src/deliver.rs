@@ -64,11 +64,9 @@ pub(super) async fn deliver(
         for (index, _) in
             layers::names(image).iter().enumerate().filter(|(_, name)| !layers.has(name))
         {
-            let (obtained, layers, image) = (
-                obtain(distributor, (&image.layers[index]).into(), stop).await?,
-                layers.clone(),
-                image.clone(),
-            );
+            let obtained = obtain(distributor, (&image.layers[index]).into(), stop).await?;
+            let layers = layers.clone();
+            let image = image.clone();
             run_blocking(move || {
                 layers.unpack(&image, index, obtained.path()).map_err(|error| not_unpacked(&error))
             })

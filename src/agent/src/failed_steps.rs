@@ -25,7 +25,8 @@ impl Pipeline {
     /// Delays the next step of an instance after a failed one, with growing backoff. Other
     /// instances are not delayed.
     fn postpone(&mut self, id: u64) {
-        let (now, timing) = (self.context.now(), self.context.timing);
+        let now = self.context.now();
+        let timing = self.context.timing;
         let observed = self.observed.entry(id).or_insert(Observed::down(now));
         observed.failed_steps = observed.failed_steps.saturating_add(1);
         let wait_ms = backoff_ms(observed.failed_steps, timing.restart_first, timing.restart_most);

@@ -148,7 +148,8 @@ pub(super) fn slow_start(instance: &Instance, answer: &str) -> TargetFailure {
 
 /// Builds a failure that does not belong to any instance.
 pub(super) fn failure_without_instance(reason: String, hint: String) -> TargetFailure {
-    let (reason, hint) = (cut(reason), cut(hint));
+    let reason = cut(reason);
+    let hint = cut(hint);
     TargetFailure {
         service: None,
         reason,
@@ -161,7 +162,8 @@ pub(super) fn failure_without_instance(reason: String, hint: String) -> TargetFa
 }
 
 fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, String) {
-    let (service, release) = (&instance.service, &instance.release);
+    let service = &instance.service;
+    let release = &instance.release;
     let health = &instance.settings.settings.health;
     let answer = seen.probe.as_deref().unwrap_or("nothing");
     match (fault, &seen.refusal, &seen.exit) {
@@ -241,8 +243,8 @@ fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
 
 /// The hint for an instance that was denied a port or a privilege, which only its output shows.
 fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
-    let (text, image) =
-        (short(output).to_lowercase(), instance.settings.settings.pinned.as_deref());
+    let text = short(output).to_lowercase();
+    let image = instance.settings.settings.pinned.as_deref();
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
     if says(&["requires elevated privileges"])
         || says(&["permission denied", "eacces"]) && says(&["bind", "listen"])

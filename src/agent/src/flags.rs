@@ -48,7 +48,8 @@ impl FlagAddress {
     /// The deployment that `token` was made for.
     pub fn deployment_of(&self, token: &str) -> Option<(EnvironmentName, PipelineName)> {
         let mut parts = token.split('~');
-        let (environment, pipeline) = (parts.next()?, parts.next()?);
+        let environment = parts.next()?;
+        let pipeline = parts.next()?;
         // Compare hashes, so that the timing reveals nothing about the correct token.
         let hash =
             |text: &str| hex::encode(hmac_sha256(&self.secret, &[b"compare", text.as_bytes()]));
@@ -124,7 +125,8 @@ impl Flags {
     pub async fn keep_saved(&self) {
         let mut changes = self.saved.subscribe();
         while changes.changed().await.is_ok() {
-            let (path, saved) = (self.path.clone(), changes.borrow_and_update().clone());
+            let path = self.path.clone();
+            let saved = changes.borrow_and_update().clone();
             tokio::task::spawn_blocking(move || save(&path, &saved)).await.ok();
         }
     }

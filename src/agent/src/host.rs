@@ -127,10 +127,8 @@ impl Agent {
             .flag_port
             .try_clone()
             .and_then(|port| port.set_nonblocking(true).and_then(|()| TcpListener::from_std(port)));
-        let (listener, context) = (
-            listener.map_err(failed("open a port for", &self.folder.path))?,
-            Arc::clone(&self.context),
-        );
+        let listener = listener.map_err(failed("open a port for", &self.folder.path))?;
+        let context = Arc::clone(&self.context);
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
                 super::tasks::run(Arc::clone(&context)),
@@ -175,7 +173,8 @@ impl Agent {
     /// # Errors
     /// When the drain does not complete.
     pub async fn drain(self, stop: CancellationToken) -> Result<(), AgentError> {
-        let (context, done) = (Arc::clone(&self.context), stop.child_token());
+        let context = Arc::clone(&self.context);
+        let done = stop.child_token();
         let drained = async {
             let drained = done.run_until_cancelled(super::drain::drain(&context)).await;
             done.cancel();
@@ -319,8 +318,8 @@ fn open_distributor(
     servers: &Servers,
     layers: Layers,
 ) -> Result<Distributor, AgentError> {
-    let (key, port) =
-        (PeerKey::open(&layout.data_dir)?, Some(options.peer_port).filter(|port| *port != 0));
+    let key = PeerKey::open(&layout.data_dir)?;
+    let port = Some(options.peer_port).filter(|port| *port != 0);
     options.info.peer = Some(PeerInfo { key: key.hash(), port });
     // Behind NAT, the address that others use belongs to no interface of this machine.
     let interface: IpAddr = match options.info.address {

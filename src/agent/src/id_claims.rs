@@ -151,7 +151,9 @@ mod tests {
             folder: folder.path().to_owned(),
             range: IdRange { first: id, last: id },
         };
-        let (claims, shop, blog) = (only(700_000), Path::new("/shop"), Path::new("/blog"));
+        let claims = only(700_000);
+        let shop = Path::new("/shop");
+        let blog = Path::new("/blog");
         assert!(only(65_534).claim(shop, false).is_err(), "it is nobody's");
         claims.claim(shop, false).unwrap();
         claims.release(shop).unwrap();

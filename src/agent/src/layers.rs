@@ -73,16 +73,16 @@ impl Layers {
     /// Unpacks `archive` as layer `index` of `image`. The lower layers must already be unpacked.
     /// Blocking.
     pub fn unpack(&self, image: &Image, index: usize, archive: &Path) -> io::Result<()> {
-        let (_turn, names, scratch) = (lock(&self.turn), names(image), self.folder.join(SCRATCH));
+        let _turn = lock(&self.turn);
+        let names = names(image);
+        let scratch = self.folder.join(SCRATCH);
         if self.has(&names[index]) {
             return Ok(());
         }
         remove_tree(&scratch)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&scratch)?;
-        let (plan, file) = (
-            LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?,
-            File::open(archive)?,
-        );
+        let plan = LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?;
+        let file = File::open(archive)?;
         // The limit covers all layers, because a hard link to a file of a lower layer copies that
         // file.
         let bytes_max = image.layers.iter().map(|layer| layer.unpacked_size).sum();
@@ -97,7 +97,8 @@ impl Layers {
 
     /// Removes the layers that no pipeline keeps. Blocking.
     pub fn sweep(&self) -> io::Result<()> {
-        let (_turn, scratch) = (lock(&self.turn), self.folder.join(SCRATCH));
+        let _turn = lock(&self.turn);
+        let scratch = self.folder.join(SCRATCH);
         remove_tree(&scratch)?;
         for name in self.list() {
             let kept = lock(&self.kept);

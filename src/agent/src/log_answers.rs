@@ -39,7 +39,8 @@ impl LogAnswers {
                 // to the same task.
                 while exchanges.try_join_next().is_some() {}
                 if exchanges.len() < WAITING_MAX {
-                    let (context, server) = (Arc::clone(&context), server.clone());
+                    let context = Arc::clone(&context);
+                    let server = server.clone();
                     exchanges.spawn(async move { answer(&context, &server, request).await });
                 }
             }

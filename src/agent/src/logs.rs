@@ -35,7 +35,8 @@ const SCANNED_LINES_MAX: usize = 4 << 20;
 /// Preserves the output of the process `name`, whose shim is about to be removed. If that fails,
 /// the output is lost and the caller continues.
 pub(super) async fn keep(deployment: &Path, name: String) {
-    let (shim, ended) = (deployment.join("instances").join(&name), deployment.join(ENDED_FOLDER));
+    let shim = deployment.join("instances").join(&name);
+    let ended = deployment.join(ENDED_FOLDER);
     if let Ok(Err(error)) =
         tokio::task::spawn_blocking(move || link_output(&shim, &ended, &name)).await
     {
@@ -99,7 +100,8 @@ pub(super) fn read_page(
         }
     };
     next.retain(|run, _| runs.contains_key(run));
-    let (mut lines, mut weight) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut weight = 0;
     for (line, end) in lines_after(&next) {
         if weight >= LOG_PAGE_BYTES {
             return LogPage { lines, next, has_more: true, task: None };
@@ -117,7 +119,8 @@ fn before_tail(
     count: usize,
     since: Timestamp,
 ) -> LogCursor {
-    let (mut cursor, mut tail) = (LogCursor::new(), VecDeque::new());
+    let mut cursor = LogCursor::new();
+    let mut tail = VecDeque::new();
     for (line, end) in lines.take(SCANNED_LINES_MAX) {
         tail.push_back((line.run, end));
         let kept = if line.at < since { 0 } else { count };
@@ -196,7 +199,8 @@ impl Iterator for RunLines {
     type Item = (ServiceLine, LogPosition);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (mut bytes, mut begun) = (Vec::new(), None);
+        let mut bytes = Vec::new();
+        let mut begun = None;
         loop {
             let Some(frame) = self.next_frame() else {
                 let is_old = |(at, _): &(Timestamp, Stream)| {
@@ -269,8 +273,8 @@ mod tests {
     #[test]
     fn lines_of_services_are_joined_merged_and_read_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut web, mut worker) =
-            (spool(dir.path(), "web-1", 1 << 20), spool(dir.path(), "mail-worker-2", 1 << 20));
+        let mut web = spool(dir.path(), "web-1", 1 << 20);
+        let mut worker = spool(dir.path(), "mail-worker-2", 1 << 20);
         web(1, b"a\nb\ncaf\xc3");
         worker(2, b"d\n");
         web(3, b"\xa9\ne\nhalf");
@@ -293,7 +297,8 @@ mod tests {
 
     #[test]
     fn pages_are_bounded_whatever_is_printed_and_a_gap_is_named() {
-        let (dir, mut start) = (tempfile::tempdir().unwrap(), ALL);
+        let dir = tempfile::tempdir().unwrap();
+        let mut start = ALL;
         let mut web = spool(dir.path(), "web-1", 100_000);
         web(1, &[0xff; 10 * LOG_LINE_BYTES_MAX]);
         web(1, &[b'\n'; 2000]);
@@ -304,7 +309,9 @@ mod tests {
 
     #[tokio::test]
     async fn output_of_the_last_ended_processes_is_kept() {
-        let (dir, mut followed, mut all) = (tempfile::tempdir().unwrap(), ALL, ALL);
+        let dir = tempfile::tempdir().unwrap();
+        let mut followed = ALL;
+        let mut all = ALL;
         for run in 1..=6 {
             let name = format!("web-{run}");
             spool(dir.path(), &name, 1000)(run, format!("{run}\n").as_bytes());

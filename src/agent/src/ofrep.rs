@@ -34,8 +34,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Serves `listener` until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, flags: Arc<Flags>) {
-    let (mut connections, mut oldest_first) =
-        (JoinSet::new(), std::collections::VecDeque::<tokio::task::AbortHandle>::new());
+    let mut connections = JoinSet::new();
+    let mut oldest_first = std::collections::VecDeque::<tokio::task::AbortHandle>::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -308,7 +308,8 @@ impl Pipeline {
             .flat_map(DesiredRelease::images)
             .flat_map(layers::names)
             .collect();
-        let (store, mut kept) = (self.context.layers.clone(), self.journal.layers());
+        let store = self.context.layers.clone();
+        let mut kept = self.journal.layers();
         kept.extend(desired.iter().cloned());
         let has_given_up = store.keep(&self.name, kept);
         self.lacks_layers = !desired.iter().all(|name| store.has(name));
@@ -591,7 +592,8 @@ impl Pipeline {
         else {
             return;
         };
-        let (journal, observed) = (&self.journal, &mut self.observed);
+        let journal = &self.journal;
+        let observed = &mut self.observed;
         self.departures.retain(|id, version| {
             let Some(instance) =
                 journal.instance(*id).filter(|instance| instance.role == Role::Leaving)

@@ -62,8 +62,8 @@ mod tests {
 
     #[test]
     fn port_is_claimed_by_one_of_two_pipelines_that_choose_it_at_once() {
-        let (ports, [shop, blog]) =
-            (PortsInUse::default(), ["shop/live", "blog/live"].map(|name| name.parse().unwrap()));
+        let ports = PortsInUse::default();
+        let [shop, blog] = ["shop/live", "blog/live"].map(|name| name.parse().unwrap());
         let known = ports.elsewhere(&shop);
         assert!(ports.claim(&blog, [20_099].into(), &known));
         assert!(!ports.claim(&shop, [20_099].into(), &known));

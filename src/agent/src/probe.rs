@@ -202,8 +202,10 @@ impl Drop for Group {
 /// Waits for the command to exit. Excess output is read and discarded, so that the command does not
 /// block.
 async fn output_of(mut child: Child) -> std::io::Result<(std::process::ExitStatus, Vec<u8>)> {
-    let (mut stdout, mut stderr) = (child.stdout.take(), child.stderr.take());
-    let (mut kept, mut errors) = (Vec::new(), Vec::new());
+    let mut stdout = child.stdout.take();
+    let mut stderr = child.stderr.take();
+    let mut kept = Vec::new();
+    let mut errors = Vec::new();
     async fn drain(from: Option<impl tokio::io::AsyncRead + Unpin>, kept: &mut Vec<u8>) {
         let Some(mut from) = from else { return };
         let mut buffer = [0; 1024];

@@ -32,7 +32,8 @@ use swell_system::{
 impl Pipeline {
     /// Loads the journal, adopts the processes that it records, and kills all others.
     pub(super) async fn recover(&mut self) -> Result<(), StepError> {
-        let (data, folder) = (self.context.data_dir.clone(), self.folder.clone());
+        let data = self.context.data_dir.clone();
+        let folder = self.folder.clone();
         (self.journal, self.on_disk, self.secrets) = blocking(move || {
             make_folders(&folder)?;
             Ok::<_, StepError>((
@@ -104,7 +105,8 @@ impl Pipeline {
         if has_left == self.has_left {
             return Ok(());
         }
-        let (context, folder) = (self.context.clone(), self.folder.clone());
+        let context = self.context.clone();
+        let folder = self.folder.clone();
         if has_left {
             // Remove the releases one by one, so that a crash leaves none half removed under its
             // real name.

@@ -190,7 +190,8 @@ impl Reports {
             return None;
         }
         state.sequence += 1;
-        let (mut reports, mut carried) = (Vec::new(), BTreeMap::new());
+        let mut reports = Vec::new();
+        let mut carried = BTreeMap::new();
         while reports.len() < REPORTS_MAX
             && let Some(name) = state.unsent.pop_first()
         {
@@ -309,7 +310,8 @@ mod tests {
 
     #[test]
     fn hash_stands_for_newest_reports_whatever_their_order() {
-        let (one, two) = (Reports::default(), Reports::default());
+        let one = Reports::default();
+        let two = Reports::default();
         one.put(report("a", Starting));
         one.put(report("b", Healthy));
         one.put(report("a", Healthy));
@@ -351,7 +353,8 @@ mod tests {
     fn known_reports_are_not_sent_again_once_routed() {
         let reports = Reports::default();
         welcomed(&reports, false);
-        let (a, b) = (reports.put(report("a", Healthy)), reports.put(report("b", Healthy)));
+        let a = reports.put(report("a", Healthy));
+        let b = reports.put(report("b", Healthy));
         reports.take_now().unwrap();
         reports.acknowledged(1);
         reports.routed(1);

@@ -86,8 +86,8 @@ impl Secrets {
     /// Replaces the file in a deployment's `folder`. Blocking.
     pub fn save(&self, data: &Path, folder: &Path) -> Result<(), IdentityError> {
         // Plain fields always serialize.
-        let (path, bytes) =
-            (folder.join(FILE), rmp_serde::to_vec_named(&self.deliveries).unwrap_or_default());
+        let path = folder.join(FILE);
+        let bytes = rmp_serde::to_vec_named(&self.deliveries).unwrap_or_default();
         Ok(files::replace(&path, &SealKey::of_host(data)?.seal(FILE, &bytes)?, Survives::PowerCuts)
             .map_err(failed("write", &path))?)
     }
@@ -227,7 +227,8 @@ pub(super) async fn fetch(
     for server in &origin.servers {
         match ask(origin, server, desired).await {
             Ok(values) => {
-                let (release, environment) = (desired.release.clone(), desired.environment.clone());
+                let release = desired.release.clone();
+                let environment = desired.environment.clone();
                 return Ok(Delivery {
                     release,
                     environment,
@@ -302,10 +303,8 @@ mod tests {
     };
 
     fn secrets() -> Secrets {
-        let (values, artifact) = (
-            [("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into(),
-            Digest::default(),
-        );
+        let values = [("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into();
+        let artifact = Digest::default();
         let delivery = Delivery {
             release: name("shop@1"),
             environment: name("live"),
@@ -374,7 +373,8 @@ mod tests {
 
     #[test]
     fn file_opens_only_on_its_target() {
-        let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let own = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         secrets().save(own.path(), own.path()).unwrap();
         assert_eq!(
             Secrets::load(own.path(), own.path()).deliveries[0].values,
@@ -397,7 +397,8 @@ mod tests {
 
     #[test]
     fn answer_to_a_probe_is_masked_also_where_it_was_cut_within_a_character() {
-        let (mut secrets, value) = (secrets(), "correct-horse-battery-€".as_bytes());
+        let mut secrets = secrets();
+        let value = "correct-horse-battery-€".as_bytes();
         secrets.deliveries[0].values.insert("db".to_owned(), SecretValue(value.to_vec()));
         let masked =
             secrets.mask(format!("denied: {}", String::from_utf8_lossy(&value[..value.len() - 1])));

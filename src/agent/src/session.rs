@@ -103,7 +103,8 @@ async fn one_session(
     let following = following.borrow().clone();
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
     let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
-    let (mut report_at, mut fetch_report_at) = (Instant::now(), Instant::now());
+    let mut report_at = Instant::now();
+    let mut fetch_report_at = Instant::now();
     let mut desired = following.map(|following| following.desired);
     if *disk_full.borrow_and_update() {
         disk_full.mark_changed();

@@ -27,7 +27,8 @@ impl SessionEnd {
 
 /// Describes the server's refusal and how to resolve it.
 fn render(refusal: &Refusal, info: &TargetInfo) -> String {
-    let (name, address) = (&info.name, info.address);
+    let name = &info.name;
+    let address = info.address;
     match refusal {
         Refusal::NameInUse { by } => format!(
             "another agent at {by} is the target {name}; rename the target or remove the old one with `swell fleet rm {name}`"

@@ -127,7 +127,8 @@ impl Pipeline {
     async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
         let context = self.context.clone();
         let name = self.name.clone();
-        let (release, instance) = (self.release_dir(instance.artifact), instance.clone());
+        let release = self.release_dir(instance.artifact);
+        let instance = instance.clone();
         let prepared = tokio::task::spawn_blocking(move || {
             context.host.confinement.prepare(&name, (release, &context.layers), &instance)
         });
@@ -139,7 +140,8 @@ impl Pipeline {
     /// the new port from the report. If no number is free, the port stays, and the start fails with
     /// an error that names the holder.
     async fn avoid_taken_ports(&self, mut journal: Journal, id: u64) -> Result<Journal, StepError> {
-        let (context, deployment) = (self.context.clone(), self.name.clone());
+        let context = self.context.clone();
+        let deployment = self.name.clone();
         blocking(move || {
             let own: BTreeSet<u16> = journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
             let range = context.host.info.ports;

@@ -29,8 +29,8 @@ use swell_system::{files::failed, removal::remove_tree};
 impl Pipeline {
     /// Takes one step.
     pub(super) async fn take(&mut self, step: Step) -> Result<(), StepError> {
-        let (data, may_remove) =
-            (self.context.data_dir.clone(), decide::may_use_ballast(&self.view(), &step));
+        let data = self.context.data_dir.clone();
+        let may_remove = decide::may_use_ballast(&self.view(), &step);
         if let Ok(Err(error)) =
             tokio::task::spawn_blocking(move || ballast::adjust(&data, may_remove)).await
         {
@@ -85,7 +85,8 @@ impl Pipeline {
         let Some(release) = self.desired.release().cloned() else { return };
         let stop = CancellationToken::new();
         self.fetching = Some((release.artifact, stop.clone()));
-        let (origin, events) = (self.context.origin(), self.events.clone());
+        let origin = self.context.origin();
+        let events = self.events.clone();
         if self.lacks_secrets(&release) {
             let assigned_by = self.assigned_by;
             tokio::spawn(async move {
@@ -94,7 +95,8 @@ impl Pipeline {
             });
             return;
         }
-        let (context, folder) = (self.context.clone(), self.release_dir(release.artifact));
+        let context = self.context.clone();
+        let folder = self.release_dir(release.artifact);
         tokio::spawn(async move {
             let result =
                 deliver::deliver(&context.distributor, &context.layers, &release, folder, &stop)
@@ -143,8 +145,9 @@ impl Pipeline {
         if !self.secrets.is_unsaved || self.has_left {
             return;
         }
-        let (secrets, data, folder) =
-            (self.secrets.clone(), self.context.data_dir.clone(), self.folder.clone());
+        let secrets = self.secrets.clone();
+        let data = self.context.data_dir.clone();
+        let folder = self.folder.clone();
         match tokio::task::spawn_blocking(move || secrets.save(&data, &folder)).await {
             Ok(Err(error)) => {
                 tracing::error!(deployment = %self.name, %error, "failed to save secrets, keeping them in memory")
@@ -172,7 +175,8 @@ impl Pipeline {
             self.record_failure(Some(instance.run), true, failure).await;
             return self.upload_output(instance.release, last.output);
         }
-        let (release, desired) = (instance.release.clone(), self.desired.clone());
+        let release = instance.release.clone();
+        let desired = self.desired.clone();
         let departure_of = move |other: &Instance| decide::departure_of(other, &desired);
         self.failed(Some(instance.run), failure, move |journal| {
             let beside = |other: &&Instance| other.release == release && other.leaves_on_failure();
@@ -227,7 +231,8 @@ impl Pipeline {
             return;
         }
         self.uploads_output = true;
-        let (origin, events) = (self.context.origin(), self.events.clone());
+        let origin = self.context.origin();
+        let events = self.events.clone();
         tokio::spawn(async move {
             let digest = deliver::upload(&origin, output).await;
             // Sending fails if the deployment's task has ended.
@@ -410,7 +415,8 @@ mod tests {
     #[tokio::test]
     async fn release_is_forgotten_before_its_files_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let (release, aside) = (dir.path().join("0a"), dir.path().join("0a.removed"));
+        let release = dir.path().join("0a");
+        let aside = dir.path().join("0a.removed");
         fs::create_dir_all(release.join("bin")).unwrap();
         fs::create_dir_all(aside.join("left")).unwrap();
         let mut was_whole_aside = false;

@@ -20,8 +20,9 @@ use swell_model::ids::TaskId;
 /// Starts workers until the future is dropped. Their commands keep running after that, and the next
 /// agent adopts them.
 pub(super) async fn run(context: Arc<Context>) {
-    let (mut assigned, mut workers, mut known) =
-        (context.assigned_tasks.subscribe(), JoinSet::new(), BTreeSet::new());
+    let mut assigned = context.assigned_tasks.subscribe();
+    let mut workers = JoinSet::new();
+    let mut known = BTreeSet::new();
     let folder_of = |name: &String| {
         name.split_once('-')
             .and_then(|(id, attempt)| Some((id.parse().ok()?, attempt.parse().ok()?)))

@@ -125,8 +125,10 @@ impl Watch {
     }
 
     async fn run(self, stop: CancellationToken) {
-        let (handle, stop_timeout, key, probe_events) =
-            (self.handle.clone(), self.stop_timeout, self.key, self.probe_events.clone());
+        let handle = self.handle.clone();
+        let stop_timeout = self.stop_timeout;
+        let key = self.key;
+        let probe_events = self.probe_events.clone();
         let ended = tokio::select! {
             ended = handle.wait() => ended,
             () = stop.cancelled() => end(&handle, stop_timeout).await,

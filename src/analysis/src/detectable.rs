@@ -47,7 +47,8 @@ pub fn detectable_error_rate(
             )
         }
     };
-    let (mut missed, mut found) = (old_rate, 1.0);
+    let mut missed = old_rate;
+    let mut found = 1.0;
     for _ in 0..50 {
         let middle = (missed + found) / 2.0;
         *(if is_found(middle) { &mut found } else { &mut missed }) = middle;

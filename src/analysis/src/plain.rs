@@ -37,7 +37,8 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
 /// Whether the new release's median or 99th percentile is above the limit, even after discounting
 /// short stalls.
 pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
-    let (new, old) = (&report.new.latencies, &old.latencies);
+    let new = &report.new.latencies;
+    let old = &old.latencies;
     if new.count().min(old.count()) < REQUESTS_MIN {
         return false;
     }
@@ -72,7 +73,8 @@ fn of_unlucky_user(report: &Report, shares: Shares) -> u64 {
     if !shares.has_control() {
         return 0;
     }
-    let (mut worst, mut next) = (0, 0);
+    let mut worst = 0;
+    let mut next = 0;
     for (_, failures) in
         report.marks.iter().filter(|(user, _)| shares.side(*user) == Some(Side::New))
     {

@@ -193,7 +193,8 @@ mod tests {
 
     /// 10,000 failures of different users, evenly spread over the time.
     fn flooded(seed: u64, seconds: u64) -> Recorder {
-        let (mut recorder, mut random) = (recorder(0), fastrand::Rng::with_seed(seed));
+        let mut recorder = recorder(0);
+        let mut random = fastrand::Rng::with_seed(seed);
         for n in 0..10_000 {
             let latency_us = Some(if random.u8(..200) == 0 { 900_000 } else { 1000 });
             recorder.record(

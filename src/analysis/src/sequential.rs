@@ -41,7 +41,8 @@ pub(crate) struct Bet {
 
 impl Bet {
     pub(crate) fn on_errors(shares: Shares, limits: Limits) -> Self {
-        let (new, control) = (shares.weight.as_f64(), shares.control().as_f64());
+        let new = shares.weight.as_f64();
+        let control = shares.control().as_f64();
         Self {
             chance: new / (new + control),
             margin: limits.error_margin(),
@@ -98,7 +99,8 @@ pub(crate) fn failed_users(report: &Report, shares: Shares) -> Tally {
 /// later does count. The number of counted users is capped at the arm's number of errors outside
 /// bursts.
 pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
-    let (bet, mut users) = (Bet::on_errors(shares, limits), failed_users(report, shares));
+    let bet = Bet::on_errors(shares, limits);
+    let mut users = failed_users(report, shares);
     // Return early if possible. Removing bursts is slow, and can only lower the evidence.
     if bet.evidence(users) <= 0.0 {
         return bet.evidence(users);
@@ -121,7 +123,9 @@ pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
 /// Each user counts once, and the seconds after a mark are skipped, so that one stall gives one
 /// mark.
 pub(crate) fn tail_latency(report: &Report, shares: Shares) -> f64 {
-    let (mut marks, mut users, mut next) = (Tally::default(), BTreeSet::new(), 0);
+    let mut marks = Tally::default();
+    let mut users = BTreeSet::new();
+    let mut next = 0;
     for (second, draw) in report.draws.iter() {
         if second >= next && users.insert(draw.user) {
             marks.count(shares.equal_side(draw.user));
@@ -148,7 +152,8 @@ pub(crate) fn typical_latency(report: &Report, limits: Limits) -> f64 {
 /// one in at most half of the seconds.
 fn slower_seconds(report: &Report, limits: Limits) -> f64 {
     let mut marks = Tally::default();
-    let (mut new, mut control) = (Typical::default(), Typical::default());
+    let mut new = Typical::default();
+    let mut control = Typical::default();
     for second in report.seconds.values() {
         new.merge(second.new);
         control.merge(second.control);
@@ -172,7 +177,8 @@ pub(crate) fn slower_users(report: &Report) -> f64 {
         return 0.0;
     }
     control.sort_unstable_by(f64::total_cmp);
-    let (n, m) = (new.len() as f64, control.len() as f64);
+    let n = new.len() as f64;
+    let m = control.len() as f64;
     (share_of_greater_pairs(&new, &control) - 0.5) / sqrt((n + m + 1.0) / (12.0 * n * m))
 }
 

@@ -71,7 +71,8 @@ impl Rate {
     /// The error rate of the old release. If it has too few requests, they are padded with a
     /// pessimistic guess, so that a clearly failing new release still stands out.
     pub(crate) fn of_old(old: &Totals) -> Self {
-        let (seen, requests) = (Self::new(old.errors, old.requests), REQUESTS_MIN as f64);
+        let seen = Self::new(old.errors, old.requests);
+        let requests = REQUESTS_MIN as f64;
         if seen.requests >= requests {
             seen
         } else {

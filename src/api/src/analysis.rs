@@ -70,7 +70,8 @@ impl RoundView {
         earlier: &[SeriesPoint],
         last: &TrafficEvidence,
     ) -> Self {
-        let (compared, limits) = (Compared::of(rollout), rollout.settings.analysis.limits());
+        let compared = Compared::of(rollout);
+        let limits = rollout.settings.analysis.limits();
         let end = SeriesPoint { watched_ms: last.watched.0, assessment: last.assessment };
         let points = earlier.iter().filter(|point| point.watched_ms < end.watched_ms).chain([&end]);
         Self {

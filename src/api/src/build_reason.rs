@@ -49,8 +49,9 @@ pub fn wait(wait: &BuildWait) -> String {
 /// Says whether a verification build reproduced the earlier build's artifact. Returns `None` for
 /// other builds, and until the build has an artifact.
 pub fn verification(build: &Build) -> Option<String> {
-    let (first, artifact, runner) =
-        (build.verification()?, build.artifact?, &build.attempts.last()?.runner);
+    let first = build.verification()?;
+    let artifact = build.artifact?;
+    let runner = &build.attempts.last()?.runner;
     let place = match &first.runner {
         Some(same) if same == runner => "on the same runner (no other could build it)".to_owned(),
         Some(other) => format!("on runner {other}"),

@@ -63,12 +63,13 @@ impl SpreadView {
         rollout: &Rollout,
         spread: Option<Spread>,
     ) -> Result<Self, TablesError> {
-        let (is_known, spread, planned) =
-            (spread.is_some(), spread.unwrap_or_default(), rollout.plan.targets());
+        let is_known = spread.is_some();
+        let spread = spread.unwrap_or_default();
+        let planned = rollout.plan.targets();
         // A target that runs the release must have the artifact. Count it even if its report was
         // lost in a server restart.
-        let (targets, complete) =
-            (planned.len(), planned.intersection_len(&(&spread.complete | &rollout.sets.healthy)));
+        let targets = planned.len();
+        let complete = planned.intersection_len(&(&spread.complete | &rollout.sets.healthy));
         let FetchedBytes { servers, caches, peers } = spread.bytes;
         let sources = [(servers, "the servers"), (caches, "caches"), (peers, "peers")]
             .into_iter()
@@ -92,7 +93,8 @@ impl SpreadView {
 impl PeerPortsView {
     /// The view of the ports that the agents report in `spread`.
     pub fn of<T: ReadTables>(tables: &T, spread: &Spread) -> Result<Self, TablesError> {
-        let (blocked, mut warnings) = (spread.blocked(&connected(tables)?), Vec::new());
+        let blocked = spread.blocked(&connected(tables)?);
+        let mut warnings = Vec::new();
         if !blocked.is_empty() {
             let names = reason::targets(&TargetSample::of(tables, &blocked)?);
             warnings.push(PeerWarningView {
@@ -101,7 +103,8 @@ impl PeerPortsView {
             });
         }
         for (peer, by) in &spread.dropped {
-            let (peer, by) = (name_of(tables, *peer)?, name_of(tables, *by)?);
+            let peer = name_of(tables, *peer)?;
+            let by = name_of(tables, *by)?;
             warnings.push(PeerWarningView {
                 text: format!("{by} dropped {peer} as a source, because it sent wrong bytes; none of them were used"),
                 hint: format!("check the memory of {peer}, and revoke its token if somebody may have broken into it"),

@@ -81,7 +81,8 @@ impl HealthView {
         connected: &RoaringBitmap,
     ) -> Result<Self, TablesError> {
         let health = DeploymentHealth::of(tables, deployment, connected)?;
-        let (healthy, total) = (health.count(TargetHealth::Healthy), health.total());
+        let healthy = health.count(TargetHealth::Healthy);
+        let total = health.total();
         let mut services = Vec::new();
         for (name, service) in &health.services {
             services.push(ServiceHealthView::of(tables, deployment, name, service)?);
@@ -100,8 +101,8 @@ impl HealthView {
             }
             Ok::<_, TablesError>(TargetSet::from(sample))
         };
-        let (unhealthy, unreachable) =
-            (named(TargetHealth::Unhealthy)?, named(TargetHealth::Unreachable)?);
+        let unhealthy = named(TargetHealth::Unhealthy)?;
+        let unreachable = named(TargetHealth::Unreachable)?;
         let starting = named(TargetHealth::Starting)?;
         if health.restarts > 0 {
             summary += &format!(

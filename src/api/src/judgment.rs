@@ -91,7 +91,8 @@ pub fn failed_of(errors: u64, all: u64) -> String {
 /// Describes what the judge found in users' requests, with the metrics of both releases.
 pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
     let Assessment { finding, new, old, has_control, .. } = evidence.assessment;
-    let (new_name, old_name) = (&compared.new, &compared.old);
+    let new_name = &compared.new;
+    let old_name = &compared.old;
     let when = if has_control { "" } else { " in its last minutes before the switch" };
     let errors = format!(
         "{new_name} failed {}, and {old_name} failed {} of {}{}{when}",
@@ -193,8 +194,8 @@ pub fn http(
 
 /// Formats the bounds of a gate, such as `above 1 and below 1000`.
 pub fn bounds(below: Option<Thousandths>, above: Option<Thousandths>) -> String {
-    let (above, below) =
-        (above.map(|bound| format!("above {bound}")), below.map(|bound| format!("below {bound}")));
+    let above = above.map(|bound| format!("above {bound}"));
+    let below = below.map(|bound| format!("below {bound}"));
     above.into_iter().chain(below).collect::<Vec<_>>().join(" and ")
 }
 
@@ -366,12 +367,11 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
 pub fn event_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
     let number = |key| data(key).parse::<u64>().unwrap_or_default();
-    let (count, failed) = (
-        requests(number(DataKey::Requests)),
-        failed_of(number(DataKey::Failed), number(DataKey::Requests)),
-    );
-    let (pipeline, release, traffic) =
-        (data(DataKey::Pipeline), data(DataKey::Release), data(DataKey::Traffic));
+    let count = requests(number(DataKey::Requests));
+    let failed = failed_of(number(DataKey::Failed), number(DataKey::Requests));
+    let pipeline = data(DataKey::Pipeline);
+    let release = data(DataKey::Release);
+    let traffic = data(DataKey::Traffic);
     Some(match (event.kind, data(DataKey::Reason)) {
         (EventKind::RolloutTrafficShifted, _) => format!("{release} has {traffic} of the traffic"),
         (EventKind::EnvironmentWarmTimeEnded, _) => format!("{release} is no longer kept warm"),
@@ -431,7 +431,8 @@ mod tests {
             failed_users: (11, 0),
             evidence: 1000,
         };
-        let (service, weight) = (name("web"), Weight(50_000));
+        let service = name("web");
+        let weight = Weight(50_000);
         TrafficEvidence {
             service,
             region: None,

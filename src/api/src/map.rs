@@ -75,10 +75,8 @@ pub fn views(map: FleetMap) -> (FleetLayoutView, FleetMapView) {
         tag: tag(&[&number.to_le_bytes(), cells.as_slice()].concat()),
         cells: STANDARD.encode(cells),
     };
-    let (releases, chunks) = (
-        map.releases.iter().map(ToString::to_string).collect(),
-        map.chunks.into_iter().map(chunk).collect(),
-    );
+    let releases = map.releases.iter().map(ToString::to_string).collect();
+    let chunks = map.chunks.into_iter().map(chunk).collect();
     (FleetLayoutView { tag: layout.clone(), zones }, FleetMapView { layout, releases, chunks })
 }
 
@@ -87,7 +85,8 @@ fn tag(bytes: &[u8]) -> String {
 }
 
 fn encoded(targets: &RoaringBitmap) -> String {
-    let (mut bytes, mut before) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut before = 0;
     for target in targets {
         let mut distance = target - std::mem::replace(&mut before, target);
         while distance >= 0x80 {

@@ -163,7 +163,8 @@ fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
     let voters = survey.servers.in_state(ServerState::Voter);
     let answering =
         voters.iter().filter(|voter| survey.reports.get(voter).is_some_and(Result::is_ok)).count();
-    let (all, needed) = (voters.len(), voters.len() / 2 + 1);
+    let all = voters.len();
+    let needed = voters.len() / 2 + 1;
     let level =
         survey.servers.members.values().map(|server| server.info.feature_levels.max).min()?;
     Some(match tolerance {

@@ -61,7 +61,8 @@ impl PlacementView {
                 (summary, Some(ChangingView { to: to.to_string(), wave, wave_count }))
             }
         };
-        let (pipeline, environment) = (pipeline.to_string(), environment.to_string());
+        let pipeline = pipeline.to_string();
+        let environment = environment.to_string();
         Self { pipeline, environment, release, rollout: rollout.to_string(), changing, summary }
     }
 }

@@ -130,7 +130,8 @@ impl PlanView {
         purpose: Purpose,
         recent: &RecentTotals,
     ) -> Result<Self, TablesError> {
-        let (plan, settings) = (&planned.plan, &planned.settings);
+        let plan = &planned.plan;
+        let settings = &planned.settings;
         let deploy = release.file.deploy_to(environment);
         let timing = Timing::of(&release.file, &deploy).within(settings, planned.stable.as_ref());
         let mut waves = Vec::new();

@@ -74,7 +74,8 @@ fn analysis(Settings { analysis, .. }: &Settings, bake: &Step) -> String {
         (_, Inconclusive::Pause) => "; too few requests pause the rollout",
         _ => "",
     };
-    let (errors, latency) = (analysis.error_rate, analysis.p99);
+    let errors = analysis.error_rate;
+    let latency = analysis.p99;
     let limits = format!("{errors} times the old one's error rate, or {latency} times its latency");
     if bake.weight == Weight::ALL {
         return format!(
@@ -205,8 +206,9 @@ mod tests {
     fn plan_says_what_is_checked_what_runs_twice_and_what_the_judge_can_see() {
         let gates = r#"gates = [{ http = "/deep", success = "99.5%" }, { prometheus = "max(depth)", below = 1000 }]"#;
         let (mut world, file) = World::with_fleet(6, &format!("{FILE}{gates}\n"));
-        let (old, new, environment) =
-            (world.deployed(1, &file), world.release(2, &file), name("production"));
+        let old = world.deployed(1, &file);
+        let new = world.release(2, &file);
+        let environment = name("production");
         let planned = planned(&world.tables, &environment, &new, Purpose::Deploy).unwrap();
         let [old, new]: [Release; 2] = [old, new].map(|id| world.get(release_key(&id)));
         let deploy = file.deploy_to(&environment);

@@ -407,8 +407,9 @@ fn because(cause: Option<&FailureCause>) -> String {
 /// Renders what happened to instances and targets, such as `shop/web: exit 7, restart 37`.
 fn fleet_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
-    let (pipeline, targets, why) =
-        (data(DataKey::Pipeline), data(DataKey::Targets), event.why.as_deref());
+    let pipeline = data(DataKey::Pipeline);
+    let targets = data(DataKey::Targets);
+    let why = event.why.as_deref();
     let service = || {
         event
             .data
@@ -609,7 +610,8 @@ mod tests {
             ),
             "web-1, web-2 and 7 more failed, and at most 2 may: not healthy within 1m30s"
         );
-        let (ada, lunch) = (Principal::new(Role::Developer, "ada"), Some("lunch".to_owned()));
+        let ada = Principal::new(Role::Developer, "ada");
+        let lunch = Some("lunch".to_owned());
         let paused = |text| {
             wait(
                 &WaitReason::Paused { by: ada.clone(), reason: PauseReason::Requested(text) },

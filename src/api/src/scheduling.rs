@@ -103,8 +103,8 @@ impl EditScheduling {
         if let Some(cron) = cron.as_ref().filter(|cron| !cron.expression.is_empty()) {
             next_time(&cron.expression, &cron.time_zone, unix_ms())?;
         }
-        let (hotfix, background) =
-            (self.hotfix.map(BTreeSet::from_iter), self.background.map(BTreeSet::from_iter));
+        let hotfix = self.hotfix.map(BTreeSet::from_iter);
+        let background = self.background.map(BTreeSet::from_iter);
         Ok(Box::new(SchedulingEdit { hotfix, background, runner_labels: self.runner_labels, cron }))
     }
 }

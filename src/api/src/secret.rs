@@ -40,7 +40,8 @@ impl From<SecretScope> for Scope {
     fn from(
         SecretScope { pipelines, branches, builds, services, webhooks, hosts }: SecretScope,
     ) -> Self {
-        let (branches, hosts) = (BTreeSet::from_iter(branches), BTreeSet::from_iter(hosts));
+        let branches = BTreeSet::from_iter(branches);
+        let hosts = BTreeSet::from_iter(hosts);
         Self {
             pipelines: BTreeSet::from_iter(pipelines),
             branches,
@@ -54,7 +55,8 @@ impl From<SecretScope> for Scope {
 
 impl From<Scope> for SecretScope {
     fn from(Scope { pipelines, branches, builds, services, webhooks, hosts }: Scope) -> Self {
-        let (branches, hosts) = (Vec::from_iter(branches), Vec::from_iter(hosts));
+        let branches = Vec::from_iter(branches);
+        let hosts = Vec::from_iter(hosts);
         Self { pipelines: Vec::from_iter(pipelines), branches, builds, services, webhooks, hosts }
     }
 }
@@ -164,7 +166,8 @@ pub fn replaced_secrets<T: ReadTables>(
 /// The sentence for an event about a version of a secret.
 pub fn secret_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
-    let (version, release) = (data(DataKey::Version), data(DataKey::Release));
+    let version = data(DataKey::Version);
+    let release = data(DataKey::Release);
     let sentence = match event.kind {
         EventKind::SecretVersionAdded | EventKind::SecretVersionRevoked => {
             format!("version {version}")

@@ -58,7 +58,8 @@ pub fn skipped_pushes(
         let Some(reason) = skipped else { continue };
         let now: Option<Ref> = tables.get(&key(repository.as_str()).then(git_ref.as_str()))?;
         let Some(now) = now.filter(|now| now.commit == commit) else { continue };
-        let (commit, pushed_at) = (commit.to_string(), now.moved_at.0);
+        let commit = commit.to_string();
+        let pushed_at = now.moved_at.0;
         pushes.push(SkippedPushView {
             git_ref,
             commit,

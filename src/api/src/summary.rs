@@ -6,8 +6,9 @@ use swell_model::event::{DataKey, Event, EventKind, Subject};
 /// The sentence for `event`, such as `shop@12 was deployed to production`.
 pub fn summary(event: &Event) -> String {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
-    let (pipeline, environment, release) =
-        (data(DataKey::Pipeline), data(DataKey::Environment), data(DataKey::Release));
+    let pipeline = data(DataKey::Pipeline);
+    let environment = data(DataKey::Environment);
+    let release = data(DataKey::Release);
     let subject = event.subject.to_string();
     let (noun, name) = subject.split_once('/').unwrap_or((&subject, ""));
     let rollout = |verb: &str| format!("The rollout of {release} to {environment} {verb}");

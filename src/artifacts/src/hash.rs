@@ -20,7 +20,9 @@ pub fn digest_of_file(path: &Path) -> io::Result<Digest> {
 
 /// Reads `reader` to its end, and returns the digest and the byte count.
 pub fn of(mut reader: impl Read) -> io::Result<(Digest, u64)> {
-    let (mut hash, mut size, mut buffer) = (Sha256::new(), 0, vec![0; 1 << 20]);
+    let mut hash = Sha256::new();
+    let mut size = 0;
+    let mut buffer = vec![0; 1 << 20];
     loop {
         match reader.read(&mut buffer) {
             Ok(0) => return Ok((Digest(hash.finalize().into()), size)),

@@ -240,7 +240,8 @@ pub async fn read_lines(
     skipped: u64,
 ) -> Result<LogLines, LogError> {
     let index = read_index(&*store, digest).await?;
-    let (line_count, first_error) = (index.line_count(), index.first_error);
+    let line_count = index.line_count();
+    let first_error = index.first_error;
     Ok(LogLines {
         line_count,
         first_error,
@@ -302,15 +303,18 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, L
     let trailer: [u8; TRAILER_BYTES as usize] =
         read_range(store, digest, index_end..size).await?.try_into().map_err(|_| damaged())?;
     let mut trailer = trailer.as_slice();
-    let (first_error, count) = (trailer.get_u64_le(), u64::from(trailer.get_u32_le()));
+    let first_error = trailer.get_u64_le();
+    let count = u64::from(trailer.get_u32_le());
     let index_start = index_end
         .checked_sub(count * INDEX_ENTRY_BYTES)
         .filter(|_| (1..=BLOCKS_MAX).contains(&count))
         .ok_or_else(damaged)?;
-    let (index, mut offset) = (read_range(store, digest, index_start..index_end).await?, 0);
+    let index = read_range(store, digest, index_start..index_end).await?;
+    let mut offset = 0;
     let block = |mut entry: &[u8]| {
-        let (bytes, lines, end) =
-            (u64::from(entry.get_u32_le()), entry.get_u32_le().into(), entry.get_u64_le());
+        let bytes = u64::from(entry.get_u32_le());
+        let lines = entry.get_u32_le().into();
+        let end = entry.get_u64_le();
         offset += bytes;
         let is_valid = bytes <= BLOCK_BYTES_MAX as u64 && offset <= index_start;
         is_valid.then_some(Block { packed: offset - bytes..offset, lines, end }).ok_or_else(damaged)
@@ -396,9 +400,10 @@ mod tests {
     async fn tail_is_read_without_the_blocks_before_it_and_no_block_unpacks_without_bound() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
-        let (mut encoder, bomb) =
-            (LogEncoder::new(Vec::new()).unwrap(), chunk(0, &"x".repeat(BLOCK_BYTES_MAX)));
-        let (first, last) = (chunk(bomb.end, "a\nb\n\n"), chunk(bomb.end + 5, "c\nd"));
+        let mut encoder = LogEncoder::new(Vec::new()).unwrap();
+        let bomb = chunk(0, &"x".repeat(BLOCK_BYTES_MAX));
+        let first = chunk(bomb.end, "a\nb\n\n");
+        let last = chunk(bomb.end + 5, "c\nd");
         [&bomb, &first, &last].into_iter().for_each(|chunk| encoder.push(chunk).unwrap());
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
         let tail = async |lines| {
@@ -425,8 +430,8 @@ mod tests {
                 format!("line {number}\n")
             }
         };
-        let (text, mut encoder): (String, _) =
-            ((1..=9000).map(line).collect(), LogEncoder::new(Vec::new()).unwrap());
+        let text: String = (1..=9000).map(line).collect();
+        let mut encoder = LogEncoder::new(Vec::new()).unwrap();
         // A program's writes can end anywhere, even in the middle of a line.
         for (place, piece) in text.as_bytes().chunks(7).enumerate() {
             encoder.push(&chunk(7 * place as u64, str::from_utf8(piece).unwrap())).unwrap();

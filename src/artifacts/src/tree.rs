@@ -117,7 +117,8 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
         return Err("its target contains a NUL byte");
     }
     let depth = if is_absolute { 0 } else { path.split(|byte| *byte == b'/').count() - 1 };
-    let (mut ups, mut named) = (0, false);
+    let mut ups = 0;
+    let mut named = false;
     for part in target.split(|byte| *byte == b'/') {
         match part {
             b".." if named => {

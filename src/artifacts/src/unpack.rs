@@ -230,8 +230,10 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
         size: 0,
         size_max: limits.bytes_max(),
     });
-    let (mut entries, mut files) = (0, 0);
-    let (mut names, mut budget) = (LongNames::default(), NamesBudget::of(limits.names_bytes_max));
+    let mut entries = 0;
+    let mut files = 0;
+    let mut names = LongNames::default();
+    let mut budget = NamesBudget::of(limits.names_bytes_max);
     // Raw, because the library would read a long name of any length into memory.
     for entry in archive.entries().map_err(damaged)?.raw(true) {
         let mut entry = entry.map_err(damaged)?;
@@ -255,7 +257,8 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
     }
     let mut stream = archive.into_inner();
     stream.expect_zeros()?;
-    let (digest, size) = (Digest(stream.hash.finalize().into()), stream.size);
+    let digest = Digest(stream.hash.finalize().into());
+    let size = stream.size;
     let mut rest = stream.inner.finish();
     if !rest.fill_buf().map_err(damaged)?.is_empty() {
         return Err(UnpackError::Damaged("something follows its end".to_owned()));
@@ -448,7 +451,8 @@ fn add<R: Read>(
         return Err(UnpackError::TooManyNames(names.bytes_max()));
     }
     let number = |number: io::Result<u64>| number.map_err(|error| damaged(&error));
-    let (size, mtime_secs) = (number(header.entry_size())?, number(header.mtime())?);
+    let size = number(header.entry_size())?;
+    let mtime_secs = number(header.mtime())?;
     let mode = header.mode().map_err(|error| damaged(&error))?;
     if mode & 0o7000 != 0 {
         return Err(refused(&path, "it has a set-user-id, set-group-id or sticky bit"));

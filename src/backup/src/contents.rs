@@ -50,7 +50,8 @@ pub(crate) fn essential_objects(
     view: &View,
     content: &Arc<dyn ContentStore>,
 ) -> Result<(BTreeSet<Digest>, u64)> {
-    let (mut objects, mut unreadable) = (essential_content(view)?, 0);
+    let mut objects = essential_content(view)?;
+    let mut unreadable = 0;
     for ArchiveSegment { summary, .. } in
         view.scan::<ArchiveSegment>(&Scan::all(), SCAN_RECORDS_MAX)?
     {
@@ -103,7 +104,8 @@ mod tests {
     async fn missing_objects_are_looked_for_many_at_a_time() {
         let objects =
             (0..2 * STATS_AT_ONCE).map(|number| Digest::of(&number.to_le_bytes())).collect();
-        let (together, stored) = (&Barrier::new(STATS_AT_ONCE), Digest::of(&0_usize.to_le_bytes()));
+        let together = &Barrier::new(STATS_AT_ONCE);
+        let stored = Digest::of(&0_usize.to_le_bytes());
         let is_stored = move |digest: Digest| async move {
             together.wait().await;
             Ok::<_, StoreError>(digest == stored)

@@ -82,7 +82,8 @@ impl Backups {
             Arc::clone(&self.streams).try_acquire_owned().map_err(|_| BackupError::Busy)?;
         let view = self.begin(by.clone()).await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
-        let (writer, recorder) = (self.clone(), self.clone());
+        let writer = self.clone();
+        let recorder = self.clone();
         let written = spawn_blocking(move || {
             let _permit = permit;
             writer.write(
@@ -168,8 +169,8 @@ impl Backups {
             return Ok(());
         };
         writer.value(Section::Object, &(digest, stored.size))?;
-        let (mut chunks, mut hash) =
-            (runtime.block_on(self.content.get_range(digest, 0..stored.size))?, Sha256::new());
+        let mut chunks = runtime.block_on(self.content.get_range(digest, 0..stored.size))?;
+        let mut hash = Sha256::new();
         let next = |chunks: &mut ByteStream| {
             let chunk = runtime
                 .block_on(timeout(STALL_MAX, chunks.try_next()))
@@ -208,7 +209,8 @@ pub(crate) fn write_events(
     store: &EventStore,
     cluster: &Cluster,
 ) -> Result<()> {
-    let (mut after, mut chain) = (cluster.events_archived_to, Chain::new());
+    let mut after = cluster.events_archived_to;
+    let mut chain = Chain::new();
     if after != EventSeq::default() {
         chain.skip();
         writer.value(Section::Gap, &after)?;

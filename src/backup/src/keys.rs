@@ -25,7 +25,8 @@ impl RecoveryKey {
     /// Writes a new key to `path`, which must not exist, and its public key next to it. Returns the
     /// path of the public key.
     pub fn generate(path: &Path) -> Result<PathBuf> {
-        let (key, public) = (pq::Identity::generate(), path.with_added_extension("pub"));
+        let key = pq::Identity::generate();
+        let public = path.with_added_extension("pub");
         let write = |path: &Path, mode: u32, line: &str| {
             let file = File::options().write(true).create_new(true).mode(mode).open(path);
             file.and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.sync_all()))

@@ -106,7 +106,8 @@ impl Backup {
         size: u64,
         mut each: impl FnMut(Bytes),
     ) -> Result<()> {
-        let (mut left, mut hash) = (size, Sha256::new());
+        let mut left = size;
+        let mut hash = Sha256::new();
         while left > 0 {
             let chunk = self.reader.frame_of(Section::Content)?;
             left = left
@@ -147,7 +148,8 @@ impl Destination {
     /// Reads every table and object back from the restored directory, and compares them with
     /// `manifest`.
     pub fn compare(&self, manifest: &BackupManifest) -> Result<()> {
-        let (view, mut hashes) = (self.folder.state().view(), Hashes::default());
+        let view = self.folder.state().view();
+        let mut hashes = Hashes::default();
         for table in Table::ALL {
             dump::export(&view, table, |run| -> Result<()> {
                 hashes.add(Section::State(table), run);
@@ -169,7 +171,8 @@ impl Destination {
     }
 
     async fn count_intact_objects(&self) -> Result<u64> {
-        let (mut intact, mut after) = (0, None);
+        let mut intact = 0;
+        let mut after = None;
         loop {
             let page = self.content.list(after, PAGE).await?;
             let Some(last) = page.last() else { return Ok(intact) };

@@ -66,10 +66,8 @@ impl Schedule {
     /// Checks the settings and reads the recipients. By default, one backup is written each day and
     /// kept for two weeks.
     pub fn new(settings: ScheduleSettings) -> Result<Self> {
-        let (every, keep) = (
-            settings.every.unwrap_or(Millis::from_secs(24 * 3600)).as_duration(),
-            settings.keep.unwrap_or(14),
-        );
+        let every = settings.every.unwrap_or(Millis::from_secs(24 * 3600)).as_duration();
+        let keep = settings.keep.unwrap_or(14);
         if every < Duration::from_secs(1) || keep == 0 {
             return Err(BackupError::Schedule);
         }
@@ -115,15 +113,17 @@ impl Schedule {
 
     async fn back_up(&self, backups: &Backups) -> Result<()> {
         let by = Principal::system("backup");
-        let (view, schedule, source) =
-            (backups.begin(by.clone()).await?, self.clone(), backups.clone());
+        let view = backups.begin(by.clone()).await?;
+        let schedule = self.clone();
+        let source = backups.clone();
         let manifest = spawn_blocking(move || schedule.write(&source, view)).await??;
         backups.record(&manifest, by).await
     }
 
     fn write(&self, backups: &Backups, view: View) -> Result<BackupManifest> {
         let Self { folder, recipients, keep, .. } = self;
-        let (unfinished, began) = (folder.join(UNFINISHED), now());
+        let unfinished = folder.join(UNFINISHED);
+        let began = now();
         create_folder(folder).map_err(failed("create", folder))?;
         // Remove a file that a killed server left. If the removal fails, creating the file reports
         // the problem.

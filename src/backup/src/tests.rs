@@ -194,8 +194,10 @@ fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
 #[test]
 fn events_that_a_restore_would_refuse_fail_the_backup() {
     let fixture = Fixture::new();
-    let (first, other) = (event(1, Digest::default()), Digest::of(b"another history"));
-    let (second, foreign) = (event(2, first.chain_hash()), event(2, other));
+    let first = event(1, Digest::default());
+    let other = Digest::of(b"another history");
+    let second = event(2, first.chain_hash());
+    let foreign = event(2, other);
     let store = EventStore::open(&fixture.path("events")).unwrap();
     store.append([&first]).unwrap();
     let write = |last: &Event, event_head| {

@@ -281,7 +281,8 @@ impl Client {
         limit: usize,
         pages: usize,
     ) -> Result<(Vec<Value>, Option<String>)> {
-        let (mut items, mut list) = (Vec::new(), self.pages(path, query));
+        let mut items = Vec::new();
+        let mut list = self.pages(path, query);
         for _ in 0..pages {
             items.extend(list.read(limit - items.len()).await?.into_iter().flatten());
             if list.is_at_end() || items.len() >= limit {
@@ -406,7 +407,8 @@ impl Client {
         request: impl Fn(&Url) -> Result<RequestBuilder>,
     ) -> Result<Value> {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
-        let (mut left, mut answered) = (rounds as usize * self.servers.len(), None);
+        let mut left = rounds as usize * self.servers.len();
+        let mut answered = None;
         let mut stopped = BTreeSet::new();
         let mut is_in_doubt = false;
         let failure = loop {

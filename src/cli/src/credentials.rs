@@ -198,7 +198,8 @@ mod tests {
                 _ => None,
             }
         };
-        let (right, wrong) = (at("http://10.0.0.1:7400/"), at("http://10.0.0.2:7400"));
+        let right = at("http://10.0.0.1:7400/");
+        let wrong = at("http://10.0.0.2:7400");
         assert_eq!(
             find(&settings(dir.path(), &right), &right).unwrap().as_deref(),
             Some("swell_developer_1")

@@ -44,7 +44,8 @@ Run `swell config show --origin` to see which applies.";
 /// Replaces the list of commands in the help of `root`, since clap has no headings for subcommands.
 /// `-h` shows the names on one screen, and `--help` has a line for each command.
 pub fn grouped(root: Command) -> Command {
-    let (short, long) = (overview(&root) + SHORT_END, descriptions(&root) + LONG_END);
+    let short = overview(&root) + SHORT_END;
+    let long = descriptions(&root) + LONG_END;
     root.help_template("{about-with-newline}\n{usage-heading} {usage}{after-help}")
         .after_help(short)
         .after_long_help(long)

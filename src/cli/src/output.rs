@@ -241,7 +241,8 @@ const COLORS: [&str; 5] = ["\u{1b}[0m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m",
 /// reader's terminal. The escapes are those of JSON, so JSON output keeps its meaning. Line breaks
 /// and tabs are kept. With `color`, this program's own color sequences are kept too.
 pub(crate) fn harmless(text: &str, color: bool) -> Cow<'_, str> {
-    let (mut spelled, mut done) = (String::new(), 0);
+    let mut spelled = String::new();
+    let mut done = 0;
     for (at, c) in text.char_indices().filter(|(_, c)| c.is_control() && !matches!(c, '\n' | '\t'))
     {
         if !(color && COLORS.iter().any(|code| text[at..].starts_with(code))) {
@@ -304,7 +305,8 @@ const ESCAPE: char = '\u{2060}';
 
 /// The cell with [`ESCAPE`] in place of each escape sequence; the sequences go to `escapes`.
 fn lift_escapes(cell: &str, escapes: &mut Vec<String>) -> String {
-    let (cell, mut out) = (cell.replace(ESCAPE, ""), String::new());
+    let cell = cell.replace(ESCAPE, "");
+    let mut out = String::new();
     let mut rest = cell.as_str();
     while let Some((before, escape, after)) = next_escape(rest) {
         out.extend([before, ESCAPE.encode_utf8(&mut [0; 4])]);
@@ -345,7 +347,8 @@ mod tests {
     #[test]
     fn text_of_others_does_not_command_the_terminal() -> io::Result<()> {
         let (printed, pipe) = io::pipe()?;
-        let (out, err) = (Box::new(pipe.try_clone()?), Box::new(pipe));
+        let out = Box::new(pipe.try_clone()?);
+        let err = Box::new(pipe);
         let output = Output::new(false, false, Terminal::default(), ColorChoice::Always, out, err);
         let colors = [Tone::Good, Tone::Bad, Tone::Notice, Tone::Faint]
             .map(|tone| output.paint(tone, "é"))

@@ -123,7 +123,7 @@ pub fn columns(deployment: &DeploymentView) -> [String; 2] {
 /// `471 requests in the last minute, 52% failed, p99 180 ms`. None without requests.
 pub fn recent(deployment: &DeploymentView) -> Option<String> {
     let recent = deployment.traffic.as_ref()?;
-    let (count, failed) =
-        (human::count(recent.requests, "request"), error_share(recent.errors, recent.requests));
+    let count = human::count(recent.requests, "request");
+    let failed = error_share(recent.errors, recent.requests);
     Some(format!("{count} in the last minute, {failed} failed, p99 {}", latency(recent.p99_ms)))
 }

@@ -175,7 +175,8 @@ impl Answers {
         let (Some(cache), Some(name)) = (self.cache.clone(), name) else {
             return Err(Refusal::Forbidden);
         };
-        let (reader, is_early) = (Reader { name, key }, is_early(&request.headers));
+        let reader = Reader { name, key };
+        let is_early = is_early(&request.headers);
         // Also refuse if the servers cannot be asked. An unknown machine must not keep a connection
         // open on which it makes the cache query the servers.
         if !cache.permits(&reader, digest).await.unwrap_or(false) {
@@ -201,7 +202,8 @@ impl Answers {
     /// Sends `bytes` at the permitted rate. `places` are released when the upload ends, or after
     /// [`PIECE_WITHIN`] at the latest.
     fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> PeerResponse {
-        let (answers, length) = (Arc::clone(self), bytes.len());
+        let answers = Arc::clone(self);
+        let length = bytes.len();
         let mut answer = streamed(|body| async move {
             let sent = async {
                 for chunk in bytes.chunks(CHUNK_BYTES) {
@@ -223,8 +225,9 @@ impl Answers {
     /// Sends the bitmap of `archive` whenever it changes, until the archive is gone or the neighbor
     /// loses its permission.
     fn announcements(&self, key: Digest, archive: &Archive) -> PeerResponse {
-        let (digest, mut pieces, mut plans) =
-            (archive.artifact.digest, archive.pieces.subscribe(), self.state.plan.subscribe());
+        let digest = archive.artifact.digest;
+        let mut pieces = archive.pieces.subscribe();
+        let mut plans = self.state.plan.subscribe();
         streamed(|body| async move {
             let announce = async {
                 loop {
@@ -259,7 +262,8 @@ impl From<FetchError> for Refusal {
 /// The area, the artifact and the part that a request asks for.
 fn route(request: &Parts) -> Option<(&str, Digest, Wanted)> {
     let mut parts = request.uri.path().splitn(4, '/').skip(1);
-    let (area, digest) = (parts.next()?, parts.next()?.parse().ok()?);
+    let area = parts.next()?;
+    let digest = parts.next()?.parse().ok()?;
     let wanted = match parts.next()? {
         "manifest" => Wanted::Manifest,
         "pieces" => Wanted::Announcements,

@@ -135,8 +135,8 @@ impl Archive {
     /// an earlier process left in it. Blocking.
     pub fn open(folder: &Folder, artifact: ArtifactRef, file: File) -> Self {
         let count = piece_ranges(artifact.size.0, piece_length(artifact.size.0)).len() as u32;
-        let (path, pieces) =
-            (folder.file_of(artifact.digest), watch::Sender::new(PieceSet::empty(count)));
+        let path = folder.file_of(artifact.digest);
+        let pieces = watch::Sender::new(PieceSet::empty(count));
         let archive = Self { artifact, path, pieces, file, manifest: OnceLock::new() };
         let saved = fs::read(archive.path.with_extension("manifest")).unwrap_or_default();
         if let Ok(Some(manifest)) = archive.parse(&saved) {
@@ -175,7 +175,8 @@ impl Archive {
 
     /// The byte range of `piece` in the archive. Empty for a piece that does not exist.
     pub fn range(&self, piece: u32) -> Range<u64> {
-        let (size, length) = (self.artifact.size.0, piece_length(self.artifact.size.0));
+        let size = self.artifact.size.0;
+        let length = piece_length(self.artifact.size.0);
         (u64::from(piece) * length).min(size)..((u64::from(piece) + 1) * length).min(size)
     }
 

@@ -95,7 +95,8 @@ impl Cache {
         if lock(&self.permitted).get(&asked).is_some_and(|at| at.elapsed() < PERMITTED_FOR) {
             return Ok(true);
         }
-        let (_turn, upstream) = (self.asking.acquire().await, &self.state.upstream);
+        let _turn = self.asking.acquire().await;
+        let upstream = &self.state.upstream;
         let servers = upstream.servers(Some(reader)).collect();
         let is_permitted =
             upstream.ask(servers, |server| async move { server.permits(digest).await }).await?;
@@ -120,7 +121,8 @@ impl Cache {
         if let Some(cached) = self.use_entry(digest) {
             return Ok(Some(cached));
         }
-        let (upstream, cache) = (&self.state.upstream, Arc::clone(self));
+        let upstream = &self.state.upstream;
+        let cache = Arc::clone(self);
         let servers = upstream.servers(Some(reader)).collect();
         let manifest = upstream
             .ask(servers, |server| async move { server.manifest(digest, false).await })
@@ -138,7 +140,8 @@ impl Cache {
         is_early: bool,
     ) -> Result<Option<Bytes>, FetchError> {
         let Some(pulling) = cached.pulling.get(piece as usize) else { return Ok(None) };
-        let (archive, upstream) = (&cached.archive, &self.state.upstream);
+        let archive = &cached.archive;
+        let upstream = &self.state.upstream;
         for _ in 0..2 {
             let pulling = pulling.lock().await;
             if !archive.pieces.borrow().contains(piece) {

@@ -166,7 +166,8 @@ async fn completed(download: &Download) -> Option<Arc<Archive>> {
 fn sweep(state: &Arc<State>) {
     // A restarted agent keeps all its pieces until a server has sent a plan.
     let Some(plan) = state.plan.borrow().clone() else { return };
-    let (_disk, is_unpacked) = (lock(&state.disk), &state.options.is_unpacked);
+    let _disk = lock(&state.disk);
+    let is_unpacked = &state.options.is_unpacked;
     let desired = lock(&state.desired).clone();
     let awaited = desired.into_iter().filter(|(pipeline, digest)| !is_unpacked(pipeline, *digest));
     let awaited: BTreeSet<Digest> = awaited.map(|(_, digest)| digest).collect();
@@ -174,8 +175,8 @@ fn sweep(state: &Arc<State>) {
     state.remove_unless(is_planned, |digest| is_planned(digest) || awaited.contains(&digest));
     let mut complete = BTreeMap::new();
     for (_, planned) in plan.artifacts() {
-        let (digest, is_unpacked) =
-            (planned.artifact.digest, is_unpacked(&planned.pipeline, planned.artifact.digest));
+        let digest = planned.artifact.digest;
+        let is_unpacked = is_unpacked(&planned.pipeline, planned.artifact.digest);
         // An archive that is already unpacked is still offered to the neighbors, if its file
         // exists.
         let is_wanted = !is_unpacked || state.folder.file_of(digest).exists();

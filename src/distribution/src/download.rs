@@ -21,8 +21,9 @@ const EARLY_RETRY_AFTER: Duration = Duration::from_secs(15);
 
 /// Starts the task for `artifact`.
 pub(crate) fn start(state: &Arc<State>, artifact: ArtifactRef) -> Arc<Download> {
-    let (archive, failure, dropped) =
-        (watch::Sender::default(), watch::Sender::default(), Default::default());
+    let archive = watch::Sender::default();
+    let failure = watch::Sender::default();
+    let dropped = Default::default();
     let download =
         Arc::new(Download { artifact, archive, failure, dropped, stop: state.stop.child_token() });
     tokio::spawn(
@@ -35,7 +36,8 @@ pub(crate) fn start(state: &Arc<State>, artifact: ArtifactRef) -> Arc<Download> 
 }
 
 async fn run(state: Arc<State>, download: Arc<Download>) -> Infallible {
-    let (digest, mut needs) = (download.artifact.digest, state.needs.subscribe());
+    let digest = download.artifact.digest;
+    let mut needs = state.needs.subscribe();
     loop {
         let urgency = Urgency::of(&digest, needs.borrow_and_update().keys());
         let error = tokio::select! {
@@ -78,7 +80,8 @@ async fn open(
     if let Some(archive) = download.archive.borrow().clone() {
         return Ok(archive);
     }
-    let (state, artifact) = (Arc::clone(state), download.artifact);
+    let state = Arc::clone(state);
+    let artifact = download.artifact;
     let opened = blocking(move || {
         let file = state
             .with_space(is_needed, |folder| folder.allocate(artifact, artifact.unpacked_size.0))?;

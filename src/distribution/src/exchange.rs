@@ -87,8 +87,8 @@ pub(crate) async fn complete(
     archive: &Arc<Archive>,
     is_early: bool,
 ) -> Result<(), FetchError> {
-    let ((announce, mut announced), mut plans) =
-        (mpsc::channel(ANNOUNCEMENTS_MAX), state.plan.subscribe());
+    let (announce, mut announced) = mpsc::channel(ANNOUNCEMENTS_MAX);
+    let mut plans = state.plan.subscribe();
     let stall_spread_ms = state
         .present_plan()
         .entries(archive.artifact.digest)
@@ -132,7 +132,8 @@ pub(crate) async fn complete(
             () = sleep(TICK) => {}
         }
     }
-    let (FetchedBytes { servers, caches, peers }, took_ms) = (exchange.received, exchange.now());
+    let FetchedBytes { servers, caches, peers } = exchange.received;
+    let took_ms = exchange.now();
     tracing::info!(artifact = %archive.artifact.digest, is_early, took_ms, from_servers = servers, from_caches = caches, from_peers = peers, "fetched");
     Ok(())
 }
@@ -146,8 +147,9 @@ impl Exchange {
     /// plan is fetched from upstream.
     fn follow_plan(&mut self) {
         let Transfers { state, download, .. } = self.transfers.clone();
-        let (plan, digest, dropped) =
-            (state.present_plan(), download.artifact.digest, lock(&download.dropped).clone());
+        let plan = state.present_plan();
+        let digest = download.artifact.digest;
+        let dropped = lock(&download.dropped).clone();
         let entry = plan.entries(digest).next();
         self.role = entry.map_or(FetchRole::Direct, |(_, planned)| planned.role);
         let listed = entry.iter().flat_map(|(swarm, _)| &swarm.neighbors);
@@ -219,10 +221,11 @@ impl Exchange {
 
     fn ask(&mut self) {
         let is_cut_off = self.neighbors.values().all(|neighbor| neighbor.is_unreachable);
-        let (role, now) =
-            (self.role.unless_cut_off(is_cut_off, self.transfers.is_early), self.now());
+        let role = self.role.unless_cut_off(is_cut_off, self.transfers.is_early);
+        let now = self.now();
         while let Some(request) = self.selector.next(role, now) {
-            let (transfers, sources) = (self.transfers.clone(), self.sources(request.source));
+            let transfers = self.transfers.clone();
+            let sources = self.sources(request.source);
             let transfer = self.running.spawn(async move {
                 let copy = |source| transfers.copy(source, request.piece);
                 match (request.source, sources.first()) {
@@ -290,10 +293,8 @@ impl Transfers {
     /// Fetches one piece, and reports the outcome. A cache or neighbor that sends wrong bytes is no
     /// longer used for this artifact.
     async fn copy(&self, source: Remote, piece: u32) -> Result<FetchedBytes, FetchError> {
-        let (digest, copied) = (
-            self.archive.artifact.digest,
-            source.copy_piece(&self.archive, piece, self.is_early).await,
-        );
+        let digest = self.archive.artifact.digest;
+        let copied = source.copy_piece(&self.archive, piece, self.is_early).await;
         self.state.news.add(self.state.rollout_of(digest), |report| match &copied {
             Ok(bytes) => {
                 report.bytes += *bytes;
@@ -321,9 +322,11 @@ impl Transfers {
         announce: mpsc::Sender<Announcement>,
         stop: CancellationToken,
     ) {
-        let (digest, total) = (self.archive.artifact.digest, self.archive.pieces.borrow().total());
-        let (rollout, mut pause, mut reported) =
-            (self.state.rollout_of(digest), LISTEN_AGAIN_AFTER.0, None);
+        let digest = self.archive.artifact.digest;
+        let total = self.archive.pieces.borrow().total();
+        let rollout = self.state.rollout_of(digest);
+        let mut pause = LISTEN_AGAIN_AFTER.0;
+        let mut reported = None;
         loop {
             let opened = neighbor.announcements(digest).await;
             let is_reached = !matches!(opened, Err(SourceError::Unreachable(_)));
@@ -355,7 +358,8 @@ async fn forward(
     total: u32,
     announce: &mpsc::Sender<Announcement>,
 ) {
-    let (length, mut buffer) = (total.div_ceil(8).max(1) as usize, Vec::new());
+    let length = total.div_ceil(8).max(1) as usize;
+    let mut buffer = Vec::new();
     while let Ok(Some(chunk)) = stream.chunk().await
         && chunk.len() <= CHUNK_BYTES_MAX
     {

@@ -35,7 +35,8 @@ impl Pacer {
     /// Waits until `bytes` may be sent.
     pub async fn pay(&self, bytes: usize) {
         let turn = {
-            let (mut free_at, now) = (lock(&self.free_at), Instant::now());
+            let mut free_at = lock(&self.free_at);
+            let now = Instant::now();
             let turn = (*free_at).max(now.checked_sub(BURST).unwrap_or(now));
             *free_at = turn + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
             turn

@@ -55,12 +55,13 @@ pub(crate) async fn serve(
     options: &Options,
     answers: Arc<Answers>,
 ) -> Infallible {
-    let (listener, tls) =
-        (listen(address).await, TlsAcceptor::from(Arc::new(options.key.server_config())));
+    let listener = listen(address).await;
+    let tls = TlsAcceptor::from(Arc::new(options.key.server_config()));
     let connections_max =
         if options.cache.is_some() { CONNECTIONS_MAX.1 } else { CONNECTIONS_MAX.0 };
-    let (mut connections, each_address, mut refusals) =
-        (JoinSet::new(), Quota::new(CONNECTIONS_EACH_MAX), 0);
+    let mut connections = JoinSet::new();
+    let each_address = Quota::new(CONNECTIONS_EACH_MAX);
+    let mut refusals = 0;
     loop {
         let accepted = listener.accept().await.ok();
         while connections.try_join_next().is_some() {}

@@ -106,7 +106,8 @@ impl Remote {
         piece: u32,
         is_early: bool,
     ) -> Result<FetchedBytes, FetchError> {
-        let (digest, range) = (archive.artifact.digest, archive.range(piece));
+        let digest = archive.artifact.digest;
+        let range = archive.range(piece);
         if archive.manifest().is_none() {
             let bytes = self.manifest(digest, is_early).await?;
             self.accept(archive.blocking(move |archive| archive.set_manifest(bytes)).await?)?;

@@ -86,7 +86,8 @@ impl AccessLog {
     /// Appends to the file at `path`, or writes to standard output if `path` is `-`.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         let file = (path != Path::new("-")).then(|| append(&path)).transpose()?;
-        let ((lines, waiting), dropped) = (sync_channel(WAITING_MAX), Arc::<AtomicU64>::default());
+        let (lines, waiting) = sync_channel(WAITING_MAX);
+        let dropped = Arc::<AtomicU64>::default();
         let counted = Arc::clone(&dropped);
         std::thread::Builder::new()
             .name("access-log".to_owned())

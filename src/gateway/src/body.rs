@@ -134,7 +134,8 @@ impl ClientBody {
 
     /// Records that a frame has arrived.
     fn moved(&self) {
-        let (mut waiting, now_us) = (lock(&self.waiting), now_us());
+        let mut waiting = lock(&self.waiting);
+        let now_us = now_us();
         self.moved_ms.store(now_us / 1000, Relaxed);
         *waiting = Waiting { since_us: None, earlier_us: waiting.total_us(now_us) };
     }

@@ -136,8 +136,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<T> {
         if until.is_none() {
             ready!(Pin::new(&mut *io).poll_shutdown(cx))?;
         }
-        let (until, mut dropped) =
-            (until.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX))), [0; 16 << 10]);
+        let until = until.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX)));
+        let mut dropped = [0; 16 << 10];
         while is_uploading.load(Relaxed) && until.as_mut().poll(cx).is_pending() {
             let mut buf = ReadBuf::new(&mut dropped);
             if ready!(Pin::new(&mut *io).poll_read(cx, &mut buf)).is_err()

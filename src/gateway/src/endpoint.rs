@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn in_flight_counts_requests_until_they_end() {
         let endpoint = Arc::new(Endpoint::new("127.0.0.1:80".parse().unwrap()).unwrap());
-        let (first, second) = (endpoint.begin(), endpoint.begin());
+        let first = endpoint.begin();
+        let second = endpoint.begin();
         assert_eq!(endpoint.in_flight(), 2);
         drop((first, second));
         assert_eq!(endpoint.in_flight(), 0);

@@ -51,8 +51,9 @@ pub struct Front {
 
 impl Front {
     pub fn new(runtime: Handle, proxy: Arc<Proxy>, entrance: Entrance) -> Self {
-        let (mut http1, mut http2, limits) =
-            (http1::Builder::new(), http2::Builder::new(TokioExecutor::new()), &proxy.limits);
+        let mut http1 = http1::Builder::new();
+        let mut http2 = http2::Builder::new(TokioExecutor::new());
+        let limits = &proxy.limits;
         http1
             .timer(TokioTimer::new())
             .header_read_timeout(limits.header_read_timeout.as_duration())
@@ -123,7 +124,8 @@ impl Front {
         }
         let stream = Lingering::new(stream, Arc::clone(&inbound.is_uploading));
         let service = service_fn(move |request: Request<Incoming>| {
-            let (proxy, inbound) = (Arc::clone(&self.proxy), Arc::clone(&inbound));
+            let proxy = Arc::clone(&self.proxy);
+            let inbound = Arc::clone(&inbound);
             async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await) }
         });
         let mut connection =
@@ -145,8 +147,9 @@ impl Front {
     ) -> Result<(), BoxError> {
         let activity = Arc::new(Activity::default());
         let service = service_fn(|request: Request<Incoming>| {
-            let (proxy, inbound, open) =
-                (Arc::clone(&self.proxy), Arc::clone(&inbound), activity.begin());
+            let proxy = Arc::clone(&self.proxy);
+            let inbound = Arc::clone(&inbound);
+            let open = activity.begin();
             async move {
                 Ok::<_, Infallible>(
                     proxy.answer(request, &inbound).await.map(|body| open.answer(body)),

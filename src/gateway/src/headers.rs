@@ -70,7 +70,8 @@ impl Peer {
     /// the response to the client.
     pub fn host_of<B>(&self, request: &Request<B>) -> Result<Option<Cow<'_, Host>>, &'static str> {
         let mut fields = request.headers().get_all(header::HOST).iter();
-        let (first, second) = (fields.next(), fields.next());
+        let first = fields.next();
+        let second = fields.next();
         if second.is_some() {
             return Err("more than one `Host` field");
         }

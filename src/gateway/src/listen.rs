@@ -219,10 +219,8 @@ impl Gateway {
         let mut accepting = JoinSet::new();
         for (listener, _, entrance) in listeners {
             let front = |(runtime, proxy)| Arc::new(Front::new(runtime, proxy, entrance.clone()));
-            let (fronts, drain_timeout) = (
-                proxies.iter().cloned().map(front).collect(),
-                config.limits.drain_timeout.as_duration(),
-            );
+            let fronts = proxies.iter().cloned().map(front).collect();
+            let drain_timeout = config.limits.drain_timeout.as_duration();
             accepting.spawn(accept(
                 listener,
                 fronts,
@@ -367,8 +365,9 @@ async fn accept(
     stop: CancellationToken,
 ) {
     let graceful = GracefulShutdown::new();
-    let (mut connections, closing, mut closes_at) =
-        (JoinSet::new(), CancellationToken::new(), Instant::now());
+    let mut connections = JoinSet::new();
+    let closing = CancellationToken::new();
+    let mut closes_at = Instant::now();
     loop {
         let next = async {
             let permit = Arc::clone(&permits).acquire_owned().await;
@@ -391,7 +390,9 @@ async fn accept(
         let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else {
             break;
         };
-        let (front, watcher, stop) = (Arc::clone(least_used), graceful.watcher(), closing.clone());
+        let front = Arc::clone(least_used);
+        let watcher = graceful.watcher();
+        let stop = closing.clone();
         let inbound = front.inbound(peer, permit);
         closes_at = Instant::now() + FIRST_REQUEST_WITHIN;
         let serve = async move {
@@ -433,7 +434,8 @@ async fn serve_admin(listener: TcpListener, admin: Admin, stop: CancellationToke
             sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let (admin, builder) = (Arc::clone(&admin), builder.clone());
+        let admin = Arc::clone(&admin);
+        let builder = builder.clone();
         connections.spawn(async move {
             let service = service_fn(|request: Request<Incoming>| {
                 let answer = admin.answer(request.method(), request.uri().path());

@@ -202,8 +202,10 @@ mod tests {
     #[test]
     fn recent_traffic_leaves_out_older_requests_and_testers() {
         let meters = Meters::default();
-        let (service, release) = ("shop/prod/web".parse().unwrap(), "shop@1".parse().unwrap());
-        let (meter, now) = (meters.of(&service, &release), unix_second());
+        let service = "shop/prod/web".parse().unwrap();
+        let release = "shop@1".parse().unwrap();
+        let meter = meters.of(&service, &release);
+        let now = unix_second();
         meter.count(now - 100, Ending::Unanswered, false);
         meter.count(now, Ending::Unanswered, true);
         assert_eq!(meters.recent(), []);
@@ -231,7 +233,8 @@ mod tests {
     #[test]
     fn release_is_forgotten_when_unused_and_quiet() {
         let meters = Meters::default();
-        let (service, release) = ("shop/prod/web".parse().unwrap(), "shop@1".parse().unwrap());
+        let service = "shop/prod/web".parse().unwrap();
+        let release = "shop@1".parse().unwrap();
         let meter = meters.of(&service, &release);
         meter.count(1000, Ending::Unanswered, false);
         meters.forget_unused(9000);

@@ -126,11 +126,10 @@ impl Proxy {
     ) -> ProxyResponse {
         let mut line =
             self.access_log.as_ref().map(|_| Box::new(Line::begin(&request, inbound.peer.ip)));
-        let (version, mut is_uploading) = (request.version(), !request.body().is_end_stream());
-        let (mut visitor, date) = (
-            Visitor::take_from(request.headers_mut()),
-            conditional::take_date(&request.method().clone(), request.headers_mut()),
-        );
+        let version = request.version();
+        let mut is_uploading = !request.body().is_end_stream();
+        let mut visitor = Visitor::take_from(request.headers_mut());
+        let date = conditional::take_date(&request.method().clone(), request.headers_mut());
         let answer = match self.own_answer(&request, inbound) {
             Some(answer) => Ok(answer),
             None => match self.outgoing(request, inbound).await {
@@ -180,8 +179,9 @@ impl Proxy {
     /// Answers a certificate authority's challenge, or redirects to HTTPS. Returns `None` if the
     /// request should be forwarded.
     fn own_answer(&self, request: &Request<Incoming>, inbound: &Inbound) -> Option<ProxyResponse> {
-        let (Https { certificates, redirects }, peer, path) =
-            (&self.https, &inbound.peer, request.uri().path());
+        let Https { certificates, redirects } = &self.https;
+        let peer = &inbound.peer;
+        let path = request.uri().path();
         let redirect_port =
             redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
         let is_secure = peer.is_secure

@@ -344,7 +344,8 @@ impl TableHandle {
     ) -> Arc<LiveService> {
         let budget = before.map(|before| Arc::clone(&before.budget));
         let budget = budget.unwrap_or_else(|| Arc::new(RetryBudget::new(now_ms())));
-        let (split, region) = (route.split.as_deref(), self.0.place.region.as_str());
+        let split = route.split.as_deref();
+        let region = self.0.place.region.as_str();
         let earlier_trial = before.and_then(|before| before.trial.as_deref());
         Arc::new(LiveService {
             key: key.clone(),
@@ -362,7 +363,8 @@ impl TableHandle {
         let mut serving = Vec::new();
         for (release, instances) in &route.releases {
             let is_new = route.split.as_ref().is_some_and(|split| split.new == *release);
-            let (meter, shared) = (self.0.meters.of(key, release), Arc::new(release.clone()));
+            let meter = self.0.meters.of(key, release);
+            let shared = Arc::new(release.clone());
             for instance in
                 instances.iter().filter(|instance| instance.state == InstanceState::Serving)
             {
@@ -370,7 +372,8 @@ impl TableHandle {
                     tracing::warn!(target_name = %instance.target, address = %instance.address, "instance left out, its address cannot be in a URI");
                     continue;
                 };
-                let (release, meter) = (Arc::clone(&shared), Arc::clone(&meter));
+                let release = Arc::clone(&shared);
+                let meter = Arc::clone(&meter);
                 serving.push((
                     instance,
                     Arc::new(Candidate {

@@ -123,7 +123,8 @@ mod tests {
     fn change(handle: &TableHandle, port: u16) {
         let (key, changed) =
             route("shop/prod/web-7", vec![instance(([127, 0, 0, 1], port).into(), "a")]);
-        let (mut after, from) = (handle.routes(), handle.state_version());
+        let mut after = handle.routes();
+        let from = handle.state_version();
         after.insert(key.clone(), Arc::clone(&changed));
         let update = RouteUpdate::snapshot(&table(from.index + 1, vec![(key, changed)]));
         handle.update(RouteUpdate { from: Some(from), hash: after.hash(), ..update }).unwrap();

@@ -162,7 +162,8 @@ impl LiveTrial {
     /// Counts an answered or failed request toward the fuse.
     pub fn record_for_fuse(&self, user: User, failed: bool) {
         if self.is_fuse_active && self.fuse.record(user, self.is_new(user), failed) {
-            let (service, rollout) = (&self.service, self.rollout);
+            let service = &self.service;
+            let rollout = self.rollout;
             tracing::warn!(%service, %rollout, "fuse blown: the new release fails every request, sending all users to the old one");
         }
     }

@@ -71,10 +71,8 @@ impl Upstream {
     /// Creates the pool for one of `threads` threads, which share the limit on idle connections
     /// equally.
     pub fn new(limits: Limits, threads: usize) -> Self {
-        let (count_max, timeout) = (
-            limits.upstream_idle_max.div_ceil(threads),
-            limits.upstream_idle_timeout.as_duration(),
-        );
+        let count_max = limits.upstream_idle_max.div_ceil(threads);
+        let timeout = limits.upstream_idle_timeout.as_duration();
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(limits.connect_timeout.as_duration()));

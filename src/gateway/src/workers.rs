@@ -34,7 +34,8 @@ impl Workers {
         };
         for number in 0..thread::available_parallelism().map_or(1, NonZero::get) {
             let (started, runtime) = oneshot::channel();
-            let (stop, running) = (stop.clone(), workers.threads.token());
+            let stop = stop.clone();
+            let running = workers.threads.token();
             thread::Builder::new().name(format!("gateway-{number}")).spawn(move || {
                 work(started, &stop);
                 drop(running);

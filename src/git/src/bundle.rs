@@ -130,7 +130,8 @@ pub async fn write_all(
         }
     }
     header.push('\n');
-    let (packs, to) = (git_dir.join("objects/pack"), path.to_owned());
+    let packs = git_dir.join("objects/pack");
+    let to = path.to_owned();
     let written = tokio::task::spawn_blocking(move || copy_pack(&header, &packs, &to)).await;
     written
         .unwrap_or_else(|error| Err(std::io::Error::other(error)))
@@ -157,7 +158,8 @@ pub async fn apply(
     path: &Path,
 ) -> Result<Vec<CommitId>, GitError> {
     let mut reader = BufReader::new(File::open(path).map_err(GitError::io("open", path))?);
-    let (mut header_len, mut bases) = (0, Vec::new());
+    let mut header_len = 0;
+    let mut bases = Vec::new();
     loop {
         let mut line = Vec::new();
         // A header line holds only an id and a ref name. A file with a longer line is not a bundle.

@@ -90,8 +90,8 @@ impl CommitFiles {
         let output = log.stdout_bytes_max(SUMMARIES_BYTES_MAX).run_ok().await?;
         let summary = |line: &str| {
             let mut fields = line.splitn(4, '\0');
-            let (id, seconds) =
-                (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().unwrap_or_default());
+            let id = fields.next()?.parse().ok()?;
+            let seconds = fields.next()?.parse::<u64>().unwrap_or_default();
             // Git truncates by columns, and some characters have zero width, so limit the bytes
             // too.
             let mut text = || Some(cut(fields.next()?.trim_end(), SUMMARY_TEXT_BYTES_MAX));

@@ -179,7 +179,8 @@ fn rules(grants: &Grants) -> Result<Option<OwnedFd>, RulesetError> {
 fn drop_capabilities() -> nix::Result<()> {
     // The header selects version 3 and this process. The data is three sets, each in two halves
     // (capset(2)).
-    let (mut header, none) = ([0x2008_0522_u32, 0], [0_u32; 6]);
+    let mut header = [0x2008_0522_u32, 0];
+    let none = [0_u32; 6];
     // SAFETY: both arrays have the size and layout that the kernel reads.
     Errno::result(unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), none.as_ptr()) })?;
     prctl::set_no_new_privs()

@@ -131,7 +131,8 @@ impl GitError {
 
     /// Classifies the failure of an operation on `url` by git's message.
     pub(crate) fn of_remote(url: &str, what: &str, stderr: &str) -> Self {
-        let (url, detail) = (url.to_owned(), known_cause(stderr));
+        let url = url.to_owned();
+        let detail = known_cause(stderr);
         if says(stderr, NO_REPOSITORY)
             || (stderr.contains("fatal: repository '") && stderr.contains("' not found"))
         {

@@ -92,7 +92,8 @@ mod tests {
     #[tokio::test]
     async fn link_that_git_left_is_not_followed() {
         let dir = tempfile::tempdir().unwrap();
-        let (secret, link) = (dir.path().join("secret"), dir.path().join("link"));
+        let secret = dir.path().join("secret");
+        let link = dir.path().join("link");
         append(&secret, "token".to_owned()).await.unwrap();
         std::os::unix::fs::symlink(&secret, &link).unwrap();
         assert!(

@@ -239,8 +239,8 @@ impl Mirror {
         if is_there().await.unwrap_or(false) {
             return Ok(());
         }
-        let (new, damaged) =
-            (self.git_dir.with_extension("new"), self.git_dir.with_extension("damaged"));
+        let new = self.git_dir.with_extension("new");
+        let damaged = self.git_dir.with_extension("damaged");
         remove(&new).await?;
         remove(&damaged).await?;
         self.git.init(&new, "main").await?;
@@ -356,7 +356,9 @@ impl Mirror {
         if let Err(error) = loose_refs::pack(&self.git, &self.git_dir).await {
             tracing::warn!(%error, url = %self.url(), "failed to pack the refs of a mirror");
         }
-        let (git, git_dir, url) = (self.git.clone(), self.git_dir.clone(), self.url());
+        let git = self.git.clone();
+        let git_dir = self.git_dir.clone();
+        let url = self.url();
         tokio::spawn(async move {
             let _turn = turn;
             if let Err(error) = packs::merge(&git, &git_dir).await {
@@ -535,7 +537,8 @@ impl Mirror {
         };
         let init = at("preparing a check-out").args(["init", "--quiet", "--template="]);
         let (read, created) = tokio::join!(self.read_commit(id), init.run_ok());
-        let ((commit, committed_at_s), _) = (read?, created?);
+        let (commit, committed_at_s) = read?;
+        let _ = created?;
         // Write the shallow file first, so that the commit is packed without its parents.
         let shallow = dest.join(".git/shallow");
         files::append(&shallow, format!("{commit}\n")).await?;

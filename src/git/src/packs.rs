@@ -99,8 +99,8 @@ mod tests {
     #[tokio::test]
     async fn small_packs_are_merged_and_the_large_one_is_not_written_again() {
         let dir = tempfile::tempdir().unwrap();
-        let (git, git_dir) =
-            (Git::with_config_in(dir.path()).await.unwrap(), dir.path().join("x.git"));
+        let git = Git::with_config_in(dir.path()).await.unwrap();
+        let git_dir = dir.path().join("x.git");
         git.init(&git_dir, "main").await.unwrap();
         add_pack(&git, &git_dir, 100, 0).await;
         let large = packs(&git_dir);

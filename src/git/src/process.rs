@@ -71,8 +71,9 @@ impl Prepared {
     }
 
     fn start(self) -> io::Result<Child> {
-        let ((input, stdin), (stdout, output), (stderr, errors)) =
-            (io::pipe()?, io::pipe()?, io::pipe()?);
+        let (input, stdin) = io::pipe()?;
+        let (stdout, output) = io::pipe()?;
+        let (stderr, errors) = io::pipe()?;
         let pipes = [Some(input.into()), Some(output.into()), Some(errors.into()), None];
         let files: Vec<OwnedFd> =
             self.files.into_iter().zip(pipes).filter_map(|(given, pipe)| given.or(pipe)).collect();

@@ -335,8 +335,8 @@ impl Remote {
 
     /// Makes this remote the `origin` of `git-lfs`, overriding the commit's `.lfsconfig`.
     pub fn reach_lfs(&self, mut command: Invocation, is_lfs_url: bool) -> Invocation {
-        let (address, transport) =
-            (self.address.as_str().trim_end_matches('/'), self.address.transport());
+        let address = self.address.as_str().trim_end_matches('/');
+        let transport = self.address.transport();
         let url = match transport {
             Transport::File => format!("file://{address}"),
             Transport::Https | Transport::Http if !is_lfs_url => {

@@ -67,7 +67,9 @@ pub(crate) fn start(
         .filter_map(|(name, value)| Some([name.as_bytes(), b"=", value?.as_bytes()].concat()));
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
     let variables = variables.map(CString::new).collect::<Result<Vec<_>, _>>()?;
-    let (argv, envp, failure) = (pointers(&arguments), pointers(&variables), Cell::new(None));
+    let argv = pointers(&arguments);
+    let envp = pointers(&variables);
+    let failure = Cell::new(None);
     let child = Box::new(|| {
         failure.set(exec(&argv, &envp, files, step).err());
         127

@@ -186,10 +186,8 @@ impl App {
         let log_relay = LogRelay::start(api.node.clone(), Arc::clone(&api.sessions));
         let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
         let rules = Arc::new(rules);
-        let (waits, archive_reads) = (
-            Arc::new(Waits::new(Arc::clone(&api.sessions))),
-            Arc::new(Semaphore::new(ARCHIVE_READS_MAX)),
-        );
+        let waits = Arc::new(Waits::new(Arc::clone(&api.sessions)));
+        let archive_reads = Arc::new(Semaphore::new(ARCHIVE_READS_MAX));
         let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
         Self(Arc::new(AppState {
             server_list: Arc::new(ServerList::new(api.node.clone())),

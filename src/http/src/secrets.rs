@@ -98,8 +98,9 @@ impl Secrets {
         by: Principal,
         user: Subject,
     ) -> Result<SecretValue, SecretError> {
-        let (name, version, value) =
-            (&granted.name, granted.version.number, self.value(granted).await?);
+        let name = &granted.name;
+        let version = granted.version.number;
+        let value = self.value(granted).await?;
         let read = Digest::of(
             format!("{name} {version} {by} {user} {}", unix_ms() / READ_PERIOD_MS).as_bytes(),
         );

@@ -74,7 +74,8 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
     let front = Arc::new(Front::new(api));
     let mut incoming = select_all(listeners.into_iter().map(TcpListenerStream::new));
     let tasks = TaskTracker::new();
-    let (ending, cut) = (CancellationToken::new(), CancellationToken::new());
+    let ending = CancellationToken::new();
+    let cut = CancellationToken::new();
     let mut stop = std::pin::pin!(stop);
     loop {
         let stream = tokio::select! {
@@ -91,7 +92,9 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
         };
         // Polling a cancellation token takes its lock, so each connection gets its own child
         // tokens.
-        let (front, ending, cut) = (Arc::clone(&front), ending.child_token(), cut.child_token());
+        let front = Arc::clone(&front);
+        let ending = ending.child_token();
+        let cut = cut.child_token();
         let connection = Connection::accept(&front.connections);
         tasks.spawn(async move {
             if let Some(Err(error)) =
@@ -131,9 +134,11 @@ enum Opening {
 
 impl Front {
     fn new(api: Api) -> Self {
-        let (head_timeout, idle_timeout) = (api.options.head_timeout, api.options.idle_timeout);
+        let head_timeout = api.options.head_timeout;
+        let idle_timeout = api.options.idle_timeout;
         let agent_threads = api.options.agent_threads.clone();
-        let (tls, handshakes) = (api.options.tls.clone(), Semaphore::new(HANDSHAKES_MAX));
+        let tls = api.options.tls.clone();
+        let handshakes = Semaphore::new(HANDSHAKES_MAX);
         let slots = Arc::new(RequestSlots::new(&api.options.limits));
         let connections = Arc::new(Connections::new(
             api.options.limits.waiting,
@@ -152,7 +157,8 @@ impl Front {
             .keep_alive_timeout(PING_EVERY);
         builder.http2().max_concurrent_streams(STREAMS_MAX);
         let service = TowerToHyperService::new(router(api, slots));
-        let (http1, http2) = (builder.clone().http1_only(), builder.http2_only());
+        let http1 = builder.clone().http1_only();
+        let http2 = builder.http2_only();
         Self {
             service,
             connections,
@@ -180,7 +186,8 @@ impl Front {
         };
         // Move the socket to the agents' runtime, because a socket is polled by the runtime on
         // which it was registered. The TLS handshakes of a reconnecting fleet then run there too.
-        let (stream, ending) = (stream.into_std()?, ending.clone());
+        let stream = stream.into_std()?;
+        let ending = ending.clone();
         let served = async move {
             self.serve_opened(TcpStream::from_std(stream)?, opening, connection, &ending).await
         };

@@ -190,7 +190,8 @@ impl HttpClient for Http {
         &self,
         request: hyper::Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-        let (client, (head, body)) = (self.0.clone(), request.into_parts());
+        let client = self.0.clone();
+        let (head, body) = request.into_parts();
         let broken = |error| {
             Error::Other(
                 format!(
@@ -209,7 +210,8 @@ impl HttpClient for Http {
                 .send()
                 .await
                 .map_err(broken)?;
-            let (status, headers) = (response.status(), response.headers().clone());
+            let status = response.status();
+            let headers = response.headers().clone();
             let body = client::body(response, ANSWER_BYTES_MAX)
                 .await
                 .map_err(broken)?

@@ -91,8 +91,8 @@ impl StatusSender for CommitStatuses {
 /// Builds the request's path, relative to the forge's API, and its body.
 fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, Value) {
     let PendingStatus { pipeline, commit, git_ref, build, state, .. } = status;
-    let (name, description) =
-        (format!("swell/{pipeline}"), format!("{state}: swell status {build}"));
+    let name = format!("swell/{pipeline}");
+    let description = format!("{state}: swell status {build}");
     // Bitbucket Data Center supports stopped builds only from version 8 on.
     let (github, gitlab, cloud, center) = match CommitState::from(*state) {
         CommitState::Pending => ("pending", "pending", "INPROGRESS", "INPROGRESS"),

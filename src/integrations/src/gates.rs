@@ -73,7 +73,8 @@ impl GateClient for Gates {
     }
 
     fn query(&self, query: &str, ago: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
-        let (prometheus, query) = (self.prometheus.clone(), query.to_owned());
+        let prometheus = self.prometheus.clone();
+        let query = query.to_owned();
         Box::pin(
             async move { prometheus.ok_or(QueryError::NotConfigured)?.query(&query, ago).await },
         )

@@ -110,7 +110,8 @@ impl Prometheus {
     }
 
     async fn request(&self, query: &str, ago: Millis) -> Result<Request, String> {
-        let (mut url, at_ms) = (self.url.clone(), unix_ms().saturating_sub(ago.0));
+        let mut url = self.url.clone();
+        let at_ms = unix_ms().saturating_sub(ago.0);
         url.query_pairs_mut()
             .append_pair("query", query)
             .append_pair("time", &format!("{}.{:03}", at_ms / 1000, at_ms % 1000));

@@ -156,7 +156,8 @@ impl Vault {
             Some((_, read)) => read.peek().cloned().and_then(Result::ok),
             None => None,
         };
-        let (vault, wanted) = (Arc::clone(self), reference.clone());
+        let vault = Arc::clone(self);
+        let wanted = reference.clone();
         let read = async move {
             match (
                 vault

@@ -171,11 +171,9 @@ impl NotificationReceiver for Webhook {
                 request.body(chat::payload(&events, notification.count, dashboard.as_str()))
             }
             Delivery::Events(key) => {
-                let (id, now_secs, body) = (
-                    format!("msg_{}", notification.id.hex()),
-                    unix_ms() / 1000,
-                    payload(notification, &events),
-                );
+                let id = format!("msg_{}", notification.id.hex());
+                let now_secs = unix_ms() / 1000;
+                let body = payload(notification, &events);
                 let request = request.header("webhook-signature", key.sign(&id, now_secs, &body));
                 request.header("webhook-id", id).header("webhook-timestamp", now_secs).body(body)
             }

@@ -62,8 +62,9 @@ mod tests {
 
     #[test]
     fn failures_are_recorded_once_and_cleared() {
-        let (old, kept, new) =
-            (Subject::Build(BuildId(1)), Subject::Cluster, Subject::Rollout(RolloutId(2)));
+        let old = Subject::Build(BuildId(1));
+        let kept = Subject::Cluster;
+        let new = Subject::Rollout(RolloutId(2));
         let marked = [&old, &kept].map(|subject| ActorFailure {
             subject: subject.clone(),
             why: "it fails".into(),

@@ -148,7 +148,8 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
 
 /// The artifacts that a backup leaves out, because they are kept only for retention.
 pub fn left_out_artifacts<T: ReadTables>(tables: &T) -> Result<Vec<Digest>, TablesError> {
-    let (essential, mut left_out) = (essential_content(tables)?, Vec::new());
+    let essential = essential_content(tables)?;
+    let mut left_out = Vec::new();
     tables.for_each(Scan::all(), |artifact: Artifact| {
         left_out.extend(
             (artifact.deleted_at.is_none() && !essential.contains(&artifact.digest))

@@ -233,8 +233,8 @@ mod tests {
 
     #[test]
     fn copies_go_to_voters_first_and_never_to_a_full_disk() {
-        let (digest, learner) =
-            (Digest::of(b"a"), |server| Candidate { is_voter: false, ..voter(server) });
+        let digest = Digest::of(b"a");
+        let learner = |server| Candidate { is_voter: false, ..voter(server) };
         assert_eq!(
             Placement::new(vec![learner(0), voter(1), learner(2)]).ranked(digest)[0],
             voter(1)
@@ -248,8 +248,9 @@ mod tests {
 
     #[test]
     fn surplus_copy_is_the_one_that_would_be_placed_last() {
-        let (digest, placement, holders) =
-            (Digest::of(b"a"), voters(4), BTreeSet::from([0, 1, 2, 3]));
+        let digest = Digest::of(b"a");
+        let placement = voters(4);
+        let holders = BTreeSet::from([0, 1, 2, 3]);
         let surplus = placement
             .ranked(digest)
             .into_iter()

@@ -51,7 +51,8 @@ impl TargetHealth {
 
     /// The health of `target`, which must be in the chunk that `observed` covers.
     pub fn of(observed: &ObservedTargets, target: u32, is_connected: bool) -> Self {
-        let (mut only, mut connected) = (TargetChunk::default(), TargetChunk::default());
+        let mut only = TargetChunk::default();
+        let mut connected = TargetChunk::default();
         only.insert(target);
         connected.set(target, is_connected);
         let found = Self::split(observed, only, connected)
@@ -280,8 +281,8 @@ impl DeploymentHealth {
 
     /// Summarizes the health of all targets as one state.
     pub fn state(&self) -> HealthState {
-        let (unhealthy, unreachable) =
-            (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));
+        let unhealthy = self.count(TargetHealth::Unhealthy);
+        let unreachable = self.count(TargetHealth::Unreachable);
         let any_service = |holds: fn(&ServiceHealth) -> bool| {
             self.services.values().any(holds) && is_enforced(Check::ServicesCount)
         };

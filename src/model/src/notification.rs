@@ -174,8 +174,8 @@ pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: 
     for &topic in Topic::of(event).iter().filter(|topic| topics.contains(topic)) {
         // The id includes the topic, because receivers drop an id that they have seen, and one
         // event may be the last of two messages.
-        let (id, at) =
-            (Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes()), event.at);
+        let id = Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes());
+        let at = event.at;
         let notification = batch.entry(topic).or_insert(Notification {
             topic,
             id,

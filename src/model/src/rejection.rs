@@ -93,7 +93,8 @@ impl From<TablesError> for RuleError {
     fn from(error: TablesError) -> Self {
         match error {
             TablesError::TooMany { table } => {
-                let (table, max) = (table.name().replace('_', " "), SCAN_RECORDS_MAX);
+                let table = table.name().replace('_', " ");
+                let max = SCAN_RECORDS_MAX;
                 Self::Rejected(Rejection::TooManyRecords { table, max })
             }
             failed @ (TablesError::Failed { .. } | TablesError::Abandoned) => Self::Tables(failed),

@@ -582,7 +582,8 @@ mod tests {
     #[test]
     fn for_each_reads_each_record_once_wherever_the_last_page_ends() {
         for count in [0, 1, PAGE_RECORDS - 1, PAGE_RECORDS, PAGE_RECORDS + 1, 2 * PAGE_RECORDS] {
-            let (mut tables, mut read) = (MemoryTables::new(), Vec::new());
+            let mut tables = MemoryTables::new();
+            let mut read = Vec::new();
             let builds: Vec<BuildId> = (0..count as u64).map(BuildId).collect();
             builds.iter().for_each(|&build| {
                 tables.put(&OpenBuild { build, pipeline: "shop".parse().unwrap() }).unwrap()

@@ -59,7 +59,8 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Accepts connections until this future is dropped, which also ends all connections.
     pub async fn run(self: Arc<Self>, listener: TcpListener) -> Infallible {
-        let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
+        let mut handshakes = JoinSet::new();
+        let mut connections = JoinSet::new();
         let mut strangers = VecDeque::<(IpAddr, AbortHandle)>::new();
         loop {
             tokio::select! {

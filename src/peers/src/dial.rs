@@ -90,7 +90,8 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub fn open(destination: Destination, threads: &Handle) -> Self {
-        let (server, address) = (destination.server, destination.address.as_str().into());
+        let server = destination.server;
+        let address = destination.address.as_str().into();
         let (opening, opened) = oneshot::channel();
         threads.spawn(async move {
             match destination.open().await {

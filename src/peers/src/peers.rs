@@ -204,7 +204,8 @@ impl Peers {
         A: Serialize + 'static,
         F: Future<Output = (A, Option<ByteStream>)> + Send + 'static,
     {
-        let (handler, bytes_max) = (Arc::new(handler), method.bytes_max);
+        let handler = Arc::new(handler);
+        let bytes_max = method.bytes_max;
         let decoding: Handler = Arc::new(move |server, body| {
             let handler = Arc::clone(&handler);
             Box::pin(async move {

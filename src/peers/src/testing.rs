@@ -61,7 +61,8 @@ impl Network {
         peers.set_addresses(self.addresses());
         let listener = self.listeners[&id].try_clone().unwrap();
         listener.set_nonblocking(true).unwrap();
-        let (serving, stop) = (peers.clone(), CancellationToken::new());
+        let serving = peers.clone();
+        let stop = CancellationToken::new();
         self.running.lock().unwrap().insert(id, stop.clone().drop_guard());
         tokio::spawn(async move {
             serving.serve(listener.try_into().unwrap(), stop.cancelled_owned()).await

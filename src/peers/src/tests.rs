@@ -17,7 +17,8 @@ const ECHO: Method<(), ()> = Method::new("test/echo", Channel::Bulk);
 
 fn pair() -> (Network, Peers, Peers) {
     let network = Network::new(3);
-    let (first, second) = (network.start(1), network.start(2));
+    let first = network.start(1);
+    let second = network.start(2);
     second.answer(&GREET, |from, word| async move { format!("{word} {from}") });
     second.answer_stream(&ECHO, |_, (), bytes| async { ((), bytes) });
     (network, first, second)
@@ -59,7 +60,8 @@ async fn bulk_connection_that_consensus_opened_does_not_need_its_thread() {
     let consensus =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     first.set_consensus_threads(consensus.handle().clone());
-    let (opener, (opening, opened)) = (first.clone(), tokio::sync::oneshot::channel());
+    let opener = first.clone();
+    let (opening, opened) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
     consensus.spawn(async move {
         opening.send(opener.call(2, &ECHO, &()).await).ok();

@@ -109,8 +109,8 @@ pub(crate) fn identifier<'a>(
     stream: &PeerStream,
 ) -> io::Result<impl Fn() -> Result<u64, String> + use<'a>> {
     let (socket, tls) = stream.get_ref();
-    let (chain, address) =
-        (tls.peer_certificates().unwrap_or_default().to_vec(), socket.peer_addr()?.ip());
+    let chain = tls.peer_certificates().unwrap_or_default().to_vec();
+    let address = socket.peer_addr()?.ip();
     Ok(move || authenticator.identify(&chain, address))
 }
 

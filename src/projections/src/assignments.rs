@@ -87,7 +87,8 @@ impl Assigned<'_> {
     /// Returns the desired state, leaving out the releases that the agent already has according to
     /// `known`. `identity` must be the result of [`Assigned::identity`].
     pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> DesiredChange {
-        let (mut deployments, mut unchanged) = (BTreeMap::new(), Vec::with_capacity(known.len()));
+        let mut deployments = BTreeMap::new();
+        let mut unchanged = Vec::with_capacity(known.len());
         for (&(deployment, assigned), release) in self.releases.iter().zip(&identity.releases) {
             if known.contains(release) {
                 unchanged.push(deployment.clone());
@@ -98,7 +99,8 @@ impl Assigned<'_> {
                 deployments.insert(deployment.clone(), release);
             }
         }
-        let (target, assigned_by) = (self.name.clone(), self.assigned_by.clone());
+        let target = self.name.clone();
+        let assigned_by = self.assigned_by.clone();
         let kept = self.kept.iter().map(|&deployment| (deployment.clone(), None)).collect();
         let desired = DesiredTarget {
             state_version: self.state_version,
@@ -283,7 +285,8 @@ impl Assignments {
     /// Returns a target's assignments, or `None` if there is no such target.
     pub fn of(&self, target: u32) -> Option<Assigned<'_>> {
         let name = self.targets.get(target as usize)?.as_ref()?;
-        let (mut releases, mut assigned_by) = (Vec::new(), BTreeMap::new());
+        let mut releases = Vec::new();
+        let mut assigned_by = BTreeMap::new();
         for environment in
             self.environments.values().filter(|environment| environment.members.contains(target))
         {

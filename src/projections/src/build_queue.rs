@@ -150,7 +150,8 @@ impl BuildQueue {
             return was_queued.is_some() || was_running.is_some();
         }
         if let Some(attempt) = build.live_attempt() {
-            let (pipeline, runner) = (build.pipeline.clone(), attempt.runner.clone());
+            let pipeline = build.pipeline.clone();
+            let runner = attempt.runner.clone();
             let running =
                 Running { pipeline, runner, attempt: attempt.number, resources: build.resources };
             self.count(&running, true);

@@ -54,7 +54,8 @@ impl EventTail {
         bytes_max: usize,
         encode: fn(&Event) -> Vec<u8>,
     ) -> Self {
-        let (events, by_subject) = (VecDeque::new(), HashMap::new());
+        let events = VecDeque::new();
+        let by_subject = HashMap::new();
         Self {
             encode,
             events_max,

@@ -56,7 +56,8 @@ impl Flags {
         batch: &AppliedBatch,
         tables: &T,
     ) -> Result<RoaringBitmap, TablesError> {
-        let (mut edited, mut moved) = (BTreeSet::new(), BTreeSet::new());
+        let mut edited = BTreeSet::new();
+        let mut moved = BTreeSet::new();
         for change in &batch.changes {
             match change {
                 Change::Flags(set) => {

@@ -40,7 +40,8 @@ impl Presence {
     /// Applies a batch, and returns the targets that connected, disconnected, were lost or were
     /// found again. The cost is proportional to the changed chunks.
     pub fn update(&mut self, batch: &AppliedBatch) -> RoaringBitmap {
-        let (mut moved, mut lost_or_found) = (RoaringBitmap::new(), RoaringBitmap::new());
+        let mut moved = RoaringBitmap::new();
+        let mut lost_or_found = RoaringBitmap::new();
         for change in &batch.changes {
             match change {
                 Change::Presence(presence) => {

@@ -241,7 +241,8 @@ impl History {
                 phase: phase_record(phase),
             });
         }
-        let (artifact, file) = (artifact(self.commits), Box::new(self.file.clone()));
+        let artifact = artifact(self.commits);
+        let file = Box::new(self.file.clone());
         self.attempt(BuildAction::Succeed { build, attempt: 1, artifact, file, log: None });
         let kept: Build = self.world.get(key(build.0));
         self.releases.extend(kept.release);
@@ -314,7 +315,8 @@ impl History {
             [self.random.below(4) as usize];
         let release = rollout.map(|rollout| rollout.release.clone());
         let serving = progress == Progress::Healthy;
-        let (pipeline, assigned_by) = (name("shop"), self.world.assigned_by(target));
+        let pipeline = name("shop");
+        let assigned_by = self.world.assigned_by(target);
         let report = Report {
             pipeline,
             environment: "production".parse().unwrap(),
@@ -377,7 +379,9 @@ impl Projections {
 
 #[test]
 fn projections_that_are_updated_equal_projections_that_start_over() {
-    let (mut compared, mut moved, mut rollouts_seen) = (0, 0, 0);
+    let mut compared = 0;
+    let mut moved = 0;
+    let mut rollouts_seen = 0;
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(held) = projections else {
             *projections = is_last.then(|| Projections::from(world));
@@ -423,7 +427,8 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
         });
         Some((plan.caches, swarms.collect::<Vec<_>>()))
     };
-    let (mut distribution, mut with_neighbors) = (Distribution::default(), 0);
+    let mut distribution = Distribution::default();
+    let mut with_neighbors = 0;
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(kept) = projections else {
             *projections = is_last.then(|| Projections::from(world));
@@ -439,8 +444,8 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
                 .map(|target| (target, lists(&distribution, kept, target))),
         );
         kept.targets.update(batch);
-        let (moved, assigned) =
-            (kept.presence.update(batch), kept.assignments.update(batch, &world.tables).unwrap());
+        let moved = kept.presence.update(batch);
+        let assigned = kept.assignments.update(batch, &world.tables).unwrap();
         let announced = assigned
             | &moved
             | distribution.update(batch, moved.clone(), &world.tables, fleet(kept)).unwrap();
@@ -477,7 +482,9 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
 #[test]
 fn moved_refs_name_every_ref_that_is_not_as_it_was() {
     // The repository's revision and refs when the projection was made.
-    let (mut began, mut before, mut moves) = (0, BTreeMap::new(), 0);
+    let mut began = 0;
+    let mut before = BTreeMap::new();
+    let mut moves = 0;
     for_each_batch(|seed, projections, batch, world, is_last| {
         let refs: Vec<Ref> = world.tables.scan(&Scan::prefix(key("code")), 100).unwrap();
         let refs: BTreeMap<String, CommitId> =
@@ -508,7 +515,8 @@ fn moved_refs_name_every_ref_that_is_not_as_it_was() {
 fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let release = world.release(1, &file);
-    let (rollout, build) = (world.start(&release, Purpose::Deploy).unwrap(), world.request(2));
+    let rollout = world.start(&release, Purpose::Deploy).unwrap();
+    let build = world.request(2);
     for number in 0..SCAN_RECORDS_MAX as u64 {
         // These index entries lack the records that they refer to, so they do not affect the
         // projections.
@@ -600,7 +608,8 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
         let mut reader =
             DesiredReader::new(&world.tables, held.assignments.state_version().index).unwrap();
         for target in world.tables.scan::<Target>(&Scan::all(), 100).unwrap() {
-            let (rules, held) = (reader.of(&target).unwrap(), &held.assignments);
+            let rules = reader.of(&target).unwrap();
+            let held = &held.assignments;
             assert_eq!(state(held, target.index).0, Some(rules.hash()), "seed {seed}");
             assert_eq!(desired(held, target.index), Some(rules), "seed {seed}");
         }

@@ -127,8 +127,8 @@ mod tests {
                 payload: EntryPayload::Normal(group),
             }
         };
-        let (vote, entries) =
-            (Vote::new_committed(1, LEADER), proposer.map(entry).into_iter().collect());
+        let vote = Vote::new_committed(1, LEADER);
+        let entries = proposer.map(entry).into_iter().collect();
         AppendEntriesRequest {
             vote,
             prev_log_id: id(previous),
@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn commits_of_the_leader_s_own_commands_go_together() {
-        let (mut appends, start) = (Appends::default(), Instant::now());
+        let mut appends = Appends::default();
+        let start = Instant::now();
         assert_eq!(appends.send(&request(5, Some(LEADER), 5), start), id(5));
         assert_eq!(appends.send(&request(6, Some(LEADER), 6), start), id(5));
         assert_eq!((appends.withheld_until(start), appends.end()), (Some(start + COMMIT_EVERY), 8));
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn commit_of_a_forwarded_entry_goes_at_once() {
-        let (mut appends, now) = (Appends::default(), Instant::now());
+        let mut appends = Appends::default();
+        let now = Instant::now();
         appends.send(&request(5, Some(FOLLOWER), 4), now);
         assert_eq!(appends.send(&request(6, Some(LEADER), 5), now), id(5));
         assert_eq!(appends.withheld_until(now), None);
@@ -166,14 +168,16 @@ mod tests {
 
     #[test]
     fn last_commit_is_not_withheld_from_a_follower_that_lags() {
-        let (mut appends, now) = (Appends::default(), Instant::now());
+        let mut appends = Appends::default();
+        let now = Instant::now();
         appends.send(&request(5, Some(LEADER), 5), now);
         assert_eq!(appends.send(&request(6, Some(LEADER), 7), now), id(7));
     }
 
     #[test]
     fn answer_does_not_count_for_an_append_that_was_sent_later() {
-        let (mut appends, now) = (Appends::default(), Instant::now());
+        let mut appends = Appends::default();
+        let now = Instant::now();
         for (previous, proposer) in
             [(5, Some(LEADER)), (6, Some(LEADER)), (7, None), (7, None), (7, Some(LEADER))]
         {

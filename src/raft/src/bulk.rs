@@ -40,8 +40,8 @@ impl BulkFolder {
     /// When the directory cannot be written.
     pub fn create(data_dir: &Path, node: u64) -> Result<Self, Error> {
         let log = RaftLog::open(&data_dir.join(LOG))?;
-        let (state, events) =
-            (StateStore::open(&data_dir.join(STATE))?, EventStore::open(&data_dir.join(EVENTS))?);
+        let state = StateStore::open(&data_dir.join(STATE))?;
+        let events = EventStore::open(&data_dir.join(EVENTS))?;
         Ok(Self { log, state, events, node, index: 1 })
     }
 
@@ -82,7 +82,8 @@ impl BulkFolder {
     pub async fn finish(self) -> Result<(), Error> {
         let vote = first_vote(self.node).map_err(|error| Error::Stopped(error.to_string()))?;
         self.log.save_vote(vote).await?;
-        let (state, events) = (self.state.current(), self.events.clone());
+        let state = self.state.current();
+        let events = self.events.clone();
         let synced =
             tokio::task::spawn_blocking(move || events.sync().and_then(|()| state.sync())).await;
         let synced: Result<(), StorageError> =
@@ -96,8 +97,8 @@ impl BulkFolder {
 /// # Errors
 /// When the directory is in use, or cannot be read or written.
 pub fn take_snapshot(data_dir: &Path) -> Result<(), Error> {
-    let (state, snapshots) =
-        (StateStore::open(&data_dir.join(STATE))?, SnapshotStore::open(&data_dir.join(SNAPSHOTS))?);
+    let state = StateStore::open(&data_dir.join(STATE))?;
+    let snapshots = SnapshotStore::open(&data_dir.join(SNAPSHOTS))?;
     let unfinished = snapshots.begin(&state.current())?;
     snapshots.finish(&unfinished)?;
     Ok(())

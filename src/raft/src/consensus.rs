@@ -46,7 +46,8 @@ impl Consensus {
         progress: Arc<Progress>,
     ) -> Arc<Self> {
         let (leads, leadership) = watch::channel(Leadership::default());
-        let (in_touch, last_contact) = (watch::Sender::new(false), Mutex::new(Instant::now()));
+        let in_touch = watch::Sender::new(false);
+        let last_contact = Mutex::new(Instant::now());
         let consensus = Arc::new(Self {
             options,
             raft,

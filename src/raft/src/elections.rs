@@ -161,7 +161,8 @@ impl Elections {
         {
             return None;
         }
-        let (vote, last_log_id) = (Vote::new(candidacy.term, candidate), candidacy.last.map(id_of));
+        let vote = Vote::new(candidacy.term, candidate);
+        let last_log_id = candidacy.last.map(id_of);
         let request = VoteRequest { vote, last_log_id, leadership_transfer: candidacy.is_transfer };
         let response = if !candidacy.is_pre_vote {
             raft.vote(request).await.ok()?

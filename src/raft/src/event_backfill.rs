@@ -116,7 +116,8 @@ async fn fill(
         // The events of a diverged server also form a valid chain, but that chain ends in a
         // different hash, so such a server is skipped. Servers that do not know their hash are
         // asked last.
-        let (ours, mut sources) = (history.chain_head(gap.up_to), VecDeque::new());
+        let ours = history.chain_head(gap.up_to);
+        let mut sources = VecDeque::new();
         let ask =
             |server| async move { (server, consensus.call(server, &CHAIN_HEAD, &gap.up_to).await) };
         for (server, head) in join_all(peers.others().into_iter().map(ask)).await {

@@ -33,7 +33,8 @@ impl LogParts {
     /// Takes a snapshot whenever a part is complete, and purges the previous part as far as a
     /// snapshot covers it.
     pub async fn purge(self, consensus: Arc<Consensus>) {
-        let (mut ends, mut before) = (self.end.subscribe(), 0);
+        let mut ends = self.end.subscribe();
+        let mut before = 0;
         while let Ok(end) = ends.wait_for(|end| *end != before).await.map(|end| *end) {
             let covered = consensus
                 .metrics(|metrics| metrics.snapshot)

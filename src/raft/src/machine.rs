@@ -94,7 +94,8 @@ impl Machine {
         stop_signal: Arc<StopSignal>,
     ) -> io::Result<Self> {
         let last_event = watch::Sender::new(EventSeq::default());
-        let (feed, forgetter) = (Publisher::new(feed_bytes_max), Arc::default());
+        let feed = Publisher::new(feed_bytes_max);
+        let forgetter = Arc::default();
         let (described, synced_end, progress) = Default::default();
         let machine = Self {
             state,
@@ -131,8 +132,9 @@ impl Machine {
             return Ok(());
         }
         let mut forgetter = self.forgetter.lock().unwrap_or_else(PoisonError::into_inner);
-        let (events, stop_signal, before) =
-            (self.events.clone(), Arc::clone(&self.stop_signal), forgetter.take());
+        let events = self.events.clone();
+        let stop_signal = Arc::clone(&self.stop_signal);
+        let before = forgetter.take();
         let forget = move || {
             if before.is_some_and(|before| before.join().is_err()) {
                 tracing::error!("the thread that removes forgotten events panicked");
@@ -194,7 +196,8 @@ impl Machine {
         let db = self.state.current();
         let mut tx = db.transaction();
         let before: Cluster = tx.get(&Key::all()).map_err(io::Error::other)?.unwrap_or_default();
-        let (mut answers, mut responders) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut responders = Vec::new();
         let mut applied = AppliedBatch::default();
         for (entry, responder) in batch {
             answers.extend(apply_entry(&mut tx, &mut position, &mut applied, entry)?);

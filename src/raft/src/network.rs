@@ -180,8 +180,8 @@ impl Link {
                 .map_err(io::Error::other)?;
             accepted.map(|()| frames::<Appended>(bytes)).map_err(io::Error::other)
         };
-        let (log_end, answers) =
-            (self.network.log_end.subscribe(), opened.try_flatten_stream().boxed());
+        let log_end = self.network.log_end.subscribe();
+        let answers = opened.try_flatten_stream().boxed();
         Pipeline { link: self, requests, log_end, outgoing: Some(outgoing), answers, appends }
     }
 
@@ -190,7 +190,8 @@ impl Link {
         request: VoteRequest<Types>,
         is_pre_vote: bool,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (term, last) = (request.vote.leader_id.term, request.last_log_id.map(id_record));
+        let term = request.vote.leader_id.term;
+        let last = request.last_log_id.map(id_record);
         let candidacy =
             Candidacy { term, last, is_pre_vote, is_transfer: request.leadership_transfer };
         let asked = async {
@@ -245,7 +246,8 @@ impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
     /// Returns `None` when all requests are answered.
     async fn next_answer(&mut self) -> io::Result<Option<StreamAppendResult<Types>>> {
         loop {
-            let (is_open, in_flight) = (self.outgoing.is_some(), self.appends.in_flight());
+            let is_open = self.outgoing.is_some();
+            let in_flight = self.appends.in_flight();
             let request = next_request(&mut self.requests, &self.appends, &mut self.log_end);
             let answer = tokio::select! {
                 biased;
@@ -363,8 +365,8 @@ impl RaftNetworkV2<Types> for Link {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let (term, last) =
-            (request.from_leader().leader_id.term, request.last_log_id().copied().map(id_record));
+        let term = request.from_leader().leader_id.term;
+        let last = request.last_log_id().copied().map(id_record);
         let transfer = Transfer { term, to: *request.to_node_id(), last };
         let sent = async {
             self.peers()?.call(self.to, &TRANSFER, &transfer).await.map_err(io::Error::other)

@@ -115,7 +115,8 @@ impl Node {
         let its_options = options.clone();
         let opened = tokio::task::spawn_blocking(move || folder::open(&its_options)).await;
         let Opened { log, state, snapshots, events } = opened.map_err(Error::stopped)??;
-        let (snapshots, feed_bytes_max) = (Arc::new(snapshots), options.feed_bytes_max);
+        let snapshots = Arc::new(snapshots);
+        let feed_bytes_max = options.feed_bytes_max;
         let machine = Machine::new(
             state.clone(),
             snapshots,
@@ -131,13 +132,15 @@ impl Node {
         let parts = store.parts.clone();
         let threads = ConsensusThreads::start()
             .map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
-        let (its_machine, flushed, its_history) =
-            (machine.clone(), log.flushed(), Arc::new(History { events, state }));
+        let its_machine = machine.clone();
+        let flushed = log.flushed();
+        let its_history = Arc::new(History { events, state });
         let history = Arc::downgrade(&its_history);
         let network = Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
         let damaged_snapshot = network.damaged_snapshot.subscribe();
         let starting = async move {
-            let (machine, node_id) = (its_machine, options.node_id);
+            let machine = its_machine;
+            let node_id = options.node_id;
             if let Some(peers) = &peers {
                 peers.set_consensus_threads(tokio::runtime::Handle::current());
             }
@@ -176,7 +179,8 @@ impl Node {
         let started = threads.run(starting).await;
         let (queue, clocks, reads, elections, consensus) =
             started.ok_or_else(|| Error::stopped("consensus panicked at its start"))??;
-        let (log, verifier) = (Mutex::new(Some(log)), Mutex::new(Some(verifier)));
+        let log = Mutex::new(Some(log));
+        let verifier = Mutex::new(Some(verifier));
         let shared = Shared {
             consensus,
             machine,
@@ -216,7 +220,8 @@ impl Node {
             }
         };
         tokio::time::timeout(SHUTDOWN_TIMEOUT, released).await.ok();
-        let (state, events) = (shared.machine.state.current(), shared.machine.events.clone());
+        let state = shared.machine.state.current();
+        let events = shared.machine.events.clone();
         let forgetter = shared.machine.take_forgetter();
         let verifier = shared.verifier.lock().unwrap_or_else(PoisonError::into_inner).take();
         let close = move || {

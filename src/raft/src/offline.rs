@@ -157,8 +157,8 @@ impl OfflineFolder {
     /// When the directory cannot be read or written.
     pub fn make_sole_voter(self, node: u64, peer_address: &str, after: u64) -> io::Result<()> {
         let Opened { log, state, events, .. } = &self.0;
-        let (db, cluster) =
-            (state.current(), Cluster::load(&state.view()).map_err(io::Error::other)?);
+        let db = state.current();
+        let cluster = Cluster::load(&state.view()).map_err(io::Error::other)?;
         let term = self.known_term()?.max(cluster.epoch.0);
         let index = after.max(self.last_index());
         if term.max(index) > u64::MAX / 2 {
@@ -244,10 +244,8 @@ mod tests {
 
         let node = Node::start(Options::new(dir.path(), 4)).await.unwrap();
         assert!(node.leadership().wait_for(|now| now.is_leader).await.unwrap().term > 7);
-        let (events, cluster) = (
-            node.events().range(EventSeq::default(), 9).unwrap(),
-            Cluster::load(&node.view()).unwrap(),
-        );
+        let events = node.events().range(EventSeq::default(), 9).unwrap();
+        let cluster = Cluster::load(&node.view()).unwrap();
         assert_eq!(
             (events.len(), follow_chain(Default::default(), &events)),
             (2, Ok(cluster.event_head))

@@ -107,7 +107,8 @@ mod tests {
         let progress = Progress::default();
         let ticket = |number| Ticket { run: 1, number };
         let at = |term, index| Some(LogId::new_term_index(term, index));
-        let (mut kept, mut lost) = (progress.expect(ticket(1), 2), progress.expect(ticket(2), 2));
+        let mut kept = progress.expect(ticket(1), 2);
+        let mut lost = progress.expect(ticket(2), 2);
         progress.applied(at(2, 5), vec![(Ticket { run: 9, number: 1 }, Vec::new())]);
         assert!(kept.try_recv().is_err() && lost.try_recv().is_err());
         progress.applied(at(3, 7), vec![(ticket(1), Vec::new())]);

@@ -44,8 +44,10 @@ impl Queue {
     pub fn new(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Self {
         let options = &consensus.options;
         let (queue, waiting) = mpsc::channel(options.waiting_max);
-        let (writer, idle) = (Writer::start(consensus, clocks), Arc::new(Semaphore::new(1)));
-        let (commands_max, bytes_max) = (options.group_commands_max, options.group_bytes_max);
+        let writer = Writer::start(consensus, clocks);
+        let idle = Arc::new(Semaphore::new(1));
+        let commands_max = options.group_commands_max;
+        let bytes_max = options.group_bytes_max;
         let grouper = Grouper {
             writer: Arc::clone(&writer),
             idle: Arc::clone(&idle),
@@ -60,7 +62,8 @@ impl Queue {
         let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } =
             proposal;
         // The leader sets both.
-        let (at, monotonic) = (Timestamp(0), MonotonicTime::default());
+        let at = Timestamp(0);
+        let monotonic = MonotonicTime::default();
         let command = Command {
             action,
             principal,

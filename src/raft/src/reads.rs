@@ -68,7 +68,8 @@ impl Reads {
     }
 
     async fn keep_asking(self: Arc<Self>) {
-        let (mut asked, mut served) = (self.asked.subscribe(), 0);
+        let mut asked = self.asked.subscribe();
+        let mut served = 0;
         loop {
             let Ok(last) = asked.wait_for(|last| *last > served).await.map(|last| *last) else {
                 return;

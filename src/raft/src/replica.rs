@@ -77,8 +77,8 @@ impl Replica {
         if let Err(why) = self.check(replication).await {
             return (Err(why), no_bytes());
         }
-        let (raft, vote) =
-            (self.consensus.raft.clone(), Vote::new_committed(replication.term, leader));
+        let raft = self.consensus.raft.clone();
+        let vote = Vote::new_committed(replication.term, leader);
         let requests = frames::<Append<'static>>(bytes).scan((), move |_, append| {
             let request = append.and_then(|append| self.request(vote, append));
             ready(
@@ -126,7 +126,8 @@ impl Replica {
             .receiving
             .try_acquire()
             .map_err(|_| "it is receiving another snapshot".to_owned())?;
-        let (folder, index) = (self.snapshots.unfinished(), offer.manifest.applied);
+        let folder = self.snapshots.unfinished();
+        let index = offer.manifest.applied;
         let installed = self.install(folder.clone(), leader, offer, bytes).await;
         // The directory is already gone if the snapshot was installed. If this removal fails, the
         // next start removes the directory.

@@ -62,7 +62,8 @@ pub struct Writer {
 impl Writer {
     /// Begins to accept the entries that other servers forward.
     pub fn start(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Arc<Self> {
-        let (next_ticket, taken) = (AtomicU64::new(0), Mutex::default());
+        let next_ticket = AtomicU64::new(0);
+        let taken = Mutex::default();
         let writer =
             Arc::new(Self { consensus: Arc::clone(consensus), clocks, next_ticket, taken });
         // A separate task, so that the ticket of a refused entry is freed even if the connection
@@ -77,7 +78,8 @@ impl Writer {
     /// The caller must set a timeout.
     pub async fn write(&self, commands: Vec<Command>) -> Vec<WriteResult> {
         let mut fenced = vec![None; commands.len()];
-        let (mut commands, mut ended_term) = (Arc::new(commands), 0);
+        let mut commands = Arc::new(commands);
+        let mut ended_term = 0;
         let answers = loop {
             let (term, leader) = self.consensus.leader_after(ended_term).await;
             fence(Arc::make_mut(&mut commands), &mut fenced, Epoch(term));

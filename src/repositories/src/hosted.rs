@@ -329,7 +329,8 @@ impl HostedRepositories {
         if is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);
         }
-        let (hosted, repository) = (self.clone(), name.clone());
+        let hosted = self.clone();
+        let repository = name.clone();
         let task = tokio::spawn(async move { hosted.catch_up(&repository, revision).await });
         task.await.map_err(|error| GitError::State {
             what: format!("updating the cache of `{name}`"),
@@ -344,7 +345,8 @@ impl HostedRepositories {
         name: &RepositoryName,
         revision: Option<u64>,
     ) -> Result<PathBuf, GitError> {
-        let (cache, git_dir) = (self.cache(name), self.git_dir(name));
+        let cache = self.cache(name);
+        let git_dir = self.git_dir(name);
         // Check before taking the lock, because the check takes a minute in a large repository.
         // Other requests use the existing cache meanwhile.
         let mut check = None;
@@ -385,8 +387,10 @@ impl HostedRepositories {
         cache.compared(state.revision);
         // Tidy only now that refs point to the new objects, and do so in the background.
         if has_new_packs {
-            let (git, cache, git_dir, name) =
-                (self.git.clone(), cache.clone(), git_dir.clone(), name.clone());
+            let git = self.git.clone();
+            let cache = cache.clone();
+            let git_dir = git_dir.clone();
+            let name = name.clone();
             tokio::spawn(async move { tidy(&git, &cache, &git_dir, &name).await });
         }
         Ok(git_dir)

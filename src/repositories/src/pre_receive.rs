@@ -155,7 +155,9 @@ impl PushSession {
             }
         };
         let updates = request.updates.len();
-        let (mut permit, mut words, mut bundled) = (None, String::new(), None);
+        let mut permit = None;
+        let mut words = String::new();
+        let mut bundled = None;
         // Do the slow work before taking the lock, so that others can fetch and push meanwhile.
         let agreed = match self.prepare(request).await {
             Ok((push, next_steps)) => {
@@ -242,7 +244,8 @@ impl PushSession {
             None
         };
         let next_steps = self.sink.next_steps(&self.repository, &request.updates).await;
-        let (repository, pusher) = (self.repository.clone(), self.pusher.clone());
+        let repository = self.repository.clone();
+        let pusher = self.pusher.clone();
         Ok((PushRequest { repository, updates: request.updates, bundle, pusher }, next_steps))
     }
 

@@ -52,7 +52,8 @@ impl PushSink for RaftPushSink {
         repository: &'a RepositoryName,
         updates: &'a [RefUpdate],
     ) -> BoxFuture<'a, String> {
-        let (view, name) = (self.node.view(), repository.clone());
+        let view = self.node.view();
+        let name = repository.clone();
         let builds = updates
             .iter()
             .any(|update| update.new.is_some() && update.name.starts_with("refs/heads/"));
@@ -143,8 +144,9 @@ impl RaftPushSink {
     }
 
     async fn accept(&self, request: PushRequest) -> Result<(), SinkError> {
-        let (repository, updates, bundle) =
-            (request.repository.clone(), request.updates.clone(), request.bundle);
+        let repository = request.repository.clone();
+        let updates = request.updates.clone();
+        let bundle = request.bundle;
         let action = RepositoryAction::Push { repository, updates, bundle };
         match self.proposer.propose(Proposal::new(action, request.pusher.clone())).await {
             Ok(_) => Ok(()),
@@ -355,7 +357,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store = Embedded::open(folder.path(), EmbeddedOptions::default()).await.unwrap();
         let digest = store.put(stream_of("bundle"), None).await.unwrap().digest;
-        let (hex, destination) = (digest.hex(), folder.path().join("fetched"));
+        let hex = digest.hex();
+        let destination = folder.path().join("fetched");
         std::fs::write(
             folder.path().join("objects").join(&hex[..2]).join(&hex[2..]),
             vec![0; 1 << 20],

@@ -71,7 +71,8 @@ impl PushSink for Cluster {
     fn store<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(Digest, ByteSize), SinkError>> {
         Box::pin(async move {
             let bytes = tokio::fs::read(path).await.unwrap();
-            let (digest, size) = (Digest::of(&bytes), ByteSize(bytes.len() as u64));
+            let digest = Digest::of(&bytes);
+            let size = ByteSize(bytes.len() as u64);
             self.bundles.lock().unwrap().insert(digest, bytes);
             Ok((digest, size))
         })
@@ -184,7 +185,8 @@ impl PushSink for Cluster {
     ) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             let bytes = tokio::fs::read(path).await.unwrap();
-            let (digest, size) = (Digest::of(&bytes), ByteSize(bytes.len() as u64));
+            let digest = Digest::of(&bytes);
+            let size = ByteSize(bytes.len() as u64);
             let mut order = self.order.lock().unwrap();
             order.retain(|bundle| !(replaced.first..=replaced.last).contains(&bundle.number));
             order.push(Bundle {
@@ -409,10 +411,8 @@ async fn refused_push_says_why_and_changes_nothing() {
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let before = world.refs();
     commit(&work, "second", "x").await;
-    let (what, why) = (
-        "production is frozen until Monday".to_owned(),
-        "holidays\nask grace@x to lift it".to_owned(),
-    );
+    let what = "production is frozen until Monday".to_owned();
+    let why = "holidays\nask grace@x to lift it".to_owned();
     *world.cluster.refuse.lock().unwrap() = Some(Rejection::Invalid { what, why });
     let error = fails(&work, &["push", "swell", "main"]).await;
     assert!(error.contains("remote: production is frozen until Monday"), "{error}");

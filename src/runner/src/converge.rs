@@ -127,10 +127,9 @@ impl Converger {
         let key = (build.id, attempt);
         let (stop, stopped) = watch::channel(build.cancel_requested);
         self.local.insert(key, Local::Running(stop));
-        let (attempts, job) = (
-            self.attempts.clone(),
-            AttemptJob { build, attempt, access, file, source: self.client.git_source(&source) },
-        );
+        let attempts = self.attempts.clone();
+        let job =
+            AttemptJob { build, attempt, access, file, source: self.client.git_source(&source) };
         let run = self.runs.track_future(async move { attempts.run(job, stopped).await });
         self.tasks.spawn(async move {
             let is_settled = contained(key, run).await.unwrap_or(false);
@@ -186,7 +185,8 @@ mod tests {
     #[tokio::test]
     async fn runner_has_a_status_but_accepts_no_work_while_a_fenced_attempt_takes_long_to_delete() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, shim) = (dir.path().to_owned(), Default::default());
+        let data_dir = dir.path().to_owned();
+        let shim = Default::default();
         let each =
             BuildLimits { resources: Default::default(), disk: ByteSize(0), timeout: Millis(0) };
         let caps = BuildCaps {
@@ -214,8 +214,8 @@ mod tests {
         // The deletion waits for this hold.
         let hold = attempts.hold((BuildId(1), 1)).await;
 
-        let ((_assign, assignments), (status, mut statuses)) =
-            (watch::channel(Some(Vec::new())), watch::channel(None));
+        let (_assign, assignments) = watch::channel(Some(Vec::new()));
+        let (status, mut statuses) = watch::channel(None);
         let _task = AbortOnDropHandle::new(tokio::spawn(converge(
             attempts.clone(),
             client,

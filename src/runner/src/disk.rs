@@ -79,8 +79,9 @@ impl Run {
     /// Creates an empty disk of `size`, or a smaller one if space is short. Returns its size in
     /// bytes.
     pub(super) async fn make_disk(&self, size: ByteSize) -> Result<u64, Stop> {
-        let (folder, has_volumes, inodes) =
-            (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
+        let folder = self.folder.clone();
+        let has_volumes = self.inner.has_volumes;
+        let inodes = self.inner.options.caps.inodes;
         let make = move || -> Result<u64, Stop> {
             swell_system::crash::delay("attempt::disk_delay_ms");
             folder.clear_disk()?;

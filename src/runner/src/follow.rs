@@ -74,7 +74,8 @@ impl FollowedLogs {
 
 /// Polls a log until nobody follows it.
 async fn watch_files(folder: Folder, changes: watch::Sender<()>) {
-    let (mut known, mut pause) = (None, POLL_INTERVAL.0);
+    let mut known = None;
+    let mut pause = POLL_INTERVAL.0;
     loop {
         let folder = folder.clone();
         // Fails when the program begins to shut down.
@@ -156,7 +157,8 @@ mod tests {
     #[tokio::test]
     async fn follower_reads_lines_as_they_are_written_and_stops_at_the_end() {
         let root = tempfile::tempdir().unwrap();
-        let (folder, logs) = (folder(root.path()), FollowedLogs::default());
+        let folder = folder(root.path());
+        let logs = FollowedLogs::default();
         let mut log = LogWriter::open(folder.log());
         let mut lines = logs.follow(folder.clone(), 0);
         assert!(lines.next().now_or_never().is_none());
@@ -175,7 +177,8 @@ mod tests {
     #[tokio::test]
     async fn log_is_looked_at_once_for_all_who_follow_it() {
         let root = tempfile::tempdir().unwrap();
-        let (folder, logs) = (folder(root.path()), FollowedLogs::default());
+        let folder = folder(root.path());
+        let logs = FollowedLogs::default();
         let mut followers: Vec<_> = (0..100).map(|_| logs.follow(folder.clone(), 0)).collect();
         assert_eq!(logs.followed()[folder.path()].strong_count(), followers.len());
         LogWriter::open(folder.log()).line(Phase::Build, "one").unwrap();

@@ -45,8 +45,8 @@ impl GitRelay {
     pub fn start(servers: Servers) -> io::Result<Self> {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
-        let (listener, password) =
-            (sockets::listen((Ipv4Addr::LOCALHOST, 0).into())?, hex::encode(random));
+        let listener = sockets::listen((Ipv4Addr::LOCALHOST, 0).into())?;
+        let password = hex::encode(random);
         let url = format!("http://{}", listener.local_addr()?);
         let serving = tokio::spawn(accept(listener, servers, Digest::of(password.as_bytes())));
         Ok(Self { url, password, _serving: AbortOnDropHandle::new(serving) })

@@ -77,7 +77,9 @@ impl Run {
     /// Fetches and unpacks the image's missing layers, and pins all its layers for the attempt.
     pub(super) async fn unpack_image(&mut self) -> Result<(), Stop> {
         let Some(image) = self.record.image.clone() else { return Ok(()) };
-        let (inner, folder, ids) = (self.inner.clone(), self.folder.clone(), image.chain_ids());
+        let inner = self.inner.clone();
+        let folder = self.folder.clone();
+        let ids = image.chain_ids();
         let pinned = self.run_blocking(move || {
             inner.layers.pin(folder.path(), &ids)?;
             Ok::<Vec<usize>, LayerError>(
@@ -110,7 +112,9 @@ impl Run {
             // Move the guard into the blocking work, which keeps running even if the attempt is
             // stopped.
             let turn = Arc::clone(&self.inner.layers.turn).lock_owned().await;
-            let (inner, ids, layer) = (self.inner.clone(), image.chain_ids(), image.layers[index]);
+            let inner = self.inner.clone();
+            let ids = image.chain_ids();
+            let layer = image.layers[index];
             if inner.layers.has(&ids[index]) {
                 continue;
             }
@@ -130,7 +134,8 @@ impl Run {
     /// Downloads a layer to `file`. An interrupted download resumes from any server. The digest is
     /// checked during unpacking.
     async fn fetch_layer(&self, image: Digest, layer: Layer, mut file: File) -> Result<(), Stop> {
-        let (mut offset, mut tries) = (0, 0);
+        let mut offset = 0;
+        let mut tries = 0;
         while offset < layer.size {
             let before = offset;
             if let Err(error) = self.fetch_rest(image, layer, &mut offset, &mut file).await {

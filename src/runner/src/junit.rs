@@ -52,7 +52,9 @@ impl Results {
         let mut reader = Reader::from_reader(xml);
         reader.config_mut().expand_empty_elements = true;
         reader.config_mut().allow_dangling_amp = true;
-        let (mut case, mut depth, mut has_suite) = (Case::default(), 0_usize, false);
+        let mut case = Case::default();
+        let mut depth = 0_usize;
+        let mut has_suite = false;
         loop {
             match reader.read_event().map_err(|_| JunitError::Malformed(reader.error_position()))? {
                 Event::Start(_) if depth == DEPTH_MAX => return Err(JunitError::TooDeep),
@@ -136,7 +138,8 @@ fn unescaped(text: &str) -> String {
 /// Masks secrets in a text and then truncates it. Masking comes first, because a truncated secret
 /// would not be recognized.
 fn masked(text: &str, bytes_max: usize, scrubber: &Scrubber) -> String {
-    let (mut scrubber, mut out) = (scrubber.clone(), Vec::new());
+    let mut scrubber = scrubber.clone();
+    let mut out = Vec::new();
     for part in text.trim().as_bytes().chunks(bytes_max) {
         if out.len() < bytes_max {
             scrubber.push(part, &mut out);

@@ -56,7 +56,8 @@ pub(super) struct Layers {
 impl Layers {
     /// Refers to the layer store next to the directory `attempts`, without creating anything.
     pub fn beside(attempts: &Path, size_max: ByteSize) -> Self {
-        let (root, attempts) = (attempts.with_file_name("images"), attempts.to_owned());
+        let root = attempts.with_file_name("images");
+        let attempts = attempts.to_owned();
         Self { root, attempts, bytes_max: size_max.0, pins: Mutex::default(), turn: Arc::default() }
     }
 
@@ -81,8 +82,8 @@ impl Layers {
     /// yet.
     pub fn pin(&self, attempt: &Path, ids: &[Digest]) -> Result<(), LayerError> {
         let _pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
-        let (path, text) =
-            (attempt.join("layers"), ids.iter().map(Digest::hex).collect::<Vec<_>>().join("\n"));
+        let path = attempt.join("layers");
+        let text = ids.iter().map(Digest::hex).collect::<Vec<_>>().join("\n");
         replace(&path, text.as_bytes(), Survives::Crashes).map_err(failed("write", &path))?;
         for path in
             ids.iter().rev().filter(|id| self.has(id)).map(|id| self.folder(id).join("size"))
@@ -124,12 +125,13 @@ impl Layers {
         id: &Digest,
         diff_id: Digest,
     ) -> Result<(), LayerError> {
-        let (blob, layer) = (scratch.join("blob"), scratch.join("layer"));
+        let blob = scratch.join("blob");
+        let layer = scratch.join("layer");
         let plan = File::open(&blob)
             .and_then(|file| LayerPlan::read(file, diff_id))
             .map_err(failed("check", &blob))?;
-        let (bytes_max, file) =
-            (self.free(plan.disk_bytes)?, File::open(&blob).map_err(failed("read", &blob))?);
+        let bytes_max = self.free(plan.disk_bytes)?;
+        let file = File::open(&blob).map_err(failed("read", &blob))?;
         let written = write_layer(&self.stack(below), &layer.join("files"), scratch, move || {
             plan.apply_to_root(file, bytes_max)
         });
@@ -222,8 +224,8 @@ mod tests {
     fn layers_used_least_recently_go_first_and_pinned_ones_stay_through_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let attempts = dir.path().join("attempts");
-        let (layers, ids) =
-            (Layers::beside(&attempts, ByteSize(300)), [1, 2, 3].map(|byte| Digest([byte; 32])));
+        let layers = Layers::beside(&attempts, ByteSize(300));
+        let ids = [1, 2, 3].map(|byte| Digest([byte; 32]));
         for id in &ids {
             [layers.folder(id), attempts.join(id.short())]
                 .iter()

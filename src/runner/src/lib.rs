@@ -247,7 +247,8 @@ impl Attempts {
         let layers = Layers::beside(&root, options.caps.image_disk);
         let caches =
             cache::layers::CacheLayers::at(root.with_file_name("caches"), options.caps.caches);
-        let (holds, logs) = (Mutex::default(), FollowedLogs::default());
+        let holds = Mutex::default();
+        let logs = FollowedLogs::default();
         Ok(Self {
             inner: Arc::new(Inner {
                 options,

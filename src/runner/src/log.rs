@@ -380,7 +380,8 @@ pub(super) mod tests {
     }
 
     pub fn end(folder: &Folder) {
-        let (digest, size) = (Digest::of(b""), ByteSize(0));
+        let digest = Digest::of(b"");
+        let size = ByteSize(0);
         let artifact = StoredArtifact {
             digest,
             size,
@@ -473,7 +474,8 @@ pub(super) mod tests {
         let folder = folder(root.path());
         let shim = folder.log().join(LogWriter::open(folder.log()).add_shim(Phase::Build));
         make_dir(&shim).unwrap();
-        let (mut spool, at) = (SpoolWriter::create(&shim, OutputPolicy::BUILD).unwrap(), now());
+        let mut spool = SpoolWriter::create(&shim, OutputPolicy::BUILD).unwrap();
+        let at = now();
         spool.append(at, Stream::Stdout, &b"no\n".repeat(1_000_000));
         (0..1000).for_each(|_| spool.append(at, Stream::Stdout, b"no\n"));
         end(&folder);

@@ -59,7 +59,8 @@ impl LogReaders {
 
 fn batches(lines: BoxStream<'static, LogChunk>) -> Batches {
     let batches = stream::unfold(lines.fuse(), |mut lines| async move {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let mut next = lines.next().await;
         while let Some(line) = next {
             bytes += line.bytes();

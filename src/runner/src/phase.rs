@@ -175,7 +175,8 @@ impl Run {
     async fn watch(&self, shim: &ShimHandle) -> Result<(ExitRecord, EndedBy), Stop> {
         let mut ended_by = EndedBy::Itself;
         let wait = shim.wait();
-        let (stopped, fenced) = (self.is_stopped(), self.is_fenced());
+        let stopped = self.is_stopped();
+        let fenced = self.is_fenced();
         let nearly_full = reserve_reached(self.folder.path().to_owned());
         tokio::pin!(wait, stopped, fenced, nearly_full);
         let ended = loop {
@@ -252,7 +253,8 @@ impl Run {
         env: BTreeMap<String, String>,
     ) -> ShimSpec {
         let caps = &self.inner.options.caps;
-        let (workspace, out) = (self.folder.workspace(), self.folder.out());
+        let workspace = self.folder.workspace();
+        let out = self.folder.out();
         let (cwd, kind) = match self.inner.unisolated {
             Some(_) => (workspace, Isolation::Bare),
             None => {
@@ -277,7 +279,8 @@ impl Run {
         let all_builds =
             format!("{}-{}-{}", self.inner.tag, caps.total.cpu_millis, caps.total.memory.0);
         let left = Millis(granted.timeout.0.saturating_sub(self.record.spent.0).max(1));
-        let (build, attempt) = (self.job.build.id, self.job.attempt);
+        let build = self.job.build.id;
+        let attempt = self.job.attempt;
         ShimSpec {
             command: ["/bin/sh", "-ec", script].map(str::to_owned).to_vec(),
             env,

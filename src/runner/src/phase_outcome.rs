@@ -173,16 +173,15 @@ const TIMEOUT_HINT: &str = "make it faster, or raise [build].timeout, which is f
 
 /// The result of an attempt that had no time left to start a phase.
 pub(super) fn no_time_left(input: PhaseInput<'_>) -> AttemptEnd {
-    let (reason, hint) = (timed_out(input), TIMEOUT_HINT.to_owned());
+    let reason = timed_out(input);
+    let hint = TIMEOUT_HINT.to_owned();
     AttemptEnd::TimedOut(BuildFailure { phase: input.phase, reason, hint, output: String::new() })
 }
 
 /// The result of an attempt whose checkout used up its timeout.
 pub(super) fn checkout_timed_out(timeout: Millis) -> AttemptEnd {
-    let (reason, hint) = (
-        format!("the checkout was not done after the {timeout} of [build].timeout"),
-        TIMEOUT_HINT.to_owned(),
-    );
+    let reason = format!("the checkout was not done after the {timeout} of [build].timeout");
+    let hint = TIMEOUT_HINT.to_owned();
     AttemptEnd::TimedOut(BuildFailure {
         phase: Phase::Checkout,
         reason,

@@ -267,7 +267,8 @@ impl Run {
     /// Writes `ending` to disk if possible. On a full disk, the result is reported anyway.
     async fn keep(&mut self, ending: Ending) -> Result<Ending, Stop> {
         swell_system::crash::point("attempt::log_stored");
-        let (folder, kept) = (self.folder.clone(), ending.clone());
+        let folder = self.folder.clone();
+        let kept = ending.clone();
         if let Err(error) = self.run_blocking(move || folder.write_end(&kept)).await? {
             tracing::warn!(error = %chain(&error), "failed to record how an attempt ended, reporting it all the same");
         }
@@ -361,7 +362,8 @@ impl Run {
     }
 
     pub async fn keep_record(&self) -> Result<(), Stop> {
-        let (folder, record) = (self.folder.clone(), self.record.clone());
+        let folder = self.folder.clone();
+        let record = self.record.clone();
         Ok(self.run_blocking(move || folder.write_record(&record)).await??)
     }
 
@@ -414,7 +416,8 @@ impl Run {
 
     /// Uploads the whole log. A failure to store it does not fail the build.
     async fn store_log(&mut self) -> Option<Digest> {
-        let (folder, path) = (self.folder.clone(), self.folder.part("log"));
+        let folder = self.folder.clone();
+        let path = self.folder.part("log");
         let to = path.clone();
         let written = self
             .run_blocking(move || write_log(folder, &to).inspect_err(|_| remove_part(&to)))

@@ -43,8 +43,9 @@ pub struct ScaleHook {
 /// Acts on the pool advice that the server returns for each heartbeat. Never returns.
 pub(super) async fn follow_advice(hook: Option<ScaleHook>, connection: &Connection) {
     let Some(hook) = hook else { return std::future::pending().await };
-    let (mut advised, mut needed_at, mut asked) =
-        (connection.advice.subscribe(), Instant::now(), (0, Instant::now()));
+    let mut advised = connection.advice.subscribe();
+    let mut needed_at = Instant::now();
+    let mut asked = (0, Instant::now());
     while advised.changed().await.is_ok() {
         let advice = *advised.borrow_and_update();
         match advice {

@@ -67,7 +67,8 @@ pub async fn run(
     };
     let client = Arc::new(ApiClient::new(servers)?);
     let attempts = Attempts::open(options, mirrors, client.clone()).await?;
-    let (assignments, status) = (watch::Sender::new(None), watch::Sender::new(None));
+    let assignments = watch::Sender::new(None);
+    let status = watch::Sender::new(None);
     let (advice, is_leaving) = Default::default();
     let connection = Connection {
         client,

@@ -86,7 +86,8 @@ impl Connection {
 
     async fn converse(&self) -> Result<Infallible, SessionEnd> {
         let mut session = self.open().await?;
-        let (mut status, mut readers) = (self.status.subscribe(), LogReaders::default());
+        let mut status = self.status.subscribe();
+        let mut readers = LogReaders::default();
         let mut is_leaving = self.is_leaving.subscribe();
         let mut heartbeat_at = Instant::now();
         loop {

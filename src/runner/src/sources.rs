@@ -92,7 +92,9 @@ impl Run {
         // In a fork, an untrusted author chose the addresses, so use no credentials.
         let mirrors =
             &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
-        let (mut parents, mut count, mut bytes) = (vec![root], 0, 0);
+        let mut parents = vec![root];
+        let mut count = 0;
+        let mut bytes = 0;
         while let Some(parent) = parents.pop() {
             self.fill_lfs_files(mirrors, &parent)
                 .await
@@ -127,8 +129,8 @@ impl Run {
         let source = self
             .source_named(parent, &submodule.url)
             .map_err(|error| failed(format!("`url`: {error}"), SUBMODULE_HINT))?;
-        let (folder, max_wait) =
-            (parent.folder.join(submodule.path), self.inner.options.fetch_timeout);
+        let folder = parent.folder.join(submodule.path);
+        let max_wait = self.inner.options.fetch_timeout;
         let tree = Tree::fetch(mirrors, source, submodule.commit, folder, max_wait).await?;
         tree.mirror.checkout_submodule(&tree.commit, &tree.folder).await.map_err(stop_for)?;
         Ok(tree)

@@ -57,8 +57,9 @@ impl Run {
         if globs.is_empty() || self.record.facts.tests.is_some() {
             return Ok(());
         }
-        let (workspace, globs, scrubber) =
-            (self.folder.workspace(), globs.to_vec(), self.scrubber.clone());
+        let workspace = self.folder.workspace();
+        let globs = globs.to_vec();
+        let scrubber = self.scrubber.clone();
         let work = self.run_blocking(move || {
             collect(&workspace, &globs, &scrubber, Instant::now() + COLLECT_WITHIN)
         });
@@ -102,7 +103,9 @@ fn collect(
     scrubber: &Scrubber,
     deadline: Instant,
 ) -> (Results, Vec<String>) {
-    let (mut results, mut remarks, mut left) = (Results::default(), Vec::new(), ALL_REPORTS_MAX.0);
+    let mut results = Results::default();
+    let mut remarks = Vec::new();
+    let mut left = ALL_REPORTS_MAX.0;
     let globs: Vec<&str> = globs.iter().map(|glob| glob.trim_start_matches("./")).collect();
     let wanted = match compile(&globs) {
         Ok(wanted) => wanted,

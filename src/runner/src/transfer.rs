@@ -40,7 +40,8 @@ pub(super) async fn upload(
     digest: Digest,
     open: impl Fn(u64) -> io::Result<ByteStream>,
 ) -> Result<(), ClusterError> {
-    let (mut pause, mut offset) = (RETRY_AFTER.0, 0);
+    let mut pause = RETRY_AFTER.0;
+    let mut offset = 0;
     loop {
         let content = open(offset).map_err(|error| {
             ClusterError::Refused(format!("failed to open it on the runner: {error}"))
@@ -64,7 +65,8 @@ pub(super) async fn fetch_source<F>(
 where
     F: Future<Output = Result<(), GitError>>,
 {
-    let (deadline, mut pause) = (Instant::now() + max_wait, RETRY_AFTER.0);
+    let deadline = Instant::now() + max_wait;
+    let mut pause = RETRY_AFTER.0;
     loop {
         match fetch().await {
             Err(error @ GitError::Unreachable { .. }) if Instant::now() < deadline => {
@@ -83,7 +85,8 @@ pub(super) async fn fetch_logins(
     attempt: AttemptKey,
     max_wait: Duration,
 ) -> Result<OpenLogins, ClusterError> {
-    let (deadline, mut pause) = (Instant::now() + max_wait, RETRY_AFTER.0);
+    let deadline = Instant::now() + max_wait;
+    let mut pause = RETRY_AFTER.0;
     loop {
         match cluster.logins(attempt).await {
             Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => {

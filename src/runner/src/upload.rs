@@ -126,8 +126,9 @@ impl Run {
         self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset))
             .await?;
         swell_system::crash::point("attempt::artifact_stored");
-        let (digest, size, unpacked_size) =
-            (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
+        let digest = packed.digest;
+        let size = ByteSize(packed.size);
+        let unpacked_size = ByteSize(packed.unpacked_size);
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
         swell_system::crash::point("attempt::manifest_stored");
         let fate =
@@ -150,7 +151,8 @@ impl Run {
     }
 
     async fn pack(&self, committed_at_s: u64, disk: ByteSize) -> Result<Packed, Stop> {
-        let (out, archive) = (self.folder.out(), self.folder.part("artifact"));
+        let out = self.folder.out();
+        let archive = self.folder.part("artifact");
         // The flag stops the packing thread when the attempt is stopped.
         let canceled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(canceled.clone());
@@ -259,7 +261,8 @@ fn not_packed(error: PackError) -> Stop {
         PackError::TooLong { .. } => super::phase_outcome::DISK_HINT,
         _ => "change what [package].run leaves under $OUT",
     };
-    let (reason, hint) = (chain(&error), hint.to_owned());
+    let reason = chain(&error);
+    let hint = hint.to_owned();
     Stop::End(AttemptEnd::Failed(BuildFailure {
         phase: Phase::Package,
         reason,

@@ -82,7 +82,8 @@ impl Overlay<'_> {
 
     fn stack(&self, layers: &[ShiftedLayer], work: &Path, target: &Path) -> io::Result<()> {
         fs::create_dir(work)?;
-        let (upper, work) = (File::open(self.upper)?, File::open(work)?);
+        let upper = File::open(self.upper)?;
+        let work = File::open(work)?;
         // Descriptor paths are short, contain no separators, and reveal no host path to the
         // container.
         let path = |fd: &dyn AsRawFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
@@ -104,7 +105,9 @@ struct ShiftedLayer {
 impl ShiftedLayer {
     fn mount(layer: &Path, point: PathBuf, ids: &File) -> io::Result<Self> {
         fs::create_dir(&point)?;
-        let (layer, onto, empty) = (File::open(layer)?, File::open(&point)?, c"".as_ptr());
+        let layer = File::open(layer)?;
+        let onto = File::open(&point)?;
+        let empty = c"".as_ptr();
         // The fields of `struct mount_attr`: flags to set, flags to clear, propagation, user
         // namespace.
         let attributes = [MOUNT_ATTR_RDONLY_IDMAP, 0, 0, ids.as_raw_fd() as u64];
@@ -115,7 +118,8 @@ impl ShiftedLayer {
             let fd =
                 Errno::result(libc::syscall(libc::SYS_open_tree, layer.as_raw_fd(), empty, flags))?
                     as RawFd;
-            let (tree, size) = (OwnedFd::from_raw_fd(fd), size_of_val(&attributes));
+            let tree = OwnedFd::from_raw_fd(fd);
+            let size = size_of_val(&attributes);
             Errno::result(libc::syscall(
                 libc::SYS_mount_setattr,
                 fd,

@@ -188,7 +188,8 @@ impl ShimRuntime {
         secrets: &ShimSecrets,
     ) -> Result<ShimHandle, RuntimeError> {
         spec.check()?;
-        let (folder, written) = (dir.to_owned(), spec.clone());
+        let folder = dir.to_owned();
+        let written = spec.clone();
         blocking(move || {
             // The blocking task of a canceled caller keeps running, and must not write the file at
             // the same time as its successor.

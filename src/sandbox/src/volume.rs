@@ -95,7 +95,8 @@ impl Volume {
     /// The device that is mounted on the volume's directory, if any.
     fn device(&self) -> Option<u64> {
         let device_of = |path: &Path| fs::symlink_metadata(path).ok().map(|found| found.dev());
-        let (own, above) = (device_of(&self.folder)?, device_of(self.folder.parent()?)?);
+        let own = device_of(&self.folder)?;
+        let above = device_of(self.folder.parent()?)?;
         (own != above).then_some(own)
     }
 

@@ -49,10 +49,8 @@ pub(crate) fn create(
         chain = vec![params.signed_by(&key, &issuer(before, seal_key)?)?.pem()];
         chain.extend(before.chain.iter().take(AUTHORITIES_KEPT - 1).cloned());
     }
-    let (number, sealed_key) = (
-        before.map_or(1, |before| before.number + 1),
-        seal_key.seal(SEALED_AS, key.serialized_der())?,
-    );
+    let number = before.map_or(1, |before| before.number + 1);
+    let sealed_key = seal_key.seal(SEALED_AS, key.serialized_der())?;
     Ok(Authority {
         number,
         hash,

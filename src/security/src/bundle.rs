@@ -42,8 +42,8 @@ impl SignedFiles {
     pub fn verify(folder: &Path, public_key: &Path) -> Result<Self, BundleError> {
         let key =
             key_in_pem(&read_small(public_key)?).ok_or(BundleError::Key(public_key.to_owned()))?;
-        let (sums, signature) =
-            (read_small(&folder.join("SHA256SUMS"))?, read_small(&folder.join("SHA256SUMS.sig"))?);
+        let sums = read_small(&folder.join("SHA256SUMS"))?;
+        let signature = read_small(&folder.join("SHA256SUMS.sig"))?;
         UnparsedPublicKey::new(&ED25519, key)
             .verify(&sums, &signature)
             .map_err(|_| BundleError::Signature(public_key.to_owned()))?;
@@ -92,7 +92,9 @@ fn read_small(path: &Path) -> Result<Vec<u8>, FileError> {
 
 /// Hashes a regular file.
 pub fn digest_of_file(path: &Path) -> io::Result<Digest> {
-    let (mut file, mut hash, mut buffer) = (open(path)?, Context::new(&SHA256), vec![0; 64 << 10]);
+    let mut file = open(path)?;
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; 64 << 10];
     loop {
         match file.read(&mut buffer)? {
             0 => {

@@ -59,7 +59,8 @@ fn verify_standard<'h>(
 ) -> Option<bool> {
     let key =
         STANDARD.decode(secret.strip_prefix(b"whsec_")?).ok().filter(|key| !key.is_empty())?;
-    let (id, at) = (header("webhook-id")?, header("webhook-timestamp")?);
+    let id = header("webhook-id")?;
+    let at = header("webhook-timestamp")?;
     let is_fresh = at.parse::<u64>().ok()?.abs_diff(now.0 / 1000) <= TOLERANCE_SECS;
     let expected = hmac_sha256(&key, &[format!("{id}.{at}.").as_bytes(), body]);
     let mut given = header("webhook-signature")?

@@ -142,7 +142,8 @@ mod tests {
     fn envelope_opens_only_whole_and_with_its_key_and_purpose() {
         let data = tempfile::tempdir().unwrap();
         let envelope = SealKey::of_host(data.path()).unwrap().seal_envelope("a", b"value").unwrap();
-        let (key, other) = (SealKey::of_host(data.path()).unwrap(), SealKey::generate().unwrap());
+        let key = SealKey::of_host(data.path()).unwrap();
+        let other = SealKey::generate().unwrap();
         assert_eq!(key.open_envelope("a", &envelope).unwrap().as_slice(), b"value");
         assert!(
             key.open_envelope("b", &envelope).is_err()

@@ -79,7 +79,8 @@ impl SiteCertificate {
 
 /// Makes a P-256 key in PEM, and a signing request for `host` in DER.
 pub fn key_and_request(host: &str) -> Result<(String, Vec<u8>), SiteError> {
-    let (key, mut params) = (KeyPair::generate()?, CertificateParams::new([host.to_owned()])?);
+    let key = KeyPair::generate()?;
+    let mut params = CertificateParams::new([host.to_owned()])?;
     params.distinguished_name = DistinguishedName::new();
     Ok((key.serialize_pem(), params.serialize_request(&key)?.der().to_vec()))
 }

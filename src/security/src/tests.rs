@@ -69,16 +69,18 @@ fn certified(identity: &Identity) -> CertifiedKey {
 
 #[test]
 fn nobody_passes_for_a_server_or_for_a_machine_without_its_key() {
-    let ((_data, server, authority), (_other_data, other, _)) = (founded(), founded());
+    let (_data, server, authority) = founded();
+    let (_other_data, other, _) = founded();
     let key = MachineKey::in_memory().unwrap();
     assert_eq!(
         handshake(&key.client_config(authority.hash).unwrap(), server.identity.clone()),
         Ok(Some(key.public()))
     );
-    let (agent, pinned) =
-        (agent(&server, &authority, key), tls::pinned_client_config(authority.hash));
+    let agent = agent(&server, &authority, key);
+    let pinned = tls::pinned_client_config(authority.hash);
     assert_eq!(handshake(&pinned, server.identity.clone()), Ok(None));
-    let (real, stranger) = (certified(&server.identity), certified(&other.identity));
+    let real = certified(&server.identity);
+    let stranger = certified(&other.identity);
     let with_real_issuers =
         |own: CertifiedKey| CertifiedKey::new([&own.cert[..], &real.cert[1..]].concat(), own.key);
     let copied = CertifiedKey::new(real.cert.clone(), Arc::clone(&stranger.key));
@@ -99,8 +101,8 @@ fn nobody_passes_for_a_server_or_for_a_machine_without_its_key() {
 #[test]
 fn machine_follows_rotations_that_it_missed_and_then_distrusts_the_former_ca() {
     let (_data, server, mut authority) = founded();
-    let (agent, former) =
-        (agent(&server, &authority, MachineKey::in_memory().unwrap()), certified(&server.identity));
+    let agent = agent(&server, &authority, MachineKey::in_memory().unwrap());
+    let former = certified(&server.identity);
     let config = agent.client_config();
     for rotations in 1..=AUTHORITIES_KEPT {
         authority = server.next_authority(&authority).unwrap();
@@ -123,7 +125,8 @@ fn machine_follows_rotations_that_it_missed_and_then_distrusts_the_former_ca() {
 
 #[test]
 fn identity_keeps_its_key_and_names_a_damaged_file() {
-    let ((_data, server, authority), data) = (founded(), tempdir().unwrap());
+    let (_data, server, authority) = founded();
+    let data = tempdir().unwrap();
     let key = MachineKey::open(data.path()).unwrap().public();
     assert!(key.is_certifiable() && Identity::load(data.path()).unwrap().is_none());
     let joined = agent(&server, &authority, MachineKey::open(data.path()).unwrap());

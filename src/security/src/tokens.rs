@@ -81,7 +81,8 @@ mod tests {
     #[test]
     fn secret_is_read_back_unless_others_can_read_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, secret) = (dir.path().join("admin"), generate(Role::Admin).unwrap());
+        let path = dir.path().join("admin");
+        let secret = generate(Role::Admin).unwrap();
         assert!(
             secret.starts_with("swell_admin_")
                 && secret.len() > 70

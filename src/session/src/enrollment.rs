@@ -57,8 +57,9 @@ pub async fn join(
     let http = credential::http()
         .tls_backend_preconfigured(key.client_config(token.authority)?)
         .build()?;
-    let (deadline, mut pause, mut servers) =
-        (Instant::now() + JOIN_WITHIN, RETRY_AFTER.0, token.servers.clone());
+    let deadline = Instant::now() + JOIN_WITHIN;
+    let mut pause = RETRY_AFTER.0;
+    let mut servers = token.servers.clone();
     fastrand::shuffle(&mut servers);
     loop {
         let mut failed = None;
@@ -105,8 +106,8 @@ async fn ask<T: DeserializeOwned>(
     request: RequestBuilder,
 ) -> Result<T, SessionError> {
     let failed = |error| SessionError::of_request(server, error);
-    let (mut response, mut body) =
-        (request.timeout(ANSWER_WITHIN).send().await.map_err(failed)?, Vec::new());
+    let mut response = request.timeout(ANSWER_WITHIN).send().await.map_err(failed)?;
+    let mut body = Vec::new();
     while body.len() <= ANSWER_BYTES_MAX
         && let Some(chunk) = response.chunk().await.map_err(failed)?
     {

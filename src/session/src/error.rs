@@ -116,7 +116,8 @@ impl SessionError {
 
     /// Converts an error response to a machine that authenticated with its key.
     pub(crate) fn of_answer(server: &str, status: StatusCode, body: &[u8]) -> Self {
-        let (server, problem) = (server.to_owned(), serde_json::from_slice::<Problem>(body).ok());
+        let server = server.to_owned();
+        let problem = serde_json::from_slice::<Problem>(body).ok();
         let may_pass =
             status.is_server_error() || problem.as_ref().is_some_and(|problem| problem.retryable);
         let reason = problem.map_or_else(
@@ -149,7 +150,8 @@ impl SessionError {
         error: tungstenite::Error,
     ) -> Self {
         let tungstenite::Error::Http(response) = &error else { return Self::broken(server, error) };
-        let (status, asked) = (response.status(), retry_after(response.headers()));
+        let status = response.status();
+        let asked = retry_after(response.headers());
         let server = server.to_owned();
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => match token_role {

@@ -96,7 +96,8 @@ impl Servers {
         &self,
         client: &Client,
     ) -> Result<Session<In, Out>, SessionError> {
-        let (mut failed, mut servers) = (None, self.shared.order().clone());
+        let mut failed = None;
+        let mut servers = self.shared.order().clone();
         let last =
             servers.iter().position(|server| self.shared.present.borrow().as_ref() == Some(server));
         servers.rotate_left(last.map_or(0, |last| last + 1));
@@ -165,7 +166,8 @@ impl Shared {
             configured.iter().chain(&learned).next().cloned().ok_or(SessionError::NoServers)?;
         let http =
             credential.http().map_err(|reason| SessionError::Configured { server, reason })?;
-        let (order, learned) = (Mutex::new(configured.clone()), watch::Sender::new(learned));
+        let order = Mutex::new(configured.clone());
+        let learned = watch::Sender::new(learned);
         Ok(Arc::new(Self {
             credential,
             http,
@@ -220,7 +222,8 @@ impl Shared {
         loop {
             let learned = changes.borrow_and_update().clone();
             if saved.as_ref() != Some(&learned) {
-                let (file, text) = (file.clone(), learned.join("\n") + "\n");
+                let file = file.clone();
+                let text = learned.join("\n") + "\n";
                 match spawn_blocking(move || replace(&file, text.as_bytes(), Survives::PowerCuts))
                     .await
                 {

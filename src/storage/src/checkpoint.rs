@@ -179,7 +179,8 @@ impl SnapshotDir {
         self.verify_sizes()?;
         files::create_dir(to)?;
         for record in &self.manifest.files {
-            let (from, to) = (self.file(&record.name), to.join(&record.name));
+            let from = self.file(&record.name);
+            let to = to.join(&record.name);
             if never_changes(&record.name) {
                 files::link(&from, &to)?;
             } else {
@@ -196,7 +197,8 @@ impl SnapshotDir {
             return None;
         }
         let record = self.manifest.files.iter().find(|record| record.name == name)?;
-        let (ours, theirs) = (fs::metadata(self.file(name)).ok()?, fs::metadata(path).ok()?);
+        let ours = fs::metadata(self.file(name)).ok()?;
+        let theirs = fs::metadata(path).ok()?;
         let same =
             ours.dev() == theirs.dev() && ours.ino() == theirs.ino() && theirs.len() == record.size;
         same.then(|| record.clone())

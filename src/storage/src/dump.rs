@@ -42,7 +42,8 @@ pub fn export<E: From<StorageError>>(
 /// # Errors
 /// When the run is malformed, or cannot be written.
 pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageError> {
-    let (family, mut batch) = (db.family(table.name())?, WriteBatch::default());
+    let family = db.family(table.name())?;
+    let mut batch = WriteBatch::default();
     while !run.is_empty() {
         let record = take_field(&mut run).zip(take_field(&mut run));
         let (key, value) = record

@@ -89,7 +89,9 @@ impl StorageError {
     /// Converts RocksDB's error for the database in `path`. Such an error has a kind and a text,
     /// and the operating system's reason appears only in the text.
     pub(super) fn rocks(tried: &'static str, path: &Path, error: rocksdb::Error) -> Self {
-        let (path, kind, cause) = (path.to_owned(), error.kind(), error.into_string());
+        let path = path.to_owned();
+        let kind = error.kind();
+        let cause = error.into_string();
         let says = |text: &str| cause.contains(text);
         if says("No space left on device") || says("Disk quota exceeded") {
             return Self::Full { path, cause };
@@ -111,7 +113,8 @@ impl StorageError {
 
     /// Converts the operating system's error for `path`.
     pub(super) fn io(tried: &'static str, path: &Path, error: &io::Error) -> Self {
-        let (path, cause) = (path.to_owned(), error.to_string());
+        let path = path.to_owned();
+        let cause = error.to_string();
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full { path, cause },
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {

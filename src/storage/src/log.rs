@@ -260,7 +260,8 @@ impl RaftLog {
     /// When an entry is missing or cannot be read.
     pub fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Arc<[u8]>>, StorageError> {
         let state = self.shared().state();
-        let (start, end) = (range.start.max(state.first), range.end.min(state.next));
+        let start = range.start.max(state.first);
+        let end = range.end.min(state.next);
         if start >= end {
             return Ok(Vec::new());
         }

@@ -80,8 +80,8 @@ mod tests {
 
     #[test]
     fn recent_writes_are_bounded_and_never_older_than_the_last() {
-        let (mut recent, key) =
-            (RecentWrites::default(), |number: u32| (Table::Tokens, number.to_be_bytes().to_vec()));
+        let mut recent = RecentWrites::default();
+        let key = |number: u32| (Table::Tokens, number.to_be_bytes().to_vec());
         recent.extend(
             (0..9999).map(|_| (key(0), Write::Put(vec![1; 1000]))).chain([(key(1), Write::Delete)]),
         );

@@ -42,7 +42,8 @@ impl KeyRange {
     /// The key range of `scan`, or `None` if no key can be in it.
     pub fn of(scan: &Scan) -> Option<Self> {
         let prefix = encode_key(&scan.prefix);
-        let (mut first, mut end) = (prefix.clone(), end_of_prefix(prefix));
+        let mut first = prefix.clone();
+        let mut end = end_of_prefix(prefix);
         if let Some(after) = &scan.after {
             let mut after = encode_key(after);
             if scan.backwards {

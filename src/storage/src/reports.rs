@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn view_reads_the_reports_that_tables_in_memory_do() {
         let dir = tempfile::tempdir().unwrap();
-        let (state, mut memory) = (StateStore::open(dir.path()).unwrap(), MemoryTables::new());
+        let state = StateStore::open(dir.path()).unwrap();
+        let mut memory = MemoryTables::new();
         let db = state.current();
         let mut tx = db.transaction();
         for observation in (0..300).map(|target| observation(target, (target / 7) as u8)) {

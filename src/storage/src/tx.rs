@@ -39,7 +39,8 @@ pub struct StateTx<'a> {
 
 impl<'a> StateTx<'a> {
     pub(super) fn new(db: &'a StateDb) -> Self {
-        let (writes, undo_log) = (BTreeMap::new(), Vec::new());
+        let writes = BTreeMap::new();
+        let undo_log = Vec::new();
         Self {
             db,
             read_options: ReadOptions::default(),

@@ -81,7 +81,8 @@ impl ReadTables for View {
 impl ReadReports for View {
     fn for_each_report(&self, mut each: impl FnMut(u32, &Report)) -> Result<(), TablesError> {
         let Some(range) = KeyRange::of(&Scan::all()) else { return Ok(()) };
-        let (mut options, mut decoder) = (self.read_options()?, ReportDecoder::default());
+        let mut options = self.read_options()?;
+        let mut decoder = ReportDecoder::default();
         // A scan of all reports would evict everything else from the block cache.
         options.fill_cache(false);
         range.cursor::<Observation>(self.db.rocks(), options)?.for_each_value(|value| {

@@ -22,7 +22,8 @@ pub struct NoSpace {
 
 impl NoSpace {
     fn shortage(&self) -> String {
-        let (path, available) = (self.path.display(), self.available);
+        let path = self.path.display();
+        let available = self.available;
         match self.needed {
             Some(needed) => format!(
                 "`{path}` has {available} bytes free beyond its reserve and {needed} are needed"
@@ -76,7 +77,8 @@ pub fn of(path: &Path) -> io::Result<DiskSpace> {
     #[allow(clippy::unnecessary_cast)]
     let (unit, blocks, free) =
         (stat.fragment_size() as u64, stat.blocks() as u64, stat.blocks_available() as u64);
-    let (capacity, free) = (blocks.saturating_mul(unit), free.saturating_mul(unit));
+    let capacity = blocks.saturating_mul(unit);
+    let free = free.saturating_mul(unit);
     Ok(DiskSpace { capacity, free, available: free.saturating_sub(reserve(capacity)) })
 }
 

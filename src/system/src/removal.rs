@@ -33,7 +33,8 @@ const REFILLED_MAX: u32 = 16;
 /// keeps writing to the tree. The remaining files may then have different names and modes than
 /// before.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
-    let (mut moved, mut refilled) = (0, 0);
+    let mut moved = 0;
+    let mut refilled = 0;
     while remove_entry(AT_FDCWD, path)? == Entry::FullFolder {
         if refilled > REFILLED_MAX {
             return Err(Errno::ENOTEMPTY.into());
@@ -212,7 +213,8 @@ mod tests {
     #[test]
     fn link_in_place_of_the_tree_is_removed_and_missing_tree_is_no_error() {
         let place = tempfile::tempdir().unwrap();
-        let (link, kept) = (place.path().join("link"), place.path().join("kept"));
+        let link = place.path().join("link");
+        let kept = place.path().join("kept");
         fs::create_dir_all(kept.join("folder")).unwrap();
         symlink(&kept, &link).unwrap();
         remove_tree(&link).unwrap();

@@ -91,7 +91,8 @@ pub fn load<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, FileError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(failed("read", path)(error)),
     };
-    let (mut values, mut left) = (Vec::new(), bytes.as_slice());
+    let mut values = Vec::new();
+    let mut left = bytes.as_slice();
     while let Some((value, rest)) = first(left) {
         values.push(value);
         left = rest;

@@ -122,7 +122,8 @@ fn describe(role: &str, flags: &[Arg], keys: BTreeSet<String>) -> Vec<String> {
 /// table adds only its new keys.
 fn tables_of(text: &str) -> Vec<Table> {
     let mut tables = vec![Table::default()];
-    let (mut current, mut comment) = (0, String::new());
+    let mut current = 0;
+    let mut comment = String::new();
     for line in text.lines() {
         let content = line.trim_start_matches(['#', ' ']);
         let is_key = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -231,7 +232,8 @@ fn planted_file_that_leaves_out_a_key_is_caught() {
     let tables = tables_of(
         "#[content]\n# Low.\n#low_water = \"2GiB\"\n\n#[content.s3]\n#bucket = \"swell\"\n",
     );
-    let (accepted, shown) = (accepted_keys(&tables[1]), shown_keys(&tables, &tables[1]));
+    let accepted = accepted_keys(&tables[1]);
+    let shown = shown_keys(&tables, &tables[1]);
     assert!(accepted.contains("high_water") && !shown.contains("high_water"), "{accepted:?}");
     assert!(shown.contains("s3") && shown.is_subset(&accepted), "{shown:?}");
 }

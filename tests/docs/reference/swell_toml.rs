@@ -31,7 +31,8 @@ pub fn page() -> Vec<String> {
 /// Adds the keys of a table, and then a section for each table below it. `prefix` is the table's
 /// path with a final dot.
 fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>) {
-    let (mut rows, mut sections) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut sections = Vec::new();
     for (key, property) in schema["properties"].as_object().unwrap() {
         let path = format!("{prefix}{key}");
         let ways_down = [

@@ -59,7 +59,8 @@ pub fn split_default(comment: &str) -> (String, Option<String>) {
 /// Pairs each line of Rust source that is not a doc comment with the doc comment above it, as
 /// Markdown. This also works inside macro calls.
 pub fn documented_lines(source: &str) -> Vec<(&str, String)> {
-    let (mut lines, mut comment) = (Vec::new(), String::new());
+    let mut lines = Vec::new();
+    let mut comment = String::new();
     for line in source.lines().map(str::trim) {
         match line.strip_prefix("///") {
             Some(text) => comment.push_str(text),

@@ -195,7 +195,8 @@ fn silent_gateway_pauses_the_rollout_and_is_named() {
         gateway: true,
         ..Setup::default()
     });
-    let (client, second) = (servers.at(servers.leader()), free_port());
+    let client = servers.at(servers.leader());
+    let second = free_port();
     servers.add_gateway_at("second-gateway", second, None);
     let mut shop = Shop::deployed(&client);
     shop.wait_until_served(&client, second);
@@ -226,9 +227,8 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
     shop.on_trial(&dev);
     let (_, canary) = instances(&dev).into_iter().find(|(release, _)| release == "shop@2").unwrap();
     dev.without_server(|| {
-        let (before, count) = (users.so_far(), |met: &crate::traffic::Met| {
-            met.pages.get("shop 2").copied().unwrap_or(0)
-        });
+        let before = users.so_far();
+        let count = |met: &crate::traffic::Met| met.pages.get("shop 2").copied().unwrap_or(0);
         dev.wait_until("users have gone on asking", |_| {
             users.so_far().requests() >= before.requests() + 1000
         });

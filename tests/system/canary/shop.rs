@@ -86,7 +86,8 @@ impl Shop {
         change: impl FnOnce(String) -> String,
     ) {
         self.pushes += 1;
-        let (version, Behavior { failing, delay_ms, queue }) = (self.pushes, behavior);
+        let version = self.pushes;
+        let Behavior { failing, delay_ms, queue } = behavior;
         let file = format!(
             r#"
 [build]
@@ -147,7 +148,8 @@ auto = ["main"]
         what: &str,
         condition: impl Fn(&Value) -> bool,
     ) -> Value {
-        let (release, mut rollout) = (format!("shop@{}", self.pushes), Value::Null);
+        let release = format!("shop@{}", self.pushes);
+        let mut rollout = Value::Null;
         client.wait_until(&format!("the rollout of {release} has {what}"), |client| {
             let listed = client.try_get("/v1/rollouts?pipeline=shop&limit=1").unwrap_or_default();
             let newest = &listed["items"][0];

@@ -63,7 +63,8 @@ impl Fleet {
 
     /// Starts an agent with `flags` on a new machine.
     pub fn add(&mut self, name: &str, region: &str, zone: &str, flags: &str) {
-        let (machine, data) = (Machine::new(self.machines.len() as u8 + 1), self.client().data());
+        let machine = Machine::new(self.machines.len() as u8 + 1);
+        let data = self.client().data();
         if let Some(size) = self.disk {
             fs::create_dir(self.servers.data(name)).unwrap();
             mount(&[
@@ -110,7 +111,8 @@ impl Fleet {
     /// Starts a rollout of a new release of `pipeline`, with `size` random bytes, and returns its
     /// id.
     pub fn deploy(&self, pipeline: &str, size: u64, settings: &str) -> String {
-        let (number, client) = (self.releases.replace(self.releases.get() + 1) + 1, self.client());
+        let number = self.releases.replace(self.releases.get() + 1) + 1;
+        let client = self.client();
         let file = format!(
             r#"
             build.run = "true"
@@ -125,7 +127,8 @@ impl Fleet {
             {settings}
             "#
         );
-        let (out, mut noise) = (client.folder.path().join("out"), vec![0; size as usize]);
+        let out = client.folder.path().join("out");
+        let mut noise = vec![0; size as usize];
         getrandom::fill(&mut noise).unwrap();
         fs::create_dir_all(&out).unwrap();
         fs::write(out.join("noise"), noise).unwrap();

@@ -35,8 +35,8 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
     if !isolation_is_here() {
         return;
     }
-    let (servers, ledger) =
-        (Servers::start(Setup { agents: 1, ..Setup::default() }), Ledger::start());
+    let servers = Servers::start(Setup { agents: 1, ..Setup::default() });
+    let ledger = Ledger::start();
     let client = servers.at(1);
     let shop = Project::create(&client, "shop");
     let file = |more: &str| {
@@ -102,8 +102,8 @@ fn scheduled_job_runs_once_for_each_due_time_on_six_targets_across_a_change_of_l
     if !isolation_is_here() {
         return;
     }
-    let (servers, ledger) =
-        (Servers::start(Setup { agents: 6, ..Setup::default() }), Ledger::start());
+    let servers = Servers::start(Setup { agents: 6, ..Setup::default() });
+    let ledger = Ledger::start();
     let leader = servers.leader();
     let client = servers.at(servers.others(leader)[0]);
     Project::create(&client, "shop").deployed(&format!(
@@ -171,8 +171,8 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
         },
     );
     dev.swell(&["env", "create", "production"]);
-    let (shop, file) =
-        (Project::create(&dev, "shop"), format!("{IDLE}[deploy.production]\nauto = ['main']\n"));
+    let shop = Project::create(&dev, "shop");
+    let file = format!("{IDLE}[deploy.production]\nauto = ['main']\n");
     (0..2).for_each(|_| shop.deployed(&file));
     assert!(
         dev.fails(&["run", "shop", "--", "true"], 1)
@@ -250,7 +250,8 @@ fn openfeature_sdk_sees_changes_keeps_its_value_without_servers_and_reads_only_i
         return;
     }
     let servers = Servers::start(Setup { servers: 1, agents: 1, ..Setup::default() });
-    let (client, out) = (servers.at(1), servers.at(1).folder.path().join("out"));
+    let client = servers.at(1);
+    let out = servers.at(1).folder.path().join("out");
     let pip = Command::new("python3")
         .args(["-m", "pip", "install", "--quiet", "openfeature-provider-ofrep", "--target"])
         .arg(&out)

@@ -87,7 +87,8 @@ fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_los
             None,
         )
     });
-    let (client, shop) = (servers.at(1), Shop::create(&servers.at(1)));
+    let client = servers.at(1);
+    let shop = Shop::create(&servers.at(1));
     client.wait_for_agents(4);
     let file = format!(
         "[service.web]\ncommand = ['python3', 'app.py']\nselect.role = 'web'\n{QUICK}\n\
@@ -95,7 +96,8 @@ fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_los
          [deploy.production]\nbake = '0s'\nwaves = [1, '100%']"
     );
     shop.assert_deployed(&shop.deploy(&file));
-    let (users, worker) = (Traffic::start(client.gateway, HOST, 1), targets_of(&client, "worker"));
+    let users = Traffic::start(client.gateway, HOST, 1);
+    let worker = targets_of(&client, "worker");
     assert!(
         targets_of(&client, "web") == ["web-3", "web-4"]
             && matches!(&worker[..], [one] if one.as_str() < "web-3"),

@@ -40,7 +40,9 @@ impl Cluster {
         agents: u16,
     ) -> Result<Self> {
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        let (api, gateway, admin) = (at(port), at(port + 80), at(port + 81));
+        let api = at(port);
+        let gateway = at(port + 80);
+        let admin = at(port + 81);
         for address in (port..port + 2 * servers).map(at).chain([gateway, admin]) {
             if TcpListener::bind(address).is_err() {
                 bail!(

@@ -213,7 +213,8 @@ fn print_dashboard_link(cluster: &Cluster) -> Result<()> {
 /// Prints where the targets got the artifact of `rollout`.
 fn show_spread(cluster: &Cluster, rollout: &Value) -> Result<()> {
     let spread = cluster.get(&format!("/v1/rollouts/{}/spread", text(rollout, "id")))?;
-    let (origin, peers) = (&spread["server_bytes"], &spread["peer_bytes"]);
+    let origin = &spread["server_bytes"];
+    let peers = &spread["peer_bytes"];
     println!(
         "    {} targets fetched the artifact: {origin} bytes from the servers, {peers} bytes from each other",
         spread["complete"]

@@ -111,8 +111,9 @@ pub fn who_answered(released: &[Released], met: &Met) -> Table {
     ]);
     for released in released {
         let requests = met.pages.get(&released.page).copied().unwrap_or_default().to_string();
-        let (release, rollout, page) =
-            (released.release.clone(), released.rollout.clone(), released.page.clone());
+        let release = released.release.clone();
+        let rollout = released.rollout.clone();
+        let page = released.page.clone();
         table.push(vec![release, short(&released.artifact), rollout, page, requests]);
     }
     let unknown = met

@@ -29,7 +29,8 @@ impl Story {
         for (number, (name, took)) in self.scenes.iter().enumerate() {
             println!("  {}. {:>6.1} s  {name}", number + 1, took.as_secs_f64());
         }
-        let (reached, others) = (answered + failed as u64, met.failures.len() - failed);
+        let reached = answered + failed as u64;
+        let others = met.failures.len() - failed;
         println!("\n  {} users asked for a page while versions changed.", met.requests());
         println!(
             "  The bad version reached {reached} of them and failed {failed}. {others} other requests failed."

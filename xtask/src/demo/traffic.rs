@@ -40,9 +40,11 @@ pub struct Traffic {
 impl Traffic {
     /// Starts this many `users`, who request `/` of `host` from `gateway`.
     pub fn start(gateway: SocketAddr, host: &'static str, users: usize) -> Self {
-        let (met, stop) = (Arc::new(Mutex::new(Met::default())), Arc::new(AtomicBool::new(false)));
+        let met = Arc::new(Mutex::new(Met::default()));
+        let stop = Arc::new(AtomicBool::new(false));
         let users = (0..users).map(|_| {
-            let (met, stop) = (Arc::clone(&met), Arc::clone(&stop));
+            let met = Arc::clone(&met);
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let asked = ask(gateway, host, "/", "");

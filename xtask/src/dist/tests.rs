@@ -22,7 +22,8 @@ fn program_with_planted_bugs_is_refused() {
     let folder =
         Folder(std::env::temp_dir().join(format!("xtask-dist-planted-{}", std::process::id())));
     steps::empty_folder(&folder.0).unwrap();
-    let (program, out) = (folder.0.join("swell"), folder.0.join("out"));
+    let program = folder.0.join("swell");
+    let out = folder.0.join("out");
     assert!(
         product::has_planted_bugs(&program).is_err(),
         "a program that cannot be read must not pass"
@@ -46,7 +47,8 @@ fn program_with_planted_bugs_is_refused() {
 #[test]
 fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     let folder = Folder(std::env::temp_dir().join(format!("xtask-dist-{}", std::process::id())));
-    let (key, out) = (trial_key(&folder.0).unwrap(), folder.0.join("out"));
+    let key = trial_key(&folder.0).unwrap();
+    let out = folder.0.join("out");
     let sh =
         |script: &str| steps::output(steps::command_in(&folder.0, "sh -ec").arg(script)).unwrap();
     sh(r"printf '#!/bin/sh\necho swell 1.2.0-rc.1\n' > program; chmod +x program");

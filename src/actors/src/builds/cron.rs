@@ -81,10 +81,8 @@ impl CronReconciler {
                 Ok(found) => found,
                 Err(error) => return Ok(Served::No { why: error.to_string(), late }),
             };
-        let (cause, resources) = (
-            Cause::Schedule(Some(Timestamp(due))),
-            expected_resources(&context.node.view(), &self.0)?,
-        );
+        let cause = Cause::Schedule(Some(Timestamp(due)));
+        let resources = expected_resources(&context.node.view(), &self.0)?;
         let request = BuildAction::Request {
             pipeline: self.0.clone(),
             commit,

@@ -94,7 +94,8 @@ impl RunnerLiveness {
     /// Merges the [`status`](Self::status) of another server. Sessions that it no longer lists
     /// count as ended.
     pub fn mirror(&self, server: u64, runners: BTreeMap<RunnerName, RelayedHeartbeat>) {
-        let (mut heartbeats, now) = (self.heartbeats(), awake_clock::now());
+        let mut heartbeats = self.heartbeats();
+        let now = awake_clock::now();
         heartbeats.retain(|_, servers| {
             servers.entry(Some(server)).and_modify(|last| last.is_connected = false);
             // A heartbeat that is older than the grace period is equivalent to none, so drop it.
@@ -150,7 +151,8 @@ impl RunnerLiveness {
     }
 
     fn connected_with(&self, condition: fn(&Heartbeat) -> bool) -> BTreeSet<RunnerName> {
-        let (heartbeats, now) = (self.heartbeats(), awake_clock::now());
+        let heartbeats = self.heartbeats();
+        let now = awake_clock::now();
         let is_wanted = |last: &Heartbeat| {
             last.is_connected
                 && condition(last)
@@ -183,7 +185,8 @@ mod tests {
 
     #[test]
     fn runner_whose_session_ended_is_left_out_and_has_the_grace_also_for_what_it_never_listed() {
-        let (liveness, runner) = (RunnerLiveness::new(), "r1".parse().unwrap());
+        let liveness = RunnerLiveness::new();
+        let runner = "r1".parse().unwrap();
         liveness.heartbeat(&runner, BTreeSet::new(), true);
         liveness.disconnect(&runner);
         assert_eq!(liveness.available(), BTreeSet::new());
@@ -195,8 +198,9 @@ mod tests {
 
     #[test]
     fn runner_that_accepts_no_work_keeps_its_attempts_and_is_left_out() {
-        let (liveness, runner, attempt) =
-            (RunnerLiveness::new(), "r1".parse().unwrap(), (BuildId(1), 1));
+        let liveness = RunnerLiveness::new();
+        let runner = "r1".parse().unwrap();
+        let attempt = (BuildId(1), 1);
         liveness.heartbeat(&runner, [attempt].into(), false);
         assert_eq!(liveness.available(), BTreeSet::new());
         assert_eq!(liveness.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);
@@ -207,8 +211,10 @@ mod tests {
 
     #[test]
     fn runner_of_another_server_is_available_until_that_is_silent_and_again_when_it_has_moved() {
-        let (leader, follower) = (RunnerLiveness::new(), RunnerLiveness::new());
-        let (runner, attempt) = ("r1".parse().unwrap(), (BuildId(1), 1));
+        let leader = RunnerLiveness::new();
+        let follower = RunnerLiveness::new();
+        let runner = "r1".parse().unwrap();
+        let attempt = (BuildId(1), 1);
         follower.heartbeat(&runner, [attempt].into(), true);
         leader.mirror(2, follower.status());
         assert_eq!((leader.other_server(&runner), leader.available().len()), (Some(2), 1));

@@ -234,12 +234,10 @@ impl RunnerSessions {
                 if !session.is_pooled {
                     return send(link, ServerToRunner::Heartbeat).await;
                 }
-                let (pools, liveness, view, name) = (
-                    Arc::clone(&self.pools),
-                    Arc::clone(&self.liveness),
-                    self.node.view(),
-                    name.clone(),
-                );
+                let pools = Arc::clone(&self.pools);
+                let liveness = Arc::clone(&self.liveness);
+                let view = self.node.view();
+                let name = name.clone();
                 let advice = blocking(move || pools.advice(&view, &liveness, &name))
                     .await
                     .ok_or(SessionEnd::Closed)??;
@@ -257,7 +255,8 @@ impl RunnerSessions {
         name: &RunnerName,
         link: &mut RunnerLink,
     ) -> Result<BTreeSet<AttemptKey>, SessionEnd> {
-        let (view, name) = (self.node.view(), name.clone());
+        let view = self.node.view();
+        let name = name.clone();
         let assigned =
             blocking(move || assignments(&view, &name)).await.ok_or(SessionEnd::Closed)??;
         let attempts = assigned.iter().map(Assignment::key).collect();

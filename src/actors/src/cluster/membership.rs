@@ -124,8 +124,8 @@ impl PeriodicTask for ChainsTask {
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
         let node = &context.node;
-        let (servers, newest) =
-            (Servers::load(&node.view())?, Cluster::load(&node.view())?.last_event);
+        let servers = Servers::load(&node.view())?;
+        let newest = Cluster::load(&node.view())?.last_event;
         let at = self.settled.replace(newest).unwrap_or(newest);
         let heads = node.chain_heads(&servers, at).await;
         let is_trusted =

@@ -70,13 +70,16 @@ impl Mesh {
         };
         let (actors, running) =
             MeshActors::start(peers.id(), Box::new(answer)).await.map_err(io::Error::other)?;
-        let (mesh, accepting) = (self.clone(), actors.clone());
+        let mesh = self.clone();
+        let accepting = actors.clone();
         peers.accept_mesh(move |server, stream| {
-            let (mesh, actors) = (mesh.clone(), accepting.clone());
+            let mesh = mesh.clone();
+            let actors = accepting.clone();
             async move { mesh.keep_session(&actors, server, stream, true).await }
         });
         // In each pair of servers, the one with the lower id dials.
-        let (id, members) = (peers.id(), peers.clone());
+        let id = peers.id();
+        let members = peers.clone();
         let dialing = for_each_member(&members, move |server| {
             let dialing = self.clone().dial(peers.clone(), actors.clone(), server);
             (id < server).then_some(dialing)
@@ -104,7 +107,8 @@ impl Mesh {
         question: &impl Serialize,
     ) -> Option<A> {
         let Session { actor, questions, .. } = self.sessions().get(&server).cloned()?;
-        let (actor, question) = (actor?, rmp_serde::to_vec_named(question).ok()?);
+        let actor = actor?;
+        let question = rmp_serde::to_vec_named(question).ok()?;
         let asking = async {
             let _place = questions.acquire().await.ok()?;
             actors::call(&actor, question, ANSWERED_WITHIN).await
@@ -198,7 +202,8 @@ pub(crate) async fn for_each_member<F>(peers: &Peers, task: impl Fn(u64) -> Opti
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (mut members, mut tasks) = (peers.addresses(), BTreeMap::new());
+    let mut members = peers.addresses();
+    let mut tasks = BTreeMap::new();
     members.mark_changed();
     while members.changed().await.is_ok() {
         let others = peers.others();

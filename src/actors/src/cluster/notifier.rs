@@ -81,7 +81,8 @@ impl NotifierTask {
         context: &LeaderContext,
         cursor: &NotificationCursor,
     ) -> Result<Duration, ReconcileError> {
-        let (events, topics) = (context.node.events(), self.receiver.topics().clone());
+        let events = context.node.events();
+        let topics = self.receiver.topics().clone();
         let after = self.passed.max(cursor.delivered);
         let up_to = if cursor.batch_end > after { cursor.batch_end } else { events.last() };
         let Some(read) = blocking(move || read_batch(&events, &topics, after, up_to)).await else {
@@ -134,7 +135,9 @@ impl PeriodicTask for NotifierTask {
         let Some(notification) = self.unsent.values().next() else {
             return self.next_batch(context, &cursor).await;
         };
-        let (receiver, topic, count) = (&cursor.receiver, notification.topic, notification.count);
+        let receiver = &cursor.receiver;
+        let topic = notification.topic;
+        let count = notification.count;
         match self.receiver.deliver(notification).await {
             Ok(()) => self.retry_delay = RETRY_DELAY_FIRST,
             Err(error) if notification.is_expired(Timestamp(unix_ms())) => {
@@ -164,7 +167,8 @@ fn read_batch(
     after: EventSeq,
     up_to: EventSeq,
 ) -> Result<(NotificationBatch, EventSeq), EventsError> {
-    let (mut batch, mut end) = (NotificationBatch::new(), after);
+    let mut batch = NotificationBatch::new();
+    let mut end = after;
     for _ in 0..PAGES_MAX {
         let mut page = match events.range(end, PAGE_EVENTS) {
             Err(EventsError::Gone { .. }) if end > after => break,

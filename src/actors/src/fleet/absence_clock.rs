@@ -87,8 +87,9 @@ mod tests {
 
     #[test]
     fn target_that_joins_has_the_whole_grace_however_long_the_leader_has_led() {
-        let (mut absences, hour, none) =
-            (Absences::default(), Duration::from_secs(3600), RoaringBitmap::new());
+        let mut absences = Absences::default();
+        let hour = Duration::from_secs(3600);
+        let none = RoaringBitmap::new();
         absences.update(RoaringBitmap::from([0]), Duration::ZERO);
         assert_eq!(absences.gone(&RoaringBitmap::from([0]), &none, Duration::ZERO), none);
         let all = RoaringBitmap::from([0, 1]);
@@ -112,8 +113,9 @@ mod tests {
 
     #[test]
     fn lost_target_is_not_walked_again_and_has_the_whole_grace_once_it_was_back() {
-        let (mut absences, none, all) =
-            (Absences::default(), RoaringBitmap::new(), RoaringBitmap::from([0, 1]));
+        let mut absences = Absences::default();
+        let none = RoaringBitmap::new();
+        let all = RoaringBitmap::from([0, 1]);
         absences.update(all.clone(), Duration::ZERO);
         absences.update(RoaringBitmap::from([0]), Duration::ZERO);
         let lost = absences.gone(&all, &none, GRACE + MOMENT);

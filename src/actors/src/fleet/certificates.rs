@@ -61,8 +61,9 @@ fn take(
     step: OrderStep<'_>,
     all: &[HostCertificate],
 ) -> BoxFuture<'static, CertificateAction> {
-    let (host, revision, authority) =
-        (certificate.host.clone(), certificate.revision, &certificate.settings.authority);
+    let host = certificate.host.clone();
+    let revision = certificate.revision;
+    let authority = &certificate.settings.authority;
     match step {
         OrderStep::Register => {
             let shared = certificate.shared_account(all).cloned();

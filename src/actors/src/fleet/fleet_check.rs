@@ -80,10 +80,8 @@ impl FleetCheck {
     /// Marks the targets of dead, partitioned or removed servers as disconnected. A server that
     /// returns records its targets again.
     async fn clear_silent_servers(&mut self) {
-        let (mut recorded, answering) = (
-            self.context.projections().presence.by_server().clone(),
-            self.sessions.answering_servers(),
-        );
+        let mut recorded = self.context.projections().presence.by_server().clone();
+        let answering = self.sessions.answering_servers();
         recorded.retain(|server, _| *server != self.server && !answering.contains(server));
         let overdue = self.silent.overdue(recorded.keys().copied(), awake_clock::now());
         recorded.retain(|server, _| overdue.contains(server));
@@ -119,7 +117,8 @@ impl FleetCheck {
     /// Declares targets lost that have been disconnected for longer than the grace period. A
     /// failure is retried at the next check.
     async fn declare_lost(&mut self) -> Result<(), TablesError> {
-        let (context, removed) = (Arc::clone(&self.context), self.removed.clone());
+        let context = Arc::clone(&self.context);
+        let removed = self.removed.clone();
         let Some(gone) = blocking(move || gone_targets(&context, removed)).await else {
             return Ok(());
         };
@@ -229,7 +228,8 @@ mod tests {
     #[test]
     fn targets_that_are_gone_are_looked_for_by_chunk() {
         let (world, _) = World::with_fleet(50, FILE);
-        let (tables, gone) = (CountedReads::new(&world.tables), (0..50).collect::<RoaringBitmap>());
+        let tables = CountedReads::new(&world.tables);
+        let gone = (0..50).collect::<RoaringBitmap>();
         assert_eq!(
             without_removed(&tables, gone.clone(), RoaringBitmap::new()).unwrap(),
             (gone, RoaringBitmap::new())

@@ -109,7 +109,8 @@ impl GatewaySessions {
     /// `grace` is how long a gateway is waited for without a confirmation. In production it is
     /// [`GATEWAY_GRACE`].
     pub fn new(grace: Duration, peers: Option<Peers>) -> Self {
-        let (published, applied_routes) = (watch::Sender::default(), watch::Sender::new(Some(0)));
+        let published = watch::Sender::default();
+        let applied_routes = watch::Sender::new(Some(0));
         let gateways = Mutex::new(AppliedRoutes::new(grace));
         Self(Arc::new(Shared {
             routes: RwLock::default(),
@@ -285,7 +286,8 @@ impl Shared {
     /// Starts tracking the gateways that any server has registered since the last item, so that
     /// departures wait for them, and stops waiting for those that are lost or removed. Blocking.
     fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
-        let (followed, now) = (self.published.borrow().index, awake_clock::now());
+        let followed = self.published.borrow().index;
+        let now = awake_clock::now();
         match item {
             FeedItem::StartOver(view) => {
                 for gateway in

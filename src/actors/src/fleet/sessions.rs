@@ -113,7 +113,8 @@ impl Sessions {
         gateways: GatewaySessions,
         threads: &Threads,
     ) -> (Self, SessionTasks) {
-        let (sessions, view) = (Arc::new(SessionTable::new()), Arc::new(FleetView::new()));
+        let sessions = Arc::new(SessionTable::new());
+        let view = Arc::new(FleetView::new());
         let (reports, inbox) = ReportsInbox::new();
         let (renewed_lease, lease) = watch::channel(Lease::initial(&node));
         let runners = RunnerSessions::new(node.clone(), server);
@@ -260,7 +261,8 @@ impl SessionSink for Sessions {
     }
 
     fn fetch_totals(&self) -> FetchTotals {
-        let (here, projections) = (self.agents.sessions.connected(), self.agents.view.read());
+        let here = self.agents.sessions.connected();
+        let projections = self.agents.view.read();
         let fetching = projections
             .distribution
             .fetched_by_all()

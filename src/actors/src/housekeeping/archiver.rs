@@ -139,8 +139,10 @@ impl Archiver {
         if self.seal_events_at.is_some_and(|at| Instant::now() < at) {
             return Ok(false);
         }
-        let (view, events, settings, gap_end) =
-            (self.source.view(), self.source.events(), self.settings, self.gap_end);
+        let view = self.source.view();
+        let events = self.source.events();
+        let settings = self.settings;
+        let gap_end = self.gap_end;
         let sealed = blocking(move || due_events(&view, &events, &settings, gap_end))
             .await
             .ok_or(ArchiveError::Ending)?;
@@ -168,7 +170,8 @@ impl Archiver {
     }
 
     async fn archive_records(&self, propose: Propose<'_>) -> Result<bool, ArchiveError> {
-        let (view, settings) = (self.source.view(), self.settings);
+        let view = self.source.view();
+        let settings = self.settings;
         let due =
             blocking(move || due_records(&view, &settings)).await.ok_or(ArchiveError::Ending)??;
         let (entries, sealed) = match due {
@@ -258,7 +261,8 @@ fn due_events(
         tracing::warn!(after = %wanted.after, up_to = %start, "no server has these events, archiving those after them");
         wanted.previous = oldest.previous;
     }
-    let (mut writer, mut cursor) = (EventsWriter::new(wanted.previous), start);
+    let mut writer = EventsWriter::new(wanted.previous);
+    let mut cursor = start;
     'read: while writer.count() < wanted.count_max {
         let page = match events.range(cursor, EVENTS_READ) {
             Err(EventsError::Gone { .. }) => {
@@ -305,7 +309,8 @@ fn due_records(
         }
         Some(RecordStep::Seal(kind, entries)) => (kind, entries),
     };
-    let (mut entries, mut sealed) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut sealed = Vec::new();
     for entry in due {
         let EntryDecision::Archive { revision } = decide_entry(view, &entry, now)? else {
             continue;

@@ -138,7 +138,8 @@ mod tests {
         apply(&node, create.into()).await;
         for number in 0..count {
             let stored = content.put(stream_of(vec![number]), None).await.unwrap();
-            let (digest, size) = (stored.digest, ByteSize(1));
+            let digest = stored.digest;
+            let size = ByteSize(1);
             let artifact = StoredArtifact {
                 digest,
                 size,

@@ -120,7 +120,8 @@ pub(crate) async fn sweep_unnamed(
 ) -> Result<usize, SweepError> {
     // Fail early, without listing the store, if the latest state cannot be read.
     drop(node.linearizable_view().await?);
-    let (mut deleted, mut after) = (0, None);
+    let mut deleted = 0;
+    let mut after = None;
     loop {
         let stored = some_stored(&**content, after).await?;
         let Some(last) = stored.last().copied() else { return Ok(deleted) };
@@ -265,7 +266,9 @@ mod tests {
     async fn chunks_stay_while_a_cache_lists_them_and_no_longer_than_their_lease_after() {
         let dir = tempfile::tempdir().unwrap();
         let (node, content) = start(dir.path()).await;
-        let (build, attempt, owner) = (BuildId(1), 1, Digest::default());
+        let build = BuildId(1);
+        let attempt = 1;
+        let owner = Digest::default();
         apply(&node, create_shop()).await;
         apply(
             &node,

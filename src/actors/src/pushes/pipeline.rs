@@ -102,7 +102,8 @@ impl PipelineReconciler {
         repository: &RepositoryName,
         names: &[String],
     ) -> Result<Vec<MovedRef>, TablesError> {
-        let (mut refs, mut considered) = (Vec::new(), Vec::new());
+        let mut refs = Vec::new();
+        let mut considered = Vec::new();
         for git_ref in names {
             refs.extend(tables.get::<Ref>(&key(repository.as_str()).then(git_ref.as_str()))?);
             considered.extend(tables.get::<ConsideredRef>(&considered_key(&self.name, git_ref))?);

@@ -135,8 +135,9 @@ mod tests {
             )
             .await
             .unwrap();
-        let (source, file, retention) =
-            (Source::Hosted(name("code")), "swell.toml".into(), Retention::default());
+        let source = Source::Hosted(name("code"));
+        let file = "swell.toml".into();
+        let retention = Retention::default();
         let create = PipelineAction::Create {
             name: name("shop"),
             source,

@@ -106,8 +106,9 @@ impl ListingPlaces {
 impl Remotes {
     /// Fetches into `mirrors`, and gives commit statuses to `sender`.
     pub fn new(mirrors: Mirrors, sender: Arc<dyn StatusSender>) -> Self {
-        let (listing, fetching, sending) =
-            (ListingPlaces::new(), HostPlaces::new(PLACES_EACH), HostPlaces::new(PLACES_EACH));
+        let listing = ListingPlaces::new();
+        let fetching = HostPlaces::new(PLACES_EACH);
+        let sending = HostPlaces::new(PLACES_EACH);
         Self { mirrors, sender, listings: Mutex::default(), listing, fetching, sending }
     }
 
@@ -215,8 +216,8 @@ mod tests {
         let _running: Vec<_> =
             (0..PLACES_EACH).map(|_| enter_poll().now_or_never().unwrap()).collect();
         let delivery = Notify::new();
-        let (mut first, mut second) =
-            (Box::pin(enter_poll()), Box::pin(places.enter(URL, delivery.notified())));
+        let mut first = Box::pin(enter_poll());
+        let mut second = Box::pin(places.enter(URL, delivery.notified()));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
 
         delivery.notify_one();

@@ -114,7 +114,8 @@ mod tests {
 
     #[tokio::test]
     async fn push_that_thousands_of_pipelines_skip_takes_a_few_commands() {
-        let (pushes, commands) = (SkippedPushes::new(), &Mutex::new(Vec::new()));
+        let pushes = SkippedPushes::new();
+        let commands = &Mutex::new(Vec::new());
         let propose = |action| async move {
             let PipelineAction::SkipPush { pipelines, .. } = action else { panic!("{action:?}") };
             tokio::task::yield_now().await;

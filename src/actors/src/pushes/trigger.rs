@@ -92,8 +92,8 @@ impl TriggerReconciler {
         url: &str,
         trigger: &Trigger,
     ) -> Result<(), ReconcileError> {
-        let (applied, poll) =
-            (context.node.view().applied(), Duration::from_millis(trigger.poll().0));
+        let applied = context.node.view().applied();
+        let poll = Duration::from_millis(trigger.poll().0);
         self.moved.clear();
         let requested = self
             .until_requested(context, self.listed.map_or(trigger.requested, |(_, served)| served));

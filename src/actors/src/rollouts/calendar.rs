@@ -63,8 +63,9 @@ impl CalendarTask {
                         .iter()
                         .any(|(id, name)| name == task && history.open.contains(id));
                     if left.is_zero() && !is_busy {
-                        let (environment, pipeline, task) =
-                            (history.environment.clone(), history.pipeline.clone(), task.clone());
+                        let environment = history.environment.clone();
+                        let pipeline = history.pipeline.clone();
+                        let task = task.clone();
                         actions.push(
                             TaskAction::RunScheduled { environment, pipeline, task, after, due }
                                 .into(),

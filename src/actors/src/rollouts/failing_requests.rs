@@ -31,7 +31,8 @@ impl PeriodicTask for FailingRequestsTask {
     const FIRST_AFTER: Duration = Duration::from_secs(15);
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
-        let (recent, view) = (context.sessions.recent_traffic(None).await, context.node.view());
+        let recent = context.sessions.recent_traffic(None).await;
+        let view = context.node.view();
         let mut candidates = BTreeSet::from_iter(recent.deployments().cloned());
         match self.failing.take() {
             Some(failing) => candidates.extend(failing),

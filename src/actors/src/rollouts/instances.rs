@@ -37,10 +37,12 @@ impl InstancesTask {
         tables: &T,
         now: Timestamp,
     ) -> Result<Vec<EnvironmentAction>, TablesError> {
-        let (mut before, mut environments, mut actions) =
-            (std::mem::take(&mut self.unhealthy), BTreeMap::new(), Vec::new());
+        let mut before = std::mem::take(&mut self.unhealthy);
+        let mut environments = BTreeMap::new();
+        let mut actions = Vec::new();
         for deployment in tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-            let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
+            let name = deployment.environment.clone();
+            let pipeline = deployment.pipeline.clone();
             if deployment.is_rotation_due() {
                 actions.push(EnvironmentAction::StartRotation {
                     name: name.clone(),

@@ -241,8 +241,11 @@ mod tests {
     /// Runs the reconciler through a simulated hour in which nothing else happens. Returns how many
     /// records it read and how many commands it proposed after its first wait.
     fn idle_hour(world: &mut World, id: RolloutId) -> (usize, usize) {
-        let (mut reconciler, mut now) = (RolloutReconciler::new(id), Millis(0));
-        let (mut reads, mut proposals, mut has_waited) = (0, 0, false);
+        let mut reconciler = RolloutReconciler::new(id);
+        let mut now = Millis(0);
+        let mut reads = 0;
+        let mut proposals = 0;
+        let mut has_waited = false;
         while now < HOUR {
             let tables = CountedReads::new(&world.tables);
             let rollout = Rollout::load(&tables, id).unwrap().unwrap();
@@ -303,8 +306,8 @@ mod tests {
         world.change_wave(id);
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, millis| {
-            let (tables, presence) =
-                (CountedReads::new(&world.tables), (world.members(), RoaringBitmap::new()));
+            let tables = CountedReads::new(&world.tables);
+            let presence = (world.members(), RoaringBitmap::new());
             let step =
                 reconciler.step_unless_cooling(&tables, presence, (Millis(millis), HOUR)).unwrap();
             (step, tables.reads())

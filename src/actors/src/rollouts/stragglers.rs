@@ -48,9 +48,10 @@ impl Stragglers {
         pipeline: &PipelineName,
     ) -> Result<NextSteps, TablesError> {
         let now = Millis(awake_clock::now().as_millis() as u64);
-        let (mut steps, mut next) =
-            (BTreeMap::new(), NextSteps { actions: Vec::new(), is_more_expected: false });
-        let (mut batches, mut restarts) = (BTreeMap::new(), Vec::new());
+        let mut steps = BTreeMap::new();
+        let mut next = NextSteps { actions: Vec::new(), is_more_expected: false };
+        let mut batches = BTreeMap::new();
+        let mut restarts = Vec::new();
         for there in tables
             .scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?
         {

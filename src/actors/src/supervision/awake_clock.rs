@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn time_in_which_the_process_was_stopped_does_not_count() {
-        let (start, mut clock) = (Instant::now(), Clock { read_at: None, awake: Duration::ZERO });
+        let start = Instant::now();
+        let mut clock = Clock { read_at: None, awake: Duration::ZERO };
         for second in 0..=60 {
             assert_eq!(
                 clock.read(start + Duration::from_secs(second)),

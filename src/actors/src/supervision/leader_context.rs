@@ -303,7 +303,8 @@ pub(crate) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let context = Arc::new(LeaderContext::start(arguments(dir.path()).await).unwrap());
         let node = context.node.clone();
-        let ((held, is_held), (release, released)) = (mpsc::channel(), mpsc::channel::<()>());
+        let (held, is_held) = mpsc::channel();
+        let (release, released) = mpsc::channel::<()>();
         let updated = Arc::clone(&context);
         let update = thread::spawn(move || {
             let _projections = updated.projections_mut();
@@ -325,7 +326,8 @@ pub(crate) mod tests {
         let arguments = arguments(dir.path()).await;
         let node = arguments.node.clone();
         apply(&node, FleetAction::Join { info: info(0) }).await;
-        let (connected_before, none) = (RoaringBitmap::from([0]), RoaringBitmap::new());
+        let connected_before = RoaringBitmap::from([0]);
+        let none = RoaringBitmap::new();
         apply(
             &node,
             FleetAction::RecordPresence {

@@ -273,7 +273,8 @@ impl World {
                 (self.now + 60_000, observed.failed_steps + 1);
             return self.steps.push(step);
         }
-        let (was_serving, needed) = (self.serving_api(), self.needed_apis());
+        let was_serving = self.serving_api();
+        let needed = self.needed_apis();
         // An instance that was taken back and is no longer desired yields to the current instance,
         // even if the current one does not answer.
         let yields = matches!(step, Step::Leave(id) | Step::KeepWarm(id) if self.journal.instance(id).unwrap().is_kept());

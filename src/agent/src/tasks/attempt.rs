@@ -168,7 +168,8 @@ impl Attempt {
     }
 
     async fn prepare(&self, spec: &TaskSpec) -> Result<(ShimSpec, ShimSecrets), Refusal> {
-        let (context, release) = (&self.context, &spec.release);
+        let context = &self.context;
+        let release = &spec.release;
         if spec.is_manual && !context.host.confinement.policy.allow_run {
             let hint = "name another target, or ask its operator for `allow_run = true` under `[policy]` in the agent's file";
             return Err(Refusal::new("this target's policy forbids `swell run`", hint));
@@ -324,7 +325,8 @@ async fn run_blocking<T: Send + 'static>(
 /// files, which survive if the deployment removes the release. Blocking.
 fn make_folder(folder: &Path, unpacked: &Path) -> io::Result<()> {
     remove_tree(folder)?;
-    let (shim, linked) = (folder.join("shim"), folder.join("linked"));
+    let shim = folder.join("shim");
+    let linked = folder.join("linked");
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&shim)?;
     // The deployment renames a release before deleting its files. If the release still exists after
     // linking, the copy is complete.
@@ -339,7 +341,8 @@ fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in entries {
         let entry = entry?;
-        let (kind, copy) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let copy = to.join(entry.file_name());
         match () {
             () if kind.is_dir() => link_tree(&entry.path(), &copy)?,
             () if kind.is_symlink() => symlink(fs::read_link(entry.path())?, copy)?,

@@ -40,7 +40,8 @@ pub(super) async fn call<T: DeserializeOwned>(
     body: &impl Serialize,
 ) -> Result<T, Refused> {
     // Plain fields always serialize.
-    let (body, mut pause) = (rmp_serde::to_vec_named(body).unwrap_or_default(), PAUSE.0);
+    let body = rmp_serde::to_vec_named(body).unwrap_or_default();
+    let mut pause = PAUSE.0;
     loop {
         for server in context.servers.urls() {
             let request = context

@@ -133,7 +133,8 @@ The scenarios:
 }
 
 fn main() -> std::io::Result<()> {
-    let (good, bad) = (rows(&GOOD, GOOD_RUNS, 0), rows(&BAD, BAD_RUNS, 1_000_000));
+    let good = rows(&GOOD, GOOD_RUNS, 0);
+    let bad = rows(&BAD, BAD_RUNS, 1_000_000);
     print_section(&good, &bad);
     std::env::args_os().nth(1).map_or(Ok(()), |file| std::fs::write(file, plot::svg(&good, &bad)))
 }

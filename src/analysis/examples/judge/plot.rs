@@ -40,8 +40,8 @@ fn chart(
         svg += &text(axis - 8.0, top + 1.75 * BAR_HEIGHT, "text-anchor=\"end\"", name);
         for (rule, score) in scores.iter().enumerate() {
             let (length, label) = value(score);
-            let (y, width) =
-                (top + rule as f64 * BAR_HEIGHT, (length / longest * BAR_WIDTH_MAX).max(1.5));
+            let y = top + rule as f64 * BAR_HEIGHT;
+            let width = (length / longest * BAR_WIDTH_MAX).max(1.5);
             svg += &bar(axis, y, width, COLORS[rule]);
             svg += &text(axis + width + 5.0, y + 10.0, "font-size=\"11\"", &label);
         }

@@ -77,11 +77,13 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             .iter()
             .for_each(|request| baseline.record(request.outcome));
     }
-    let (mut endings, mut harmed) = ([Ending::default(); 3], BTreeSet::new());
-    let (mut now, mut round) = (BASELINE_SECONDS, 0);
+    let mut endings = [Ending::default(); 3];
+    let mut harmed = BTreeSet::new();
+    let mut now = BASELINE_SECONDS;
+    let mut round = 0;
     for (weight, paired) in STEPS {
-        let (shares, limits) =
-            (Shares { weight: Weight(weight), paired: Weight(paired) }, Limits::default());
+        let shares = Shares { weight: Weight(weight), paired: Weight(paired) };
+        let limits = Limits::default();
         let mut recorder = Recorder::new(
             shares,
             limits,
@@ -89,7 +91,8 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             std::mem::take(&mut baseline),
             now * 1000,
         );
-        let (mut new, mut control) = (Series::default(), Series::default());
+        let mut new = Series::default();
+        let mut control = Series::default();
         round += 1;
         for second in 1..=BAKE_SECONDS + OVERTIME_SECONDS {
             for request in traffic.second(now, shares) {

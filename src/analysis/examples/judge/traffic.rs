@@ -144,8 +144,8 @@ impl<'a> Traffic<'a> {
             }
         }
         let count = (REQUESTS_PER_SECOND * (1.0 + load / 2.0)) as u64;
-        let (error_rate, latency_ms) =
-            (ERROR_RATE * libm::exp(load), LATENCY_MS * libm::exp(load / 2.0));
+        let error_rate = ERROR_RATE * libm::exp(load);
+        let latency_ms = LATENCY_MS * libm::exp(load / 2.0);
         (0..count)
             .map(|n| self.request(second * 1000 + n * 1000 / count, shares, error_rate, latency_ms))
             .collect()

@@ -192,8 +192,8 @@ fn finding_after(
 
 #[test]
 fn release_that_fails_all_of_its_few_requests_is_suspect_unless_the_old_one_does_too() {
-    let (half, users) =
-        (Shares { weight: Weight(500_000), paired: Weight::ALL }, Vec::from_iter(0..12));
+    let half = Shares { weight: Weight(500_000), paired: Weight::ALL };
+    let users = Vec::from_iter(0..12);
     assert_eq!(
         finding_after(60, half, &users, |arm| arm == Arm::New),
         Finding::Suspect(Symptom::Errors)
@@ -216,7 +216,8 @@ fn detectable_error_rate_is_found_in_most_bakes() {
             })
             .count()
     };
-    let (at_rate, at_a_third) = (found(rate), found(rate / 3.0));
+    let at_rate = found(rate);
+    let at_a_third = found(rate / 3.0);
     assert!(at_rate >= 33 && at_a_third <= 20, "{rate}: {at_rate}, {at_a_third}");
 }
 

@@ -17,7 +17,8 @@ pub enum Measure {
 impl Measure {
     /// Computes the effect size. `control` must be sorted.
     pub(super) fn of(self, experiment: &[f64], control: &[f64]) -> f64 {
-        let (new, old) = (mean(experiment), mean(control));
+        let new = mean(experiment);
+        let old = mean(control);
         match self {
             Self::MeanRatio if new == 0.0 || old == 0.0 => f64::NAN,
             Self::MeanRatio => new / old,

@@ -70,7 +70,8 @@ fn measure(name: &str) -> Measure {
 }
 
 fn config(case: &Value) -> Config {
-    let (given, default) = (&case["config"], Config::default());
+    let given = &case["config"];
+    let default = Config::default();
     let measure = given["effect_size_measure"].as_str().map_or(default.measure, measure);
     let effect = |key: String| {
         given[key].as_f64().unwrap_or(if measure == Measure::CommonLanguage { 0.5 } else { 1.0 })
@@ -106,7 +107,8 @@ fn config(case: &Value) -> Config {
 fn is_met(case: &Value) -> Option<bool> {
     let series =
         |name: &str| case[name].as_array().into_iter().flatten().map(number).collect::<Vec<f64>>();
-    let (experiment, control) = (series("experiment"), series("control"));
+    let experiment = series("experiment");
+    let control = series("control");
     let sorted = [&experiment, &control].map(|series| cleaned(series, false));
     let mut expected = case["expected"].as_object()?.iter();
     let tolerance = |key: &str| case["tolerance"].get(key).unwrap_or(&case["tolerance"]);
@@ -156,7 +158,8 @@ fn cases_of_kayenta_get_their_expected_results() {
         );
         return;
     };
-    let (mut tried, mut wrong) = (0, Vec::new());
+    let mut tried = 0;
+    let mut wrong = Vec::new();
     for path in files
         .map(|file| file.unwrap().path())
         .filter(|path| path.extension().is_some_and(|end| end == "json"))

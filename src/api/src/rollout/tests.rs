@@ -23,7 +23,8 @@ fn rollout_view_counts_targets_and_says_what_it_waits_for() {
     world.ok(change);
 
     let shown = |world: &World| {
-        let (tables, rollout) = (&world.tables, world.rollout(id));
+        let tables = &world.tables;
+        let rollout = world.rollout(id);
         RolloutView::full(tables, &rollout, waits_for(tables, &rollout).unwrap()).unwrap()
     };
     let view = shown(&world);

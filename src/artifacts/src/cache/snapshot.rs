@@ -161,8 +161,8 @@ pub struct Snapshot {
 impl Snapshot {
     /// Lists `paths` below `folder`. Fails if they take more than `disk_bytes_max`.
     pub fn of(folder: &Path, paths: &[String], disk_bytes_max: u64) -> io::Result<Self> {
-        let (mut root, mut listing) =
-            (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
+        let mut root = Root::open(folder)?;
+        let mut listing = Listing { disk_bytes_max, ..Listing::default() };
         paths.iter().try_for_each(|path| listing.add_tree(&mut root, path))?;
         let mut head = Vec::new();
         for entry in listing.entries.iter().map(Some).chain([None]) {
@@ -207,8 +207,8 @@ impl Read for Snapshot {
 /// Extracts the stream of a [`Snapshot`] into `folder`. Existing entries take precedence and are
 /// not overwritten.
 pub fn extract(stream: impl Read, folder: &Path, disk_bytes_max: u64) -> io::Result<()> {
-    let (mut root, mut listing) =
-        (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
+    let mut root = Root::open(folder)?;
+    let mut listing = Listing { disk_bytes_max, ..Listing::default() };
     let mut stream = io::BufReader::with_capacity(1 << 20, stream);
     // Each byte of a name is encoded in at most two bytes.
     let mut head = stream.by_ref().take(2 * NAMES_BYTES_MAX);

@@ -170,8 +170,8 @@ async fn describe_layer(
     })
     .await?;
     let unpacked_size = checked.map_err(|error| wrong(&error))?.disk_bytes.max(1);
-    let (mut hasher, mut chunks) =
-        (ContentHasher::new(size), store.get_range(digest, 0..size).await?);
+    let mut hasher = ContentHasher::new(size);
+    let mut chunks = store.get_range(digest, 0..size).await?;
     while let Some(chunk) = chunks.try_next().await? {
         hasher.update(&chunk).map_err(|error| wrong(&error))?;
     }
@@ -203,11 +203,9 @@ impl Execution {
     fn add_to(self, image: Image) -> Result<Image, ImageError> {
         let command: Vec<String> =
             [self.entrypoint, self.cmd].into_iter().flatten().flatten().collect();
-        let (variables, folder, user) = (
-            self.env.unwrap_or_default(),
-            self.working_dir.unwrap_or_default(),
-            self.user.unwrap_or_default(),
-        );
+        let variables = self.env.unwrap_or_default();
+        let folder = self.working_dir.unwrap_or_default();
+        let user = self.user.unwrap_or_default();
         let all = [variables.join(" "), command.join(" "), folder.clone(), user.clone()].concat();
         if all.len() > ENV_BYTES_MAX || all.contains('\0') {
             return Err(invalid(format!(

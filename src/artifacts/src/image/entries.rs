@@ -61,7 +61,8 @@ pub(super) fn for_each<E: From<io::Error>>(
     bytes: impl Read + 'static,
     mut each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
 ) -> Result<Digest, E> {
-    let (allowed, content_end) = (Rc::new(Cell::new(HEADER_BYTES_MAX)), Rc::new(Cell::new(0)));
+    let allowed = Rc::new(Cell::new(HEADER_BYTES_MAX));
+    let content_end = Rc::new(Cell::new(0));
     let mut archive = tar::Archive::new(Metered {
         inner: decompress(bytes)?,
         allowed: allowed.clone(),

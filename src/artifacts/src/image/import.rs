@@ -79,7 +79,8 @@ pub async fn import(
 ) -> Result<(ImageName, Image), ImageError> {
     let into = Arc::clone(&store);
     let files = read_blocking(archive, move |archive| store_files(&into, archive)).await??;
-    let (store, files) = (&*store, &files);
+    let store = &*store;
+    let files = &files;
     let (name, blobs) = if let Ok(list) = files.at("manifest.json") {
         saved_blobs(read_json(store, list.digest).await?, files, name)?
     } else {
@@ -146,7 +147,8 @@ fn store_files(
     store: &Arc<dyn ContentStore>,
     archive: impl Read + 'static,
 ) -> Result<Files, ImageError> {
-    let (mut files, mut count) = (Files::default(), 0);
+    let mut files = Files::default();
+    let mut count = 0;
     entries::for_each(archive, |path, entry| {
         count += 1;
         if count > ENTRIES_MAX {
@@ -169,7 +171,8 @@ fn store_files(
 
 fn store_file(store: &Arc<dyn ContentStore>, file: &mut impl Read) -> Result<Stored, ImageError> {
     let (sender, mut chunks) = mpsc::channel::<io::Result<Bytes>>(4);
-    let (runtime, store) = (Handle::current(), Arc::clone(store));
+    let runtime = Handle::current();
+    let store = Arc::clone(store);
     let content: ByteStream = stream::poll_fn(move |context| chunks.poll_recv(context)).boxed();
     let stored = runtime.spawn(async move { store.put(content, None).await });
     loop {

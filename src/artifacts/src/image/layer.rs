@@ -56,8 +56,10 @@ impl LayerPlan {
     /// Reads a layer to its end. Fails unless it is a tar with the digest `diff_id`, and within
     /// bounds.
     pub fn read(layer: impl Read + 'static, diff_id: Digest) -> io::Result<Self> {
-        let (mut plan, mut previous, mut inodes, mut path_bytes) =
-            (Self::default(), PathBuf::from("/"), 0, 0);
+        let mut plan = Self::default();
+        let mut previous = PathBuf::from("/");
+        let mut inodes = 0;
+        let mut path_bytes = 0;
         let found = entries::for_each(layer, |path, entry| {
             // Parent directories take space too, even if the tar has no entries for them.
             let shared =

@@ -223,7 +223,8 @@ impl EventsWriter {
 fn decode(segment: Digest, raw: &[u8], previous: Digest, head: Digest) -> Result<Vec<Event>> {
     let damaged = |cause: String| SegmentError::Damaged { segment, cause };
     let mut events = Vec::new();
-    let (mut rest, mut chain) = (raw, previous);
+    let mut rest = raw;
+    let mut chain = previous;
     while !rest.is_empty() {
         let (length, after) =
             rest.split_first_chunk::<4>().ok_or_else(|| damaged("a block is cut".to_owned()))?;

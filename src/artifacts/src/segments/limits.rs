@@ -103,7 +103,8 @@ impl SegmentReader {
         T: DeserializeOwned,
         U: Send + 'static,
     {
-        let (digest, size) = (segment.digest, segment.bytes);
+        let digest = segment.digest;
+        let size = segment.bytes;
         let head = self.range(digest, 0..container::head_bytes().min(size)).await?;
         container::check_head(digest, &head)?;
         let start = size.saturating_sub(END_BYTES);

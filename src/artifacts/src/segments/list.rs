@@ -39,7 +39,8 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let first_at = segments.iter().map(|segment| segment.first_at).min().ok_or_else(none)?;
     let last_at = segments.iter().map(|segment| segment.last_at).max().ok_or_else(none)?;
     let bytes = Writer::new().finish(&ListIndex { kind, segments })?;
-    let (digest, size) = (Digest::of(&bytes), bytes.len() as u64);
+    let digest = Digest::of(&bytes);
+    let size = bytes.len() as u64;
     let summary = SegmentSummary {
         kind,
         is_index: true,
@@ -62,7 +63,8 @@ pub async fn read(
     reader: &mut SegmentReader,
     segment: &SegmentSummary,
 ) -> Result<Vec<SegmentSummary>> {
-    let (digest, kind) = (segment.digest, segment.kind);
+    let digest = segment.digest;
+    let kind = segment.kind;
     let check = move |index: ListIndex| {
         if index.kind == kind && index.segments.iter().all(|listed| listed.kind == kind) {
             return Ok(index.segments);

@@ -130,7 +130,8 @@ impl RecordsWriter {
     /// # Errors
     /// When the record does not sort after the previous one.
     pub fn push(&mut self, record: &ArchivedRecord) -> Result<()> {
-        let (pipeline, number) = (&record.pipeline, record.number);
+        let pipeline = &record.pipeline;
+        let number = record.number;
         match self.pipelines.last_mut() {
             Some((last, _, newest)) if last == pipeline && *newest < number => *newest = number,
             Some((last, ..)) if last.as_str() >= pipeline.as_str() => {
@@ -184,9 +185,12 @@ impl RecordsWriter {
                 .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
             numbers.push(NumberBlock { place: self.output.block(&raw)?, first: chunk[0].0 });
         }
-        let (kind, blocks, pipelines) = (self.kind, self.blocks, self.pipelines);
+        let kind = self.kind;
+        let blocks = self.blocks;
+        let pipelines = self.pipelines;
         let bytes = self.output.finish(&RecordsIndex { kind, blocks, pipelines, numbers })?;
-        let (digest, size) = (Digest::of(&bytes), bytes.len() as u64);
+        let digest = Digest::of(&bytes);
+        let size = bytes.len() as u64;
         let summary = SegmentSummary {
             kind,
             is_index: false,

@@ -130,7 +130,8 @@ async fn sealed_events_of_a_subject_are_found_without_reading_the_others() {
             .unwrap();
     assert_eq!(read.events, of_it);
     assert_eq!(read.up_to, seq(3009, 1), "everything was looked at");
-    let (before, other) = (reader.read_bytes(), Subject::Build(BuildId(9)));
+    let before = reader.read_bytes();
+    let other = Subject::Build(BuildId(9));
     let none =
         events_after(&mut reader, segments.clone(), seq(0, 0), Wanted::About(&other), 10_000)
             .await
@@ -280,7 +281,8 @@ async fn records_are_found_by_number_and_listed_by_pipeline_newest_first() {
     for (of, step) in [(None, 1), (Some("shop"), 3)] {
         let expected: Vec<u64> =
             (0..3000).rev().filter(|number| of.is_none() || number % 3 == 2).collect();
-        let (mut seen, mut before) = (Vec::new(), u64::MAX);
+        let mut seen = Vec::new();
+        let mut before = u64::MAX;
         loop {
             let order = Order::Number { pipeline: of.map(pipeline), before };
             let read: RecordsRead<Read> =
@@ -309,7 +311,8 @@ async fn releases_are_listed_by_pipeline_then_number() {
         let records = [of("a"), of("b")].concat();
         segments.insert(0, put(&store, write(ArchiveKind::Releases, records).unwrap()).await);
     }
-    let (mut seen, mut before) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut before = None;
     loop {
         let order = Order::PipelineAndNumber { before };
         let read: RecordsRead<Read> =
@@ -404,7 +407,8 @@ async fn segment_that_is_cut_or_changed_is_refused() {
         (0..400).map(|number| record("a", number, &format!("{}", number * 7919))).collect();
     let whole = write(ArchiveKind::Builds, records).unwrap();
     let stored = async |bytes: Vec<u8>| {
-        let (digest, size) = (Digest::of(&bytes), bytes.len() as u64);
+        let digest = Digest::of(&bytes);
+        let size = bytes.len() as u64;
         store.put(stream_of(bytes), None).await.unwrap();
         SegmentSummary { digest, bytes: size, ..whole.summary.clone() }
     };

@@ -68,7 +68,9 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub fn new(settings: &S3Settings) -> Result<Self, S3SettingsError> {
-        let (client, name, root) = (settings.client()?, settings.bucket.clone(), settings.root());
+        let client = settings.client()?;
+        let name = settings.bucket.clone();
+        let root = settings.root();
         Ok(Self {
             client,
             name,
@@ -161,7 +163,8 @@ impl Bucket {
         limit: usize,
     ) -> Result<Vec<(Digest, Head)>> {
         let prefix = format!("{}{folder}/", self.root);
-        let (mut after, mut listed) = (after.map(|digest| self.key(folder, digest)), Vec::new());
+        let mut after = after.map(|digest| self.key(folder, digest));
+        let mut listed = Vec::new();
         while listed.len() < limit {
             let request = self
                 .client
@@ -267,7 +270,8 @@ impl Bucket {
             .map_err(|error| self.failed(error))?
             .upload_id
             .ok_or_else(|| self.lacks("the id of an upload"))?;
-        let (upload, mut unfinished) = (Multipart { id, parts: Vec::new() }, self.unfinished());
+        let upload = Multipart { id, parts: Vec::new() };
+        let mut unfinished = self.unfinished();
         if unfinished.len() == UNFINISHED_MAX {
             unfinished.clear();
         }
@@ -296,8 +300,8 @@ impl Bucket {
         stored: Stored,
         source: &Source,
     ) -> Result<CompletedPart> {
-        let (number, range) =
-            (index as i32 + 1, index * PART_BYTES..stored.size.min((index + 1) * PART_BYTES));
+        let number = index as i32 + 1;
+        let range = index * PART_BYTES..stored.size.min((index + 1) * PART_BYTES);
         let tag = match source {
             Source::Disk(disk) => {
                 let _buffer = self.buffered.acquire_many(PART_BYTES as u32).await;

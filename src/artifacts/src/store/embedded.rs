@@ -46,7 +46,9 @@ impl Embedded {
         let layout = run_blocking(move || Layout::open(&dir, options)).await?;
         let reads =
             Arc::new(ReadThreads::start().map_err(io_error("start threads for", layout.dir()))?);
-        let (layout, sending, next_put) = (Arc::new(layout), Arc::default(), Arc::default());
+        let layout = Arc::new(layout);
+        let sending = Arc::default();
+        let next_put = Arc::default();
         let counted = Arc::downgrade(&layout);
         // Use a plain thread, because a runtime would wait for a blocking task at shutdown.
         let spawned =
@@ -150,7 +152,8 @@ impl Embedded {
     ) -> Result<Stored> {
         let sink = drain(sink, content, self.options.stall).await?;
         self.on_disk(move |layout| {
-            let (found, size) = (sink.digest(), sink.size());
+            let found = sink.digest();
+            let size = sink.size();
             if let Some(expected) = expected
                 && expected != found
             {
@@ -222,7 +225,8 @@ impl ContentStore for Embedded {
             let sink = run_blocking(move || Sink::create(path)).await?;
             let sink = drain(sink, content, self.options.stall).await?;
             self.on_disk(move |layout| {
-                let (size, digest) = (sink.size(), sink.digest());
+                let size = sink.size();
+                let digest = sink.digest();
                 // Keep an existing object. It may have been synced, and a caller may depend on
                 // that.
                 if !layout.lease(digest)? {
@@ -288,7 +292,8 @@ impl ContentStore for Embedded {
         expected: Digest,
     ) -> BoxFuture<'_, Result<Stored>> {
         async move {
-            let (claim, path) = (self.sending.claim(&upload)?, self.layout.upload(&upload.0));
+            let claim = self.sending.claim(&upload)?;
+            let path = self.layout.upload(&upload.0);
             let sink = run_blocking(move || Sink::resume(path, claim, offset)).await?;
             self.finish(sink, rest, Some(expected)).await
         }

@@ -240,7 +240,8 @@ impl Layout {
     }
 
     pub(super) fn lease(&self, digest: Digest) -> Result<bool> {
-        let (object, tombstone) = (self.object(digest), self.tombstone(digest));
+        let object = self.object(digest);
+        let tombstone = self.tombstone(digest);
         let revived = {
             let mut count = self.count();
             if metadata_if_there(&object)?.is_some() {
@@ -277,7 +278,8 @@ impl Layout {
     }
 
     pub(super) fn delete(&self, digest: Digest, unused_for: Millis) -> Result<bool> {
-        let (object, tombstone) = (self.object(digest), self.tombstone(digest));
+        let object = self.object(digest);
+        let tombstone = self.tombstone(digest);
         {
             let mut count = self.count();
             let Some(metadata) = metadata_if_there(&object)? else { return Ok(false) };
@@ -459,7 +461,8 @@ mod tests {
         let mut layout = Layout::open(dir.path(), EmbeddedOptions::default()).unwrap();
         // The store was opened, and the object stored, before the clock jumped ahead by a year.
         layout.opened.0 -= Duration::from_secs(365 * 86_400);
-        let (digest, partial) = (Digest::of(b"artifact"), layout.put_file(0));
+        let digest = Digest::of(b"artifact");
+        let partial = layout.put_file(0);
         fs::write(&partial, "artifact").unwrap();
         layout.publish(&partial, digest, 8).unwrap();
         File::open(layout.object(digest)).unwrap().set_modified(layout.opened.0).unwrap();
@@ -470,11 +473,13 @@ mod tests {
     fn unreadable_object_is_set_aside_unless_the_failure_passes_or_is_that_of_the_whole_disk() {
         let dir = tempfile::tempdir().unwrap();
         let layout = Layout::open(dir.path(), EmbeddedOptions::default()).unwrap();
-        let (digest, partial) = (Digest::of(b"artifact"), layout.put_file(0));
+        let digest = Digest::of(b"artifact");
+        let partial = layout.put_file(0);
         fs::write(&partial, "artifact").unwrap();
         layout.publish(&partial, digest, 8).unwrap();
         while layout.count_next().unwrap() {}
-        let (bad_sector, incarnation) = (nix::errno::Errno::EIO, layout.incarnation());
+        let bad_sector = nix::errno::Errno::EIO;
+        let incarnation = layout.incarnation();
 
         assert!(layout.scrub_by(digest, |_| Err(nix::errno::Errno::ENOMEM.into())).is_err());
         let has_failed = std::cell::Cell::new(false);

@@ -137,9 +137,11 @@ pub(super) fn answer_copies(peers: &Peers, disk: &Embedded) {
         |disk, _, (after, limit)| async move { disk.list(after, limit).await },
     );
     answer(peers, disk, &DELETE, |disk, _, deletion| delete_here(disk, deletion));
-    let (sources, turns) = (peers.clone(), Arc::new(Turns::default()));
+    let sources = peers.clone();
+    let turns = Arc::new(Turns::default());
     answer(peers, disk, &COPY, move |disk, source, Stored { digest, size }| {
-        let (sources, turns) = (sources.clone(), Arc::clone(&turns));
+        let sources = sources.clone();
+        let turns = Arc::clone(&turns);
         async move {
             // Several holders may offer the same object. Taking turns ensures that it is
             // transferred only once.

@@ -97,7 +97,9 @@ impl Repair {
     }
 
     async fn repeat_passes(&self) -> Infallible {
-        let (mut seen, mut passed_at, mut pause) = (None, Instant::now(), RETRY_AFTER);
+        let mut seen = None;
+        let mut passed_at = Instant::now();
+        let mut pause = RETRY_AFTER;
         loop {
             tokio::time::sleep(TICK).await;
             let now = Some(self.servers.topology());
@@ -153,9 +155,14 @@ impl Repair {
     /// that listing this disk took.
     async fn count(&self) -> Result<(bool, Duration)> {
         let topology = self.servers.topology();
-        let (placement, id) = (&topology.placement, self.servers.peers.id());
-        let (mut missing_replicas, mut last_copies, mut has_work, mut after) = (0, 0, false, None);
-        let (mut took, mut began) = (Duration::ZERO, Instant::now());
+        let placement = &topology.placement;
+        let id = self.servers.peers.id();
+        let mut missing_replicas = 0;
+        let mut last_copies = 0;
+        let mut has_work = false;
+        let mut after = None;
+        let mut took = Duration::ZERO;
+        let mut began = Instant::now();
         while let Some(page) = self.next_page(&mut after).await? {
             took += began.elapsed();
             for Copies { stored: Stored { digest, .. }, holders } in self.find_copies(page).await {
@@ -192,7 +199,9 @@ impl Repair {
 
     /// Returns how many of the objects were repaired, and how many still lack a copy.
     async fn repair(&self, objects: Vec<Stored>) -> (u64, u64) {
-        let (mut repaired, mut left, mut failure) = (0, 0, None);
+        let mut repaired = 0;
+        let mut left = 0;
+        let mut failure = None;
         let settle = |mut copies: Copies| async move {
             // Get a fresh placement for each object, so that a server that dies is not tried for
             // the rest of the page.

@@ -68,12 +68,14 @@ impl Replicated {
 
     /// Copies an object of this disk to other servers, until a quorum has it.
     async fn spread(&self, stored: Stored) -> Result<Stored> {
-        let (placement, id) = (self.servers.placement(), self.servers.peers.id());
+        let placement = self.servers.placement();
+        let id = self.servers.peers.id();
         let copy = |server: u64| {
             let peers = self.servers.peers.clone();
             async move { (server, protocol::copy_to(&peers, server, stored).await) }.boxed()
         };
-        let (mut copies, mut spares) = (Answers::<()>::new(), Vec::new());
+        let mut copies = Answers::<()>::new();
+        let mut spares = Vec::new();
         for (rank, candidate) in placement.ranked(stored.digest).into_iter().enumerate().rev() {
             match candidate.server {
                 server if server == id => {}
@@ -83,7 +85,8 @@ impl Replicated {
                 server => spares.push(server),
             }
         }
-        let (mut holders, mut failures) = (BTreeSet::from([id]), Vec::new());
+        let mut holders = BTreeSet::from([id]);
+        let mut failures = Vec::new();
         while placement.voters_among(&holders) < placement.quorum() {
             if copies.is_empty() {
                 copies.extend(spares.pop().map(copy));
@@ -133,8 +136,8 @@ impl Replicated {
 
     /// Finds the first other server that says that it has an object.
     async fn locate(&self, digest: Digest) -> Result<Option<(u64, Stored)>> {
-        let (mut answers, mut failures) =
-            (self.servers.ask_each(self.servers.peers.others(), &STAT, digest), Vec::new());
+        let mut answers = self.servers.ask_each(self.servers.peers.others(), &STAT, digest);
+        let mut failures = Vec::new();
         while let Some((server, answer)) = answers.next().await {
             match answer {
                 Ok(Some(stored)) => {
@@ -257,7 +260,8 @@ impl ContentStore for Replicated {
                 self.servers.disk.lease(digest).await?.then_some(self.servers.peers.id()),
             );
             let mut answers = self.servers.ask_each(self.servers.peers.others(), &LEASE, digest);
-            let (placement, mut failures) = (self.servers.placement(), Vec::new());
+            let placement = self.servers.placement();
+            let mut failures = Vec::new();
             while placement.voters_among(&holders) < placement.quorum() {
                 match answers.next().await {
                     Some((server, Ok(is_leased))) => holders.extend(is_leased.then_some(server)),

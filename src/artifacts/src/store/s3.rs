@@ -111,7 +111,8 @@ impl S3Store {
     /// backup, or from before the cluster had a bucket. An object that cannot be moved is left for
     /// the next call.
     async fn move_all(&self) -> Result<()> {
-        let (disk, mut last_failed) = (&self.servers.disk, None);
+        let disk = &self.servers.disk;
+        let mut last_failed = None;
         loop {
             let page = disk.list(None, PAGE).await?;
             let counted = disk.usage().await?.totals.map_or(0, |totals| totals.objects);
@@ -147,7 +148,8 @@ impl S3Store {
 
     async fn move_to_bucket(&self, stored: Stored) -> Result<Stored> {
         self.servers.check_agreement()?;
-        let (disk, digest) = (&self.servers.disk, stored.digest);
+        let disk = &self.servers.disk;
+        let digest = stored.digest;
         let _turn = self.turns.take(digest).await;
         self.bucket.touch(LEASES, digest).await?;
         // The task that had the previous turn may have moved the object already.
@@ -172,7 +174,9 @@ impl S3Store {
     /// objects that were leased while they were being deleted.
     pub(super) async fn purge(&self) -> Result<()> {
         self.bucket.touch(CLUSTERS, self.cluster).await?;
-        let (now, options, mut after) = (self.bucket.now().await?, self.servers.disk.options, None);
+        let now = self.bucket.now().await?;
+        let options = self.servers.disk.options;
+        let mut after = None;
         loop {
             let page = self.bucket.list(DELETED, after, PAGE).await?;
             if page.is_empty() {
@@ -314,7 +318,8 @@ impl ContentStore for S3Store {
         Box::pin(async move {
             self.servers.check_agreement()?;
             let Some(object) = self.bucket.head(OBJECTS, digest).await? else { return Ok(false) };
-            let (now, options) = (self.bucket.now().await?, self.servers.disk.options);
+            let now = self.bucket.now().await?;
+            let options = self.servers.disk.options;
             let check = |leased_at: Duration| {
                 options.check_unused(
                     digest,
@@ -351,7 +356,8 @@ impl ContentStore for S3Store {
                 return self.servers.disk.scrub(digest).await;
             };
             let leased_at = self.leased_at(digest).await?;
-            let (mut chunks, mut hash) = (self.read(digest, 0..stored.size).await?, Sha256::new());
+            let mut chunks = self.read(digest, 0..stored.size).await?;
+            let mut hash = Sha256::new();
             while let Some(chunk) = chunks
                 .try_next()
                 .await

@@ -103,7 +103,8 @@ impl Servers {
             backlog: watch::Sender::default(),
             contacts: Mutex::default(),
         });
-        let (reporting, leaving) = (Arc::clone(&servers), Arc::clone(&servers));
+        let reporting = Arc::clone(&servers);
+        let leaving = Arc::clone(&servers);
         servers.peers.answer(&REPORT, move |_, ()| Arc::clone(&reporting).report());
         servers.peers.answer(&HAND_OVER, move |_, ()| Arc::clone(&leaving).leave());
         servers
@@ -132,7 +133,8 @@ impl Servers {
     /// Polls all servers for their reports, until it is dropped.
     pub async fn watch(self: &Arc<Self>) -> Infallible {
         loop {
-            let (id, others) = (self.peers.id(), self.peers.others());
+            let id = self.peers.id();
+            let others = self.peers.others();
             self.contacts().retain(|server, _| *server == id || others.contains(server));
             let mut reports = self.ask_each(others, &REPORT, ());
             reports.push(Arc::clone(self).report().map(move |report| (id, report)).boxed());
@@ -171,7 +173,8 @@ impl Servers {
         A: DeserializeOwned + Send + 'static,
     {
         let ask_one = |server: u64| {
-            let (peers, request) = (self.peers.clone(), request.clone());
+            let peers = self.peers.clone();
+            let request = request.clone();
             async move { (server, ask(&peers, server, method, &request).await) }.boxed()
         };
         servers.into_iter().map(ask_one).collect()
@@ -179,7 +182,8 @@ impl Servers {
 
     /// The other servers, except those that did not answer the last poll.
     pub fn answering(&self) -> Vec<u64> {
-        let (mut others, contacts) = (self.peers.others(), self.contacts());
+        let mut others = self.peers.others();
+        let contacts = self.contacts();
         others.retain(|server| !matches!(contacts.get(server), Some(Contact::SilentSince(_))));
         others
     }
@@ -197,7 +201,9 @@ impl Servers {
     }
 
     fn placement_of(&self, with_this_server: bool) -> Placement {
-        let (id, voters, mut members) = (self.peers.id(), (self.voters)(), self.peers.others());
+        let id = self.peers.id();
+        let voters = (self.voters)();
+        let mut members = self.peers.others();
         if with_this_server || voters.iter().all(|voter| *voter == id) {
             members.push(id);
         }
@@ -247,7 +253,8 @@ impl Servers {
     /// Fails while at least half of the voters use a different store. Those voters would not find
     /// the objects that this server stores.
     pub fn check_agreement(&self) -> Result<()> {
-        let (voters, mut dissent) = ((self.voters)(), self.usage_by_server());
+        let voters = (self.voters)();
+        let mut dissent = self.usage_by_server();
         dissent.retain(|server, content| voters.contains(server) && content.store != self.store);
         match dissent.first_key_value() {
             Some((server, ServerUsage { store, .. })) if 2 * dissent.len() >= voters.len() => {

@@ -228,7 +228,8 @@ async fn upload_has_one_sender_at_a_time() {
     let upload: UploadId = "u".parse().unwrap();
     let (sender, receiver) = tokio::sync::mpsc::channel::<std::io::Result<Bytes>>(1);
     let slow = {
-        let (store, upload) = (store.clone(), upload.clone());
+        let store = store.clone();
+        let upload = upload.clone();
         let content = tokio_stream::wrappers::ReceiverStream::new(receiver).boxed();
         tokio::spawn(
             async move { store.put_resumable(upload, 0, content, Digest::of(b"ab")).await },
@@ -333,7 +334,8 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
         "evil",
     )
     .unwrap();
-    let (mut after, mut steps) = (None, 0);
+    let mut after = None;
+    let mut steps = 0;
     loop {
         after = scrub_next(&store, after, 1).await.unwrap();
         steps += 1;
@@ -384,7 +386,8 @@ async fn pages_list_each_object_once() {
         expected.push(store.put(stream_of(vec![number; 3]), None).await.unwrap());
     }
     expected.sort_by_key(|stored| stored.digest);
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let page = store.list(after, 7).await.unwrap();
         assert!(page.len() <= 7);

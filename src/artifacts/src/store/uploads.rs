@@ -101,8 +101,8 @@ impl Sink {
             return Err(StoreError::Offset { upload: claim.1.clone(), have, given: offset });
         }
         file.set_len(offset).map_err(io_error("shorten", &path))?;
-        let (mut hash, mut buffer) =
-            (Sha256::new(), vec![0; offset.min(BATCH_BYTES as u64) as usize]);
+        let mut hash = Sha256::new();
+        let mut buffer = vec![0; offset.min(BATCH_BYTES as u64) as usize];
         while let read @ 1.. = file.read(&mut buffer).map_err(io_error("read", &path))? {
             hash.update(&buffer[..read]);
         }
@@ -157,7 +157,8 @@ impl Drop for Sink {
         if !self.remove {
             return;
         }
-        let (path, claim) = (std::mem::take(&mut self.path), self.claim.take());
+        let path = std::mem::take(&mut self.path);
+        let claim = self.claim.take();
         let remove = move || {
             let _claim = claim;
             if let Err(error) = remove_if_there(&path) {
@@ -177,7 +178,8 @@ impl Drop for Sink {
 pub(super) async fn drain(mut sink: Sink, mut content: ByteStream, stall: Millis) -> Result<Sink> {
     let mut ended = None;
     while ended.is_none() {
-        let (mut batch, mut batch_len) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut batch_len = 0;
         while batch_len < BATCH_BYTES && ended.is_none() {
             match timeout(stall.as_duration(), content.next()).await {
                 Ok(Some(Ok(chunk))) => {

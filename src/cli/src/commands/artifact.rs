@@ -196,8 +196,10 @@ async fn whole_digest(client: &Client, text: &str) -> Result<String> {
 async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit> {
     let PushArgs { pipeline, dir, commit, git_ref, file, follow } = args;
     let text = pipeline_file(&file)?;
-    let (epoch, built_from) = ((context.var)("SOURCE_DATE_EPOCH"), commit.clone());
-    let (pack, say_dir) = (context.hooks.pack, dir.display().to_string());
+    let epoch = (context.var)("SOURCE_DATE_EPOCH");
+    let built_from = commit.clone();
+    let pack = context.hooks.pack;
+    let say_dir = dir.display().to_string();
     context.output.progress(format!("packing {say_dir}"));
     let file_bytes = text.len();
     let done = tokio::task::spawn_blocking(move || {

@@ -152,8 +152,9 @@ async fn verify(
     }
     let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
     let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
-    let (mut at, mut head, mut count) =
-        (EventSeq::default().to_string(), Digest::default().to_string(), 0);
+    let mut at = EventSeq::default().to_string();
+    let mut head = Digest::default().to_string();
+    let mut count = 0;
     for (goal, expected, source) in
         earlier.into_iter().chain([(cluster.last_event, cluster.event_head, "state")])
     {

@@ -138,7 +138,8 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
                 .ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?,
         );
     }
-    let (client, mut out) = (context.client()?, NewFile::create(file)?);
+    let client = context.client()?;
+    let mut out = NewFile::create(file)?;
     let response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
     let size = out.receive(response, "backup").await?;
     out.finish()?;
@@ -152,7 +153,8 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
 }
 
 async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Result<Exit> {
-    let (client, began) = (context.client()?, std::time::Instant::now());
+    let client = context.client()?;
+    let began = std::time::Instant::now();
     let manifest =
         locally(context, "rehearse", move |local| local.rehearse(&backup, &below)).await?;
     context
@@ -198,10 +200,8 @@ fn show(context: &Context, manifest: &BackupManifest, verdict: &str) -> Result<E
     context.output.result(
         &json!({ "manifest": manifest.digest(), "point": point, "totals": totals }),
         || {
-            let (at, ago) = (
-                human::date_time(point.at.0, &context.zone),
-                human::ago(point.at.0, context.now_ms()),
-            );
+            let at = human::date_time(point.at.0, &context.zone);
+            let ago = human::ago(point.at.0, context.now_ms());
             let gaps = if totals.event_gaps > 0 {
                 ", without some that its server did not have"
             } else {
@@ -258,8 +258,8 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
             Ok(status) => status,
             Err(failure) => return vec![Check::from_failure("backup", &failure)],
         };
-    let (now, hint) =
-        (context.now_ms(), "run `swell backup create`, or add `[backup]` to a server's file");
+    let now = context.now_ms();
+    let hint = "run `swell backup create`, or add `[backup]` to a server's file";
     let newest = |at| format!("the newest was created {}", human::ago(at, now));
     let backup = match status.created_at {
         None => Check::warned("backup", "none was created", hint),

@@ -136,8 +136,8 @@ impl<'a> Change<'a> {
     /// Stops a pipeline in an environment.
     pub fn undeploy(pipeline: &'a str, environment: &'a str, why: Option<String>) -> Self {
         let request = body([("pipeline", Some(pipeline.into())), ("why", why.map(Into::into))]);
-        let (object, awaited) =
-            (format!("{pipeline} from {environment}"), Some((Kind::Pipeline, pipeline)));
+        let object = format!("{pipeline} from {environment}");
+        let awaited = Some((Kind::Pipeline, pipeline));
         Self {
             object,
             awaited,
@@ -147,7 +147,8 @@ impl<'a> Change<'a> {
 
     /// Runs all steps: dry run, confirmation, the change itself, and the wait for cleanup.
     pub async fn run(self, context: &Context, flags: ChangeArgs) -> Result<Exit> {
-        let (client, Self { verb, object, .. }) = (context.client()?, &self);
+        let client = context.client()?;
+        let Self { verb, object, .. } = &self;
         let tried = self.send(&client, true).await.map_err(|failure| self.explained(failure))?;
         let impact: ImpactView = views::read(&tried)?;
         let mut lines: Vec<String> =
@@ -183,10 +184,8 @@ impl<'a> Change<'a> {
             })?;
             let (left, value) = ended.map_err(|failure| failure.after_change(&said))?;
             if left.unreachable.count > 0 {
-                let (count, names) = (
-                    human::count(left.unreachable.count, "unreachable target"),
-                    left.unreachable.names.join(", "),
-                );
+                let count = human::count(left.unreachable.count, "unreachable target");
+                let names = left.unreachable.names.join(", ");
                 said += &format!("; instances on {count} stop when the agent returns: {names}");
             }
             if let Value::Object(fields) = &mut made {
@@ -210,8 +209,8 @@ impl<'a> Change<'a> {
         if self.verb != "rename" || failure.code() != "needed" || self.kind == Kind::Repository {
             return failure;
         }
-        let (hint, noun) =
-            (failure.hint_text().unwrap_or_default().to_owned(), self.kind.nouns().0);
+        let hint = failure.hint_text().unwrap_or_default().to_owned();
+        let noun = self.kind.nouns().0;
         failure.hint(format!(
             "{hint}; the name is part of host names, so to keep serving: create the new {noun}, deploy, move the clients, remove the old one"
         ))
@@ -226,7 +225,8 @@ async fn await_leftovers(
     kind: Kind,
     name: &str,
 ) -> Result<(LeftoversView, Value)> {
-    let (path, mut stopping) = (["v1", "leftovers", kind.nouns().0, name], 0);
+    let path = ["v1", "leftovers", kind.nouns().0, name];
+    let mut stopping = 0;
     loop {
         let value = poll::answer(context, || client.get(&path, &[])).await?;
         let left: LeftoversView = views::read(&value)?;

@@ -89,10 +89,8 @@ pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
     });
     let value = context.client()?.post(&["v1", "join-tokens"], &body).await?;
     let TokenView { id, token, role, expires_at, .. } = views::read(&value)?;
-    let (machines, until) = (
-        human::count(u64::from(args.uses), role.name()),
-        human::date_time(expires_at, &context.zone),
-    );
+    let machines = human::count(u64::from(args.uses), role.name());
+    let until = human::date_time(expires_at, &context.zone);
     context
         .output
         .progress(format!("created join token {id} for {machines}, valid until {until}; start each with --join and this line"));

@@ -41,7 +41,8 @@ pub async fn run(context: &Context, args: DiffArgs) -> Result<Exit> {
     let client = context.client()?;
     let older = client.get(&["v1", "releases", &args.a], &[]).await?;
     let newer = client.get(&["v1", "releases", &b], &[]).await?;
-    let (from, to): (ReleaseView, ReleaseView) = (views::read(&older)?, views::read(&newer)?);
+    let from: ReleaseView = views::read(&older)?;
+    let to: ReleaseView = views::read(&newer)?;
     let changes = changes(&older, &newer);
     let commits = CommitRange::read(&client, &from, &to).await?;
     let value = json!({
@@ -77,7 +78,8 @@ fn shown(value: &Option<Value>) -> String {
 fn changes(from: &Value, to: &Value) -> Vec<Change> {
     let mut changes = Vec::new();
     for (name, field) in [("commit", "commit"), ("ref", "git_ref"), ("artifact", "artifact")] {
-        let (from, to) = (&from[field], &to[field]);
+        let from = &from[field];
+        let to = &to[field];
         if from != to {
             changes.push(Change {
                 path: name.to_owned(),
@@ -86,12 +88,14 @@ fn changes(from: &Value, to: &Value) -> Vec<Change> {
             });
         }
     }
-    let (before, after) = (flat(&from["file"]), flat(&to["file"]));
+    let before = flat(&from["file"]);
+    let after = flat(&to["file"]);
     let mut paths: Vec<&String> = before.keys().chain(after.keys()).collect();
     paths.sort();
     paths.dedup();
     for path in paths {
-        let (from, to) = (before.get(path), after.get(path));
+        let from = before.get(path);
+        let to = after.get(path);
         if from != to {
             changes.push(Change { path: path.clone(), from: from.cloned(), to: to.cloned() });
         }

@@ -202,10 +202,8 @@ mod tests {
 
     #[test]
     fn machine_that_cannot_run_builds_is_fine_for_a_person_who_uses_a_server() {
-        let (passed, failed) = (
-            vec![Check::passed("server", "answered")],
-            vec![Check::failed("root", "running as user 1000", "")],
-        );
+        let passed = vec![Check::passed("server", "answered")];
+        let failed = vec![Check::failed("root", "running as user 1000", "")];
         assert!(is_ok(&passed, &failed, false));
         assert!(!is_ok(&passed, &failed, true) && !is_ok(&failed, &passed, false));
     }

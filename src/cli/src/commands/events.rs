@@ -131,8 +131,9 @@ pub async fn tail(
     limit: usize,
 ) -> Result<(Vec<Value>, Option<u64>)> {
     let mut pages_left = SEARCH_PAGES_MAX.saturating_mul(limit.div_ceil(PAGE_ITEMS).max(1));
-    let (mut found, mut searched_from, mut reach) =
-        (Vec::new(), newest, (limit as u64).max(1).saturating_mul(2));
+    let mut found = Vec::new();
+    let mut searched_from = newest;
+    let mut reach = (limit as u64).max(1).saturating_mul(2);
     loop {
         let mut from = newest.saturating_sub(reach);
         let mut read = last_after(client, query, from, limit, &mut pages_left).await;

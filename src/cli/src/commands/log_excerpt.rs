@@ -38,9 +38,11 @@ pub async fn print(
     query.extend(args.context.map(|lines| ("context", lines.to_string())));
     let value = client.get(&["v1", "builds", id, "log", "excerpt"], &query).await?;
     let ExcerptView { lines, line_count, match_count, complete } = views::read(&value)?;
-    let (output, shows_folds) = (&context.output, args.errors || args.context.is_some());
+    let output = &context.output;
+    let shows_folds = args.errors || args.context.is_some();
     output.result(&value, || {
-        let (mut out, mut last) = (String::new(), 0);
+        let mut out = String::new();
+        let mut last = 0;
         for ExcerptLineView { number, text, matches, .. } in &lines {
             let folded = number.saturating_sub(std::mem::replace(&mut last, *number) + 1);
             if shows_folds && folded > 0 {

@@ -42,7 +42,8 @@ pub async fn print(
     let (head, foot) =
         if matches!(form, Form::Object) { ("{\"lines\": [", "\n]}\n") } else { ("", "") };
     output.print(head)?;
-    let (mut rest, mut separator) = (Vec::new(), "\n");
+    let mut rest = Vec::new();
+    let mut separator = "\n";
     let printed: Result<()> = async {
         let max_wait = if is_followed { SILENCE_MAX } else { Duration::MAX };
         while let Some(entries) =

@@ -32,8 +32,8 @@ pub struct LoginArgs {
 /// Reads the token from `--token-file`, the terminal or standard input, checks it with the server,
 /// and stores it.
 pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
-    let (servers, addr) =
-        (context.settings.servers(), context.settings.value("addr").unwrap_or_default());
+    let servers = context.settings.servers();
+    let addr = context.settings.value("addr").unwrap_or_default();
     if credentials::is_chosen_by_project(&context.settings) {
         let detail = format!(
             "the project file chose the server {addr}, and a token is sent only to a server that you name"

@@ -145,7 +145,8 @@ async fn print_services(
     follow: bool,
 ) -> Result<()> {
     let mut response = client.stream(path, &query, HeaderMap::new()).await?;
-    let (opened, mut printed) = (Instant::now(), PrintedLines::default());
+    let opened = Instant::now();
+    let mut printed = PrintedLines::default();
     loop {
         let text_of = |entry: &mut Value| {
             printed.insert(entry).then(|| service_text(context, entry)).transpose()

@@ -140,8 +140,8 @@ pub async fn checks(client: &Client) -> Vec<Check> {
     let mut checks: Vec<Check> =
         problems(&members).map(|(problem, hint)| Check::failed("servers", problem, hint)).collect();
     if checks.is_empty() {
-        let (all, tolerance) =
-            (members.servers.len(), members.failure_tolerance.unwrap_or_default());
+        let all = members.servers.len();
+        let tolerance = members.failure_tolerance.unwrap_or_default();
         checks.push(Check {
             hint: members.advice,
             ..Check::passed("servers", format!("{all} healthy, of which {tolerance} may fail"))

@@ -198,7 +198,8 @@ impl Overview {
             out += &health::services(deployments);
         }
         if view.next.is_some() {
-            let (listed, all) = (view.pipelines.len(), view.pipeline_count);
+            let listed = view.pipelines.len();
+            let all = view.pipeline_count;
             out += &format!(
                 "only the first {listed} of {all} pipelines are listed; find others with --search TEXT\n"
             );
@@ -214,7 +215,8 @@ impl Overview {
                 .map(|item| condition_text(item, context.now_ms())),
         );
         if view.condition_count > view.conditions.len() {
-            let (listed, all) = (view.conditions.len(), view.condition_count);
+            let listed = view.conditions.len();
+            let all = view.condition_count;
             out += &format!(
                 "\nonly {listed} of {all} conditions were read; find others with --search TEXT\n"
             );
@@ -261,7 +263,8 @@ impl Overview {
     }
 
     fn deployments_table(&self, context: &Context) -> String {
-        let (now, rollouts) = (context.now_ms(), &self.view.rollouts);
+        let now = context.now_ms();
+        let rollouts = &self.view.rollouts;
         let by_id: BTreeMap<&str, &RolloutView> =
             rollouts.iter().map(|rollout| (rollout.id.as_str(), rollout)).collect();
         let row = |deployment: &DeploymentView| {

@@ -139,11 +139,12 @@ fn text(plan: &PlanView) -> String {
         ));
     }
     let timing = &plan.timing;
-    let (least, back) =
-        (human::duration(timing.min_duration_ms), human::duration(timing.min_rollback_ms));
+    let least = human::duration(timing.min_duration_ms);
+    let back = human::duration(timing.min_rollback_ms);
     put(format_args!("takes at least {least}; a rollback at least {back}"));
     if plan.purpose == Purpose::Deploy {
-        let (pipeline, environment) = (&plan.pipeline, &plan.environment);
+        let pipeline = &plan.pipeline;
+        let environment = &plan.environment;
         put(format_args!(
             "deploy this plan: swell deploy {pipeline} --env {environment} --release {} --if-plan {}",
             plan.release, plan.digest

@@ -10,7 +10,8 @@ pub async fn answer<T, F: Future<Output = Result<T>>>(
     context: &Context,
     request: impl Fn() -> F,
 ) -> Result<T> {
-    let (began, mut is_lost) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut is_lost = false;
     loop {
         match request().await {
             Err(failure) if failure.is_transient() && began.elapsed() < context.pace.away_max => {}

@@ -67,7 +67,8 @@ mod tests {
         let lines =
             lines.map(|(run, at)| serde_json::json!({ "target": "web-1", "run": run, "at": at }));
         for (first, second) in (0..8).flat_map(|first| (0..8).map(move |second| (first, second))) {
-            let (mut printed, mut shown) = (PrintedLines::default(), Vec::new());
+            let mut printed = PrintedLines::default();
+            let mut shown = Vec::new();
             for end in [first, second, lines.len()] {
                 shown.extend((0..end).filter(|index| printed.insert(&lines[*index])));
                 printed.rewind();

@@ -60,8 +60,10 @@ pub async fn key(context: &Context) -> Result<Exit> {
 
 /// Runs `swell artifact pull`.
 pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit> {
-    let (client, beside) = (context.client()?, file.with_added_extension(EXTENSION));
-    let (mut archive, mut provenance) = (NewFile::create(file)?, NewFile::create(&beside)?);
+    let client = context.client()?;
+    let beside = file.with_added_extension(EXTENSION);
+    let mut archive = NewFile::create(file)?;
+    let mut provenance = NewFile::create(&beside)?;
     let ReleaseView { artifact, .. } =
         views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
     let size = archive
@@ -132,9 +134,10 @@ fn checked_statement(
 
 fn describe(statement: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (definition, run) =
-        (&statement["predicate"]["buildDefinition"], &statement["predicate"]["runDetails"]);
-    let (asked, internal) = (&definition["externalParameters"], &definition["internalParameters"]);
+    let definition = &statement["predicate"]["buildDefinition"];
+    let run = &statement["predicate"]["runDetails"];
+    let asked = &definition["externalParameters"];
+    let internal = &definition["internalParameters"];
     let ledger = internal["findings"]["egress"]["entries"].as_array().into_iter().flatten();
     let reached = ledger
         .filter(|entry| entry["outcome"] == "reached")

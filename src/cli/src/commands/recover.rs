@@ -38,7 +38,8 @@ pub struct RecoverArgs {
 pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArgs) -> Result<Exit> {
     let (verb, consequences) =
         if backup.is_some() { ("restore", OF_RESTORE) } else { ("recover", OF_RECOVERY) };
-    let (planned, server) = (backup.clone(), args.server.clone());
+    let planned = backup.clone();
+    let server = args.server.clone();
     let (data, point) =
         locally(context, verb, move |local| local.plan(planned.as_ref(), server)).await?;
     let ids = point.servers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");

@@ -101,7 +101,8 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                 )
                 .await?;
             let repository: RepositoryView = views::read(&value)?;
-            let (addr, path) = (client.addr(), repository.path.clone());
+            let addr = client.addr();
+            let path = repository.path.clone();
             context.output.result(&value, || {
                 info([("repository", repository.name), ("address", format!("{addr}{path}"))])
             })?;

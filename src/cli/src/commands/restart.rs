@@ -37,7 +37,8 @@ pub struct RestartArgs {
 
 /// Begins the restart and follows it.
 pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
-    let (client, pipeline) = (context.client()?, &args.pipeline);
+    let client = context.client()?;
+    let pipeline = &args.pipeline;
     let environment = choose::named_environment(context, args.env);
     let request = body([
         ("pipeline", Some(json!(pipeline))),

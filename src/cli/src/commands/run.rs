@@ -58,7 +58,8 @@ pub struct RunArgs {
 
 /// Runs `swell run`.
 pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
-    let (client, is_attached) = (context.client()?, !args.detach && !context.output.json);
+    let client = context.client()?;
+    let is_attached = !args.detach && !context.output.json;
     let has_terminal = is_attached && io::stdin().is_terminal() && io::stdout().is_terminal();
     let size = has_terminal.then(|| {
         terminal_size::terminal_size().map_or((24, 80), |(columns, rows)| (rows.0, columns.0))

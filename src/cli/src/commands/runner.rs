@@ -50,9 +50,10 @@ pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
 }
 
 async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Result<()> {
-    let (client, path) = (context.client()?, ["v1", "runners", name]);
-    let (mut value, mut announced) =
-        (client.post(&["v1", "runners", name, "edit"], &request).await?, Vec::new());
+    let client = context.client()?;
+    let path = ["v1", "runners", name];
+    let mut value = client.post(&["v1", "runners", name, "edit"], &request).await?;
+    let mut announced = Vec::new();
     loop {
         let runner: RunnerView = views::read(&value)?;
         if !waits || runner.state != RunnerState::Draining {
@@ -74,8 +75,8 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
 
 fn text(runners: Vec<RunnerView>) -> String {
     let row = |runner: RunnerView| {
-        let (cpus, builds) =
-            (f64::from(runner.cpu_millis) / 1000.0, or_dash(Some(runner.builds.join(","))));
+        let cpus = f64::from(runner.cpu_millis) / 1000.0;
+        let builds = or_dash(Some(runner.builds.join(",")));
         [
             runner.name,
             views::name(runner.state),

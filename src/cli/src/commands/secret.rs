@@ -143,7 +143,8 @@ pub struct ScopeArgs {
 
 /// Runs `swell secret`.
 pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
-    let (client, output) = (context.client()?, &context.output);
+    let client = context.client()?;
+    let output = &context.output;
     match command {
         SecretCommand::Set {
             value,
@@ -286,8 +287,9 @@ async fn rotate(
     }
     let secret: SecretView = views::read(&answer)?;
     let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
-    let (mut remaining, mut rollouts, mut text) =
-        (to_rotate(&secret, args, false), Vec::<Value>::new(), String::new());
+    let mut remaining = to_rotate(&secret, args, false);
+    let mut rollouts = Vec::<Value>::new();
+    let mut text = String::new();
     let ended: Result<Exit> = async {
         let mut outcome = Exit::Done;
         while let Some((pipeline, environment)) = remaining.first().copied() {
@@ -427,8 +429,8 @@ fn overview(context: &Context, secrets: &[SecretView]) -> String {
     let entries =
         secrets.iter().flat_map(|secret| secret.entries.iter().map(move |entry| (secret, entry)));
     let rows = entries.filter_map(|(secret, entry)| {
-        let (current, environment) =
-            (entry.versions.first()?, entry.environment.clone().unwrap_or_else(|| "-".to_owned()));
+        let current = entry.versions.first()?;
+        let environment = entry.environment.clone().unwrap_or_else(|| "-".to_owned());
         let age = human::ago(current.created_at, context.now_ms());
         Some([
             secret.name.clone(),

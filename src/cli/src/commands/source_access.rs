@@ -51,7 +51,8 @@ fn read_host_keys(path: &Path) -> Result<Vec<String>> {
         Failure::usage(format!("{} does not hold the public keys of one host", path.display()))
             .hint("write it with `ssh-keyscan HOST`, and compare the keys with those that the host's operator publishes")
     };
-    let (mut keys, mut first_host) = (Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut first_host = None;
     for line in
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
     {

@@ -135,10 +135,8 @@ async fn list(
     let TasksView { items, schedules } = views::read(&value)?;
     context.output.result(&value, || {
         let row = |task: TaskView| {
-            let (when, state) = (
-                human::ago(task.created_at, context.now_ms()),
-                context.output.state(task.state.name()),
-            );
+            let when = human::ago(task.created_at, context.now_ms());
+            let state = context.output.state(task.state.name());
             [
                 task.id,
                 when,

@@ -240,10 +240,8 @@ fn row(context: &Context, token: TokenView) -> [String; 8] {
         TokenState::Revoked => Tone::Faint,
         _ => Tone::Bad,
     };
-    let (state, expires) = (
-        context.output.paint(tone, &views::name(token.state)),
-        human::date_time(token.expires_at, &context.zone),
-    );
+    let state = context.output.paint(tone, &views::name(token.state));
+    let expires = human::date_time(token.expires_at, &context.zone);
     [
         token.id,
         token.name,

@@ -42,7 +42,8 @@ pub enum TriggerCommand {
 /// Runs `swell trigger`.
 pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
     let (TriggerCommand::Set { pipeline, .. } | TriggerCommand::Show { pipeline }) = &command;
-    let (client, path) = (context.client()?, ["v1", "pipelines", pipeline.as_str(), "trigger"]);
+    let client = context.client()?;
+    let path = ["v1", "pipelines", pipeline.as_str(), "trigger"];
     let trigger = match &command {
         TriggerCommand::Set { poll, hook_secret, forks, .. } => {
             client

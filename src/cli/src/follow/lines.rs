@@ -167,7 +167,8 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     for record in new.verdicts.iter().skip(old.map_or(0, |old| old.verdicts.len())) {
         lines.push(format!("{id} {}", verdict(record, &mut once)));
     }
-    let (before, now) = (old.and_then(traffic::position), traffic::position(new));
+    let before = old.and_then(traffic::position);
+    let now = traffic::position(new);
     // Every split starts with no traffic on the new release, so that is not worth a line.
     let has_just_begun = before.is_none()
         && traffic::split(new)

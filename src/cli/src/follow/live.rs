@@ -47,10 +47,12 @@ pub async fn follow(
     let mut screen = Screen::new(context, as_lines);
     let id = resource.id().to_owned();
     let mut feed = Feed::start(client.clone(), Some(kind.subject(&id)), None);
-    let (mut events_end, mut has_stream) = (false, false);
+    let mut events_end = false;
+    let mut has_stream = false;
     let deadline = Instant::now() + timeout.map_or(FOREVER, Millis::as_duration);
     let mut away_since: Option<Instant> = None;
-    let (mut asked_at, mut ask_at) = (Instant::now(), Instant::now() + context.pace.retry_every);
+    let mut asked_at = Instant::now();
+    let mut ask_at = Instant::now() + context.pace.retry_every;
     let exit = loop {
         if away_since.is_none() {
             screen

@@ -227,7 +227,9 @@ fn build_sentence(build: &BuildView) -> String {
 }
 
 fn rollout_sentence(rollout: &RolloutView) -> String {
-    let (id, release, environment) = (&rollout.id, &rollout.release, &rollout.environment);
+    let id = &rollout.id;
+    let release = &rollout.release;
+    let environment = &rollout.environment;
     let targets = human::count(rollout.total.into(), "target");
     let end = match rollout.state {
         RolloutState::Deployed => deployed_sentence(rollout),

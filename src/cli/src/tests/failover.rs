@@ -29,7 +29,8 @@ async fn list_of_cut_off_server_gives_way_to_that_of_another() {
 
 #[tokio::test]
 async fn lists_are_shown_with_one_warning_when_no_server_has_a_leader() {
-    let (first, second) = (Fake::start(cut_off).await, Fake::start(cut_off).await);
+    let first = Fake::start(cut_off).await;
+    let second = Fake::start(cut_off).await;
     let said = typed(
         &format!("{},http://127.0.0.1:9,{}", first.addr, second.addr),
         &["status", "--quiet"],
@@ -43,7 +44,8 @@ async fn lists_are_shown_with_one_warning_when_no_server_has_a_leader() {
 
 #[tokio::test]
 async fn upload_is_sent_once_although_its_answer_is_local() {
-    let (first, second) = (Fake::start(cut_off).await, Fake::start(fine).await);
+    let first = Fake::start(cut_off).await;
+    let second = Fake::start(fine).await;
     let said = typed(
         &format!("{},{}", first.addr, second.addr),
         &["image", "pull", "registry.example/debian:13"],
@@ -82,8 +84,8 @@ fn unavailable(code: &str, retryable: bool) -> Reply {
 
 #[tokio::test]
 async fn stopped_server_is_left_for_the_next_and_not_waited_for() {
-    let (stopped, next) =
-        (Fake::start(|_| unavailable("stopped", false)).await, Fake::start(fine).await);
+    let stopped = Fake::start(|_| unavailable("stopped", false)).await;
+    let next = Fake::start(fine).await;
     let said = typed(&stopped.addr, &["pause", "r7"]).run().await;
     assert_eq!((said.exit, stopped.seen().len()), (Exit::Unreachable, 1), "{said:?}");
     let said = typed(&format!("{},{}", stopped.addr, next.addr), &["pause", "r7"]).run().await;

@@ -72,11 +72,13 @@ impl Fake {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = format!("http://{}", listener.local_addr().unwrap());
         let seen: Arc<Mutex<Vec<Seen>>> = Arc::default();
-        let (script, kept): (Script, _) = (Arc::new(script), seen.clone());
+        let script: Script = Arc::new(script);
+        let kept = seen.clone();
         let task = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((socket, _)) = listener.accept().await {
-                let (script, kept) = (script.clone(), kept.clone());
+                let script = script.clone();
+                let kept = kept.clone();
                 connections.spawn(async move {
                     let service =
                         service_fn(|request| answer(request, script.clone(), kept.clone()));
@@ -234,7 +236,8 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
         Sources { var: &var, folder: nowhere.path(), system_file: &nowhere.path().join("none") };
     let globals: Globals = cli.globals;
     let settings = Settings::from_sources(&globals, &sources).unwrap();
-    let (out, err) = (Words::default(), Words::default());
+    let out = Words::default();
+    let err = Words::default();
     let output = Output::new(
         globals.json,
         globals.quiet,

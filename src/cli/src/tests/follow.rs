@@ -293,7 +293,8 @@ async fn heartbeat_repeats_reason_for_waiting() {
     let server = Fake::start(script(vec![rollout("deploying", json!({}))])).await;
     let running =
         typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
-    let (err, context) = (running.err(), Arc::clone(&running.context));
+    let err = running.err();
+    let context = Arc::clone(&running.context);
     let end = tokio::spawn(running.run());
     until("two heartbeats", || {
         err.text().matches("waiting for web-1 to become healthy").count() >= 2
@@ -309,7 +310,8 @@ async fn blocked_rollout_says_what_blocks_it_and_how_to_cancel() {
     let server = Fake::start(script(vec![rollout("blocked", blocked)])).await;
     let running =
         typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
-    let (err, context) = (running.err(), Arc::clone(&running.context));
+    let err = running.err();
+    let context = Arc::clone(&running.context);
     let end = tokio::spawn(running.run());
     let expected =
         "; the environment is frozen by admin: black friday; cancel with `swell abort r7`";
@@ -457,7 +459,8 @@ async fn events_resume_after_lost_connection() {
     })
     .await;
     let running = typed(&server.addr, &["events", "-f", "--json"]);
-    let (context, out) = (Arc::clone(&running.context), running.out());
+    let context = Arc::clone(&running.context);
+    let out = running.out();
     let end = tokio::spawn(running.run());
     until("the event after the break", || out.text().contains("7.0")).await;
     context.interrupt.press();

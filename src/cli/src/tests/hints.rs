@@ -121,7 +121,8 @@ fn named_command_lines_can_be_typed() {
     let mut sources = Vec::new();
     PLACES.iter().for_each(|place| files(&root.join(place), &mut sources));
     let tree = whole_tree();
-    let (mut count, mut faults) = (0, Vec::new());
+    let mut count = 0;
+    let mut faults = Vec::new();
     for path in sources.iter().filter(|path| !path.ends_with(file!())) {
         for (number, line) in command_lines(&fs::read_to_string(path).unwrap()) {
             count += 1;

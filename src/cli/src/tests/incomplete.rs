@@ -277,7 +277,8 @@ async fn error_in_a_stream_of_json_is_a_result_on_one_line() {
 #[tokio::test]
 async fn answer_with_a_missing_field_or_an_unknown_state_is_not_understood() {
     let whole = complete("RolloutView", json!({ "id": "r7" }));
-    let (mut lacking, mut unknown) = (whole.clone(), whole.clone());
+    let mut lacking = whole.clone();
+    let mut unknown = whole.clone();
     lacking.as_object_mut().unwrap().remove("ended");
     unknown["state"] = json!("expired");
     for (answer, is_understood) in [(whole, true), (lacking, false), (unknown, false)] {
@@ -303,7 +304,8 @@ async fn gap_in_followed_events_is_reported_with_quiet_and_json() {
     })
     .await;
     let running = typed(&server.addr, &["events", "-f", "--json", "-q"]);
-    let (out, err) = (running.out(), running.err());
+    let out = running.out();
+    let err = running.err();
     tokio::select! {
         said = running.run() => panic!("it has ended: {said:?}"),
         () = super::fake::until("the event after the gap is printed", || out.text().contains("9.0")) => {}

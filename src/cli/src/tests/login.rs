@@ -16,7 +16,8 @@ use crate::{
 
 #[tokio::test]
 async fn login_sends_no_token_to_server_chosen_by_project() {
-    let (server, folder) = (Fake::start(fine).await, tempfile::tempdir().unwrap());
+    let server = Fake::start(fine).await;
+    let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     fs::write(&token, "swell_admin_1").unwrap();
     fs::write(folder.path().join(".swell.toml"), format!("addr = '{}'", server.addr)).unwrap();
@@ -39,8 +40,8 @@ async fn link_to_the_dashboard_is_alone_on_standard_output_and_names_the_server_
     let server =
         answering(vec![("/v1/sign-in-links", json!({ "code": "c0de", "expires_at": 600_000 }))])
             .await;
-    let (servers, url) =
-        (format!("http://127.0.0.1:9,{}", server.addr), format!("{}/#sign-in=c0de", server.addr));
+    let servers = format!("http://127.0.0.1:9,{}", server.addr);
+    let url = format!("{}/#sign-in=c0de", server.addr);
     let said = typed(&servers, &["ui"]).run().await;
     assert_eq!(said.out, format!("{url}\n"));
     assert!(said.err.contains("once, within ten minutes"), "{said:?}");

@@ -95,7 +95,8 @@ async fn why_shows_both_releases_and_says_the_cause_once() {
 
 #[tokio::test]
 async fn why_says_a_failure_its_hint_and_its_output_once() {
-    let (cause, hint) = ("service app exited with status 1", "read the end of its output");
+    let cause = "service app exited with status 1";
+    let hint = "read the end of its output";
     let failed = |target| json!({ "target": target, "reason": cause, "hint": hint, "output": "no database\n".repeat(29) });
     let event = |kind| json!({ "kind": kind, "why": format!("too many failures: {cause}") });
     let evidence = format!("web-1 failed: {cause}");

@@ -28,7 +28,8 @@ async fn fetch(content: &Content, server: &Source, cache: &Peer) -> (u64, u64) {
 #[tokio::test]
 async fn cache_pulls_each_piece_once_for_all_and_again_only_if_it_is_damaged() {
     let content = Content::new(4);
-    let (server, all_cached) = (Source::honest(&[&content]), (content.manifest.size, 0));
+    let server = Source::honest(&[&content]);
+    let all_cached = (content.manifest.size, 0);
     let cache = cache(&server, 4).await;
     assert_eq!(
         join_all((0..4).map(|_| fetch(&content, &server, &cache.peer))).await,
@@ -60,7 +61,8 @@ async fn cache_serves_only_those_whom_the_servers_permit() {
 
 #[tokio::test]
 async fn full_cache_keeps_the_artifact_in_use_and_gives_up_one_that_is_not() {
-    let (first, second) = (Content::new(3), Content::new(3));
+    let first = Content::new(3);
+    let second = Content::new(3);
     let server = Source::honest(&[&first, &second]);
     let before = cache(&server, 4).await;
     assert_eq!(fetch(&first, &server, &before.peer).await.1, 0);
@@ -79,8 +81,8 @@ async fn full_cache_keeps_the_artifact_in_use_and_gives_up_one_that_is_not() {
 #[tokio::test]
 async fn servers_take_the_place_of_a_cache_that_lies_or_is_dead() {
     let content = Content::new(6);
-    let (server, (liar, listed)) =
-        (Source::honest(&[&content]), Source::peer(7, &content, Reply::Wrong));
+    let server = Source::honest(&[&content]);
+    let (liar, listed) = Source::peer(7, &content, Reply::Wrong);
     let dead = Peer {
         target: 8,
         name: "web-8".parse().unwrap(),

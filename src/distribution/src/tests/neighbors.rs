@@ -63,8 +63,8 @@ async fn pieces_travel_along_a_chain_and_the_servers_send_one_copy() {
 #[tokio::test]
 async fn neighbor_that_sends_wrong_bytes_is_dropped_and_named() {
     let content = Content::new(6);
-    let (server, (liar, listed)) =
-        (Source::honest(&[&content]), Source::peer(7, &content, Reply::Wrong));
+    let server = Source::honest(&[&content]);
+    let (liar, listed) = Source::peer(7, &content, Reply::Wrong);
     let node = Node::start(0, &[&server]).await;
     node.distributor.set_plan(content.plan(FetchRole::Member, &[&listed], &[]));
     node.obtain(&content).await.unwrap();
@@ -75,8 +75,8 @@ async fn neighbor_that_sends_wrong_bytes_is_dropped_and_named() {
 #[tokio::test]
 async fn silent_and_unreachable_neighbors_delay_neither_a_first_wave_nor_a_seed() {
     let content = Content::new(4);
-    let (server, (_silent, listed)) =
-        (Source::honest(&[&content]), Source::peer(7, &content, Reply::Silent));
+    let server = Source::honest(&[&content]);
+    let (_silent, listed) = Source::peer(7, &content, Reply::Silent);
     let blocked = Peer { target: 8, address: free_address(), ..listed.clone() };
     for role in [FetchRole::Direct, FetchRole::Seed] {
         let node = Node::start(0, &[&server]).await;
@@ -107,12 +107,14 @@ async fn piece_that_was_damaged_on_the_disk_is_not_passed_on() {
 
 #[tokio::test]
 async fn only_listed_keys_get_pieces_and_only_of_the_listed_artifact() {
-    let (content, other) = (Content::new(2), Content::new(1));
+    let content = Content::new(2);
+    let other = Content::new(1);
     let server = Source::honest(&[&content, &other]);
-    let (neighbor, stranger) = (Node::start(1, &[&server]).await, Node::start(2, &[&server]).await);
+    let neighbor = Node::start(1, &[&server]).await;
+    let stranger = Node::start(2, &[&server]).await;
     let node = holder(&content, &server, &[&neighbor.peer], 1 << 30).await;
-    let (_unpacking, path) =
-        (node.distributor.obtain(other.artifact()).await.unwrap(), piece_path(&content, 0));
+    let _unpacking = node.distributor.obtain(other.artifact()).await.unwrap();
+    let path = piece_path(&content, 0);
     assert_eq!(neighbor.ask(&node.peer, &path).await.unwrap().0, 200);
     assert_eq!(neighbor.ask(&node.peer, &piece_path(&other, 0)).await.unwrap().0, 403);
     for path in [
@@ -142,7 +144,8 @@ async fn uploads_to_all_neighbors_together_keep_to_the_cap() {
     let server = Source::honest(&[&content]);
     let neighbors = [Node::start(1, &[&server]).await, Node::start(2, &[&server]).await];
     let node = holder(&content, &server, &[&neighbors[0].peer, &neighbors[1].peer], PIECE).await;
-    let (began, path) = (Instant::now(), piece_path(&content, 0));
+    let began = Instant::now();
+    let path = piece_path(&content, 0);
     let answers = join_all(neighbors.iter().map(|neighbor| neighbor.ask(&node.peer, &path))).await;
     assert!(answers.into_iter().all(|answer| answer.unwrap().1.len() == PIECE));
     assert!(
@@ -156,10 +159,11 @@ async fn uploads_to_all_neighbors_together_keep_to_the_cap() {
 async fn malformed_slow_and_flooding_peers_leave_space_for_an_honest_one() {
     let content = Content::new(4);
     let server = Source::honest(&[&content]);
-    let (honest, hostile) = (Node::start(1, &[&server]).await, Node::start(2, &[&server]).await);
+    let honest = Node::start(1, &[&server]).await;
+    let hostile = Node::start(2, &[&server]).await;
     let node = holder(&content, &server, &[&honest.peer, &hostile.peer], 1 << 30).await;
-    let (address, tls) =
-        (node.peer.address, TlsConnector::from(Arc::new(hostile.key.client_config(node.peer.key))));
+    let address = node.peer.address;
+    let tls = TlsConnector::from(Arc::new(hostile.key.client_config(node.peer.key)));
     let connect = async |from: u8| {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_recv_buffer_size(4096).unwrap();

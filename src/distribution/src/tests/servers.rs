@@ -37,7 +37,8 @@ async fn restarted_agent_keeps_its_pieces_but_not_damaged_ones() {
         node.obtain(&content).await.unwrap_err().of_source(),
         Some(SourceError::Broken(_))
     ));
-    let (server, folder) = (Source::honest(&[&content]), Arc::clone(&node.folder));
+    let server = Source::honest(&[&content]);
+    let folder = Arc::clone(&node.folder);
     drop(node);
     let node = Node::start_in(folder, 0, &[&server], |_| ()).await;
     node.distributor.set_plan(content.plan(FetchRole::Direct, &[], &[]));
@@ -115,7 +116,8 @@ async fn nothing_is_fetched_that_would_eat_into_the_reserve() {
 
 #[tokio::test]
 async fn early_fetch_stops_while_a_rollback_needs_the_link() {
-    let (early, needed) = (Content::new(4), Content::new(4));
+    let early = Content::new(4);
+    let needed = Content::new(4);
     let slow = early.manifest.digest;
     // The first two requests of the early fetch hang until they are canceled.
     let server = Source::start(&[&early, &needed], None, |_, earlier| {

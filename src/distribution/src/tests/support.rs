@@ -74,8 +74,9 @@ impl Content {
             unpacked_size: size,
             files: 1,
         };
-        let (pipeline, commit, created_at) =
-            ("shop".parse().unwrap(), "0".repeat(40), Timestamp(0));
+        let pipeline = "shop".parse().unwrap();
+        let commit = "0".repeat(40);
+        let created_at = Timestamp(0);
         let origin = Origin {
             pipeline,
             build: None,
@@ -88,8 +89,8 @@ impl Content {
     }
 
     pub fn artifact(&self) -> ArtifactRef {
-        let (size, manifest) =
-            (ByteSize(self.manifest.size), Digest::of(&self.manifest.to_bytes()));
+        let size = ByteSize(self.manifest.size);
+        let manifest = Digest::of(&self.manifest.to_bytes());
         ArtifactRef { digest: self.manifest.digest, manifest, size, unpacked_size: size }
     }
 
@@ -159,9 +160,10 @@ impl Source {
         key: Option<&PeerKey>,
         reply: impl Fn(Digest, usize) -> Reply + Send + Sync + 'static,
     ) -> Self {
-        let (address, asked) = (free_address(), Arc::<Mutex<Vec<_>>>::default());
-        let (contents, log): (Vec<Content>, _) =
-            (contents.iter().copied().cloned().collect(), Arc::clone(&asked));
+        let address = free_address();
+        let asked = Arc::<Mutex<Vec<_>>>::default();
+        let contents: Vec<Content> = contents.iter().copied().cloned().collect();
+        let log = Arc::clone(&asked);
         let answer = Arc::new(move |request: Request<Incoming>| {
             let path = request.uri().path();
             let content =
@@ -192,10 +194,8 @@ impl Source {
                 }
                 number => number.parse().unwrap(),
             };
-            let (mut log, right) = (
-                log.lock().unwrap(),
-                bytes.slice(piece * PIECE..bytes.len().min((piece + 1) * PIECE)),
-            );
+            let mut log = log.lock().unwrap();
+            let right = bytes.slice(piece * PIECE..bytes.len().min((piece + 1) * PIECE));
             log.push((manifest.digest, piece));
             match reply(manifest.digest, log.len() - 1) {
                 Reply::Right => whole(right),
@@ -205,14 +205,13 @@ impl Source {
                 Reply::Status(code) => status(code),
             }
         });
-        let (listener, tls) = (
-            swell_system::sockets::listen(address).unwrap(),
-            key.map(|key| TlsAcceptor::from(Arc::new(key.server_config()))),
-        );
+        let listener = swell_system::sockets::listen(address).unwrap();
+        let tls = key.map(|key| TlsAcceptor::from(Arc::new(key.server_config())));
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (answer, tls) = (Arc::clone(&answer), tls.clone());
+                let answer = Arc::clone(&answer);
+                let tls = tls.clone();
                 connections.spawn(async move {
                     let stream = if let Some(tls) = tls {
                         Either::Left(tls.accept(stream).await.ok()?)
@@ -295,7 +294,8 @@ impl Node {
         servers: &[&Source],
         change: impl FnOnce(&mut Options),
     ) -> Self {
-        let (key, address) = (PeerKey::open(folder.path()).unwrap(), free_address());
+        let key = PeerKey::open(folder.path()).unwrap();
+        let address = free_address();
         let mut options = Options {
             name: format!("web-{target}").parse().unwrap(),
             key: key.clone(),

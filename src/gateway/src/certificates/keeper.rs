@@ -71,7 +71,8 @@ impl Keeper {
     /// # Errors
     /// When a file is unusable and no good certificate was saved for it earlier.
     pub fn open(config: &GatewayConfig, live: Arc<Certificates>) -> Result<Self, String> {
-        let (files, data_dir) = (config.certificate_files.clone(), config.data_dir.clone());
+        let files = config.certificate_files.clone();
+        let data_dir = config.data_dir.clone();
         let serves_any_host =
             config.listeners.iter().any(|listener| listener.tls && listener.service.is_some());
         let (good, thumbprints, problems) = Default::default();
@@ -223,7 +224,8 @@ impl Keeper {
 
     /// Reads the files, logs new problems, and activates and saves the good certificates. Blocking.
     fn refresh(&mut self) {
-        let (mut problems, now) = (BTreeMap::new(), Timestamp(unix_ms()));
+        let mut problems = BTreeMap::new();
+        let now = Timestamp(unix_ms());
         for (chain, key) in self.files.clone() {
             let source = Source::File(chain.clone());
             let accepted =

@@ -51,8 +51,9 @@ impl Updates {
             return Ok(Applied::Incomplete);
         }
         self.frames = 0;
-        let (state_version, changed, is_snapshot) =
-            (update.to, update.services.len(), update.from.is_none());
+        let state_version = update.to;
+        let changed = update.services.len();
+        let is_snapshot = update.from.is_none();
         let table = self.table.clone();
         // Applying a large table takes milliseconds, so use a blocking thread, where it cannot
         // delay requests.

@@ -14,7 +14,8 @@ fn change(
     index: u64,
     (key, route): (ServiceKey, Arc<ServiceRoute>),
 ) -> RouteUpdate {
-    let (mut after, from) = (handle.routes(), handle.state_version());
+    let mut after = handle.routes();
+    let from = handle.state_version();
     after.insert(key.clone(), Arc::clone(&route));
     RouteUpdate {
         from: Some(from),
@@ -103,7 +104,8 @@ fn host_leads_to_its_service() {
 
 #[test]
 fn dots_in_the_name_of_a_service_take_no_host_from_another() {
-    let (owner, other) = ("v2.shop/prod/api", "shop/prod/api.v2");
+    let owner = "v2.shop/prod/api";
+    let other = "shop/prod/api.v2";
     for tables in [[&[owner][..], &[owner, other], &[owner]], [&[other], &[other, owner], &[owner]]]
     {
         let handle = TableHandle::new(

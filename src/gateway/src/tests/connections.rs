@@ -25,7 +25,8 @@ struct Connections {
 /// An instance that answers `/N` with N bytes.
 async fn counting() -> (SocketAddr, Arc<Connections>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, connections) = (listener.local_addr().unwrap(), Arc::<Connections>::default());
+    let address = listener.local_addr().unwrap();
+    let connections = Arc::<Connections>::default();
     let counted = Arc::clone(&connections);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -53,10 +54,12 @@ async fn ask(
     idle_max: usize,
     idle_timeout: Millis,
 ) -> (Running, Arc<Connections>) {
-    let ((address, connections), mut config) = (counting().await, config());
+    let (address, connections) = counting().await;
+    let mut config = config();
     (config.limits.upstream_idle_max, config.limits.upstream_idle_timeout) =
         (idle_max, idle_timeout);
-    let (gateway, client) = (Running::with(config).await, client());
+    let gateway = Running::with(config).await;
+    let client = client();
     gateway.table.apply(&to(1, &[address])).unwrap();
     for size in sizes {
         let request =

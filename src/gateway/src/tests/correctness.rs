@@ -47,7 +47,8 @@ async fn get_keeps_a_body_of_unknown_length() {
 
 #[tokio::test]
 async fn request_is_routed_by_host() {
-    let (shop, blog) = (Upstream::named("shop").await, Upstream::named("blog").await);
+    let shop = Upstream::named("shop").await;
+    let blog = Upstream::named("blog").await;
     let mut config = config();
     config.hosts.name("blog.example", "blog/prod/web").unwrap();
     config.listeners.push(Listener {

@@ -22,8 +22,8 @@ use super::support::*;
 /// Sends `bytes`, and reads until the gateway closes the connection or `wait` has passed. Returns
 /// the response, and whether the connection was closed.
 async fn exchange(gateway: &Running, bytes: &[u8], wait: Duration) -> (String, bool) {
-    let (mut stream, mut answer) =
-        (TcpStream::connect(gateway.address()).await.unwrap(), Vec::new());
+    let mut stream = TcpStream::connect(gateway.address()).await.unwrap();
+    let mut answer = Vec::new();
     stream.write_all(bytes).await.ok();
     let has_closed = timeout(wait, stream.read_to_end(&mut answer)).await.is_ok();
     (String::from_utf8_lossy(&answer).into_owned(), has_closed)
@@ -35,7 +35,8 @@ async fn pinned() -> (Running, Upstream, Arc<Mutex<Vec<String>>>) {
     let paths = Arc::<Mutex<Vec<String>>>::default();
     let seen = Arc::clone(&paths);
     let upstream = Upstream::start(move |request| {
-        let (seen, path) = (Arc::clone(&seen), request.uri().path().to_owned());
+        let seen = Arc::clone(&seen);
+        let path = request.uri().path().to_owned();
         async move {
             let is_whole = request.into_body().collect().await.is_ok();
             seen.lock().unwrap().extend(is_whole.then_some(path));
@@ -79,18 +80,15 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
     };
     let all: Value = serde_json::from_str(&text).unwrap();
     let check = async |case: &Value| {
-        let ((gateway, upstream, paths), id) = (pinned().await, &case["id"]);
+        let (gateway, upstream, paths) = pinned().await;
+        let id = &case["id"];
         let decode =
             |text: &Value| BASE64_STANDARD.decode(text.as_str().unwrap_or_default()).unwrap();
-        let (head, body) = (
-            decode(&case["raw_base64"]),
-            decode(&case["body"]["base64"])
-                .repeat(case["body"]["repeat"].as_u64().unwrap_or(0) as usize),
-        );
-        let (last, long) = (
-            &b"GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"[..],
-            Duration::from_secs(20),
-        );
+        let head = decode(&case["raw_base64"]);
+        let body = decode(&case["body"]["base64"])
+            .repeat(case["body"]["repeat"].as_u64().unwrap_or(0) as usize);
+        let last = &b"GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"[..];
+        let long = Duration::from_secs(20);
         match case["expected"].as_str().unwrap() {
             "forward" => {
                 let (answer, _) = exchange(&gateway, &[&head, &body, last].concat(), long).await;
@@ -108,8 +106,8 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
             _ => {
                 let (answer, has_closed) =
                     exchange(&gateway, &[&head, last].concat(), Duration::from_secs(3)).await;
-                let (seen, answered) =
-                    (paths.lock().unwrap().len(), answer.matches("HTTP/1.1 200").count());
+                let seen = paths.lock().unwrap().len();
+                let answered = answer.matches("HTTP/1.1 200").count();
                 assert!(seen == answered || !has_closed && seen <= 1, "{id}: {answer}");
             }
         }

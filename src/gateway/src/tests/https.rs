@@ -11,10 +11,8 @@ use crate::{Gateway, GatewayConfig, Listener};
 /// Writes a certificate for `name` and its key to `path`, and returns the certificate. It expires
 /// at the end of `last_year`.
 fn write(path: &Path, name: &str, last_year: i32) -> rcgen::Certificate {
-    let (key, mut params) = (
-        rcgen::KeyPair::generate().unwrap(),
-        rcgen::CertificateParams::new([name.to_owned()]).unwrap(),
-    );
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
     params.not_after = rcgen::date_time_ymd(last_year, 12, 31);
     let certificate = params.self_signed(&key).unwrap();
     fs::write(path, certificate.pem() + &key.serialize_pem()).unwrap();
@@ -98,7 +96,8 @@ async fn certificate_is_chosen_by_name_and_plain_requests_are_redirected_and_log
 async fn changed_file_is_served_and_a_bad_or_expired_one_is_reported_while_the_last_good_one_stays()
 {
     let folder = tempfile::tempdir().unwrap();
-    let (file, config) = (folder.path().join("a"), with_files(folder.path(), &["a"]));
+    let file = folder.path().join("a");
+    let config = with_files(folder.path(), &["a"]);
     assert!(
         Gateway::bind(config.clone())
             .await
@@ -133,8 +132,8 @@ async fn changed_file_is_served_and_a_bad_or_expired_one_is_reported_while_the_l
 #[tokio::test]
 async fn client_that_is_silent_after_its_handshake_is_closed() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut config, mut roots) =
-        (with_files(folder.path(), &["a"]), rustls::RootCertStore::empty());
+    let mut config = with_files(folder.path(), &["a"]);
+    let mut roots = rustls::RootCertStore::empty();
     roots.add(write(&folder.path().join("a"), HOST, 4000).der().clone()).unwrap();
     config.limits.header_read_timeout = swell_model::units::Millis(1000);
     let gateway = Running::with(config).await;

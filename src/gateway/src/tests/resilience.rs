@@ -33,10 +33,13 @@ struct Load {
 
 impl Load {
     fn start(address: SocketAddr, clients_count: usize, with_posts: bool) -> Self {
-        let (stop, done, mut clients) =
-            (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default(), JoinSet::new());
+        let stop = Arc::<AtomicBool>::default();
+        let done = Arc::<AtomicUsize>::default();
+        let mut clients = JoinSet::new();
         for number in 0..clients_count {
-            let (stop, done, client) = (stop.clone(), done.clone(), client());
+            let stop = stop.clone();
+            let done = done.clone();
+            let client = client();
             clients.spawn(async move {
                 let mut failures = Vec::new();
                 for turn in number.. {
@@ -103,7 +106,8 @@ async fn no_request_fails_while_tables_are_swapped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_get_fails_when_an_instance_is_killed() {
-    let (stays, dies) = (Upstream::named("x").await, Upstream::named("x").await);
+    let stays = Upstream::named("x").await;
+    let dies = Upstream::named("x").await;
     let gateway = Running::start(to(1, &[stays.address, dies.address])).await;
     let load = Load::start(gateway.address(), 8, false);
     load.reaches(100).await;
@@ -138,7 +142,8 @@ async fn no_request_fails_while_most_targets_are_lost_and_gone() {
 /// Reads each request completely, and closes the connection without responding.
 async fn hangs_up() -> (SocketAddr, Arc<AtomicUsize>, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, hits) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
+    let address = listener.local_addr().unwrap();
+    let hits = Arc::<AtomicUsize>::default();
     let counted = hits.clone();
     let task = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -153,7 +158,8 @@ async fn hangs_up() -> (SocketAddr, Arc<AtomicUsize>, JoinHandle<()>) {
 
 #[tokio::test]
 async fn get_is_retried_and_post_is_not_when_connection_breaks() {
-    let (good, (bad, hits, task)) = (Upstream::named("good").await, hangs_up().await);
+    let good = Upstream::named("good").await;
+    let (bad, hits, task) = hangs_up().await;
     // The bad instance is in the gateway's zone, so it is always tried first until it is ejected.
     let routes =
         table(1, vec![route(SERVICE, vec![instance(bad, "a"), instance(good.address, "b")])]);
@@ -219,7 +225,8 @@ async fn request_succeeds_when_idle_connection_was_closed() {
 
 #[tokio::test]
 async fn own_zone_is_preferred() {
-    let (near, far) = (Upstream::named("near").await, Upstream::named("far").await);
+    let near = Upstream::named("near").await;
+    let far = Upstream::named("far").await;
     let routes = table(
         1,
         vec![route(SERVICE, vec![instance(far.address, "b"), instance(near.address, "a")])],

@@ -91,7 +91,8 @@ fn routes(index: u64, split: &Split, old: Vec<Instance>, new: Vec<Instance>) -> 
 
 /// The ids of users in `arm`.
 fn users(split: &Split, arm: Arm) -> impl Iterator<Item = String> + use<> {
-    let (salt, shares) = (split.salt(), split.at_gateway("").shares);
+    let salt = split.salt();
+    let shares = split.at_gateway("").shares;
     (0..)
         .map(|number: u32| format!("user-{number}"))
         .filter(move |id| shares.arm(User::of(&salt, id.as_bytes())) == arm)
@@ -210,12 +211,11 @@ async fn text(response: Response<Incoming>) -> String {
 
 #[tokio::test]
 async fn each_arm_has_its_own_instances_while_a_round_runs() {
-    let (split, rest) = (trial(20, 50), release("rest").await);
+    let split = trial(20, 50);
+    let rest = release("rest").await;
     let scene = Scene::start(&split).await;
-    let (old, new) = (
-        vec![on("one", scene.old.address), on("two", rest.address)],
-        vec![on("one", scene.new.address)],
-    );
+    let old = vec![on("one", scene.old.address), on("two", rest.address)];
+    let new = vec![on("one", scene.new.address)];
     scene.apply_instances(&split, old.clone(), new.clone());
     for (arm, name) in [(Arm::New, "new"), (Arm::Paired, "old"), (Arm::Rest, "rest")] {
         for id in users(&split, arm).take(20) {
@@ -317,7 +317,8 @@ async fn address_of_a_user_is_the_peer_or_what_a_trusted_balancer_appended() {
 #[tokio::test]
 async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
     let split = trial(0, 100);
-    let (scene, token) = (Scene::start(&split).await, split.preview_token().unwrap());
+    let scene = Scene::start(&split).await;
+    let token = split.preview_token().unwrap();
     assert_eq!(scene.ask("/fail", &[(PREVIEW_HEADER, &token)]).await, "new");
     assert_eq!((scene.counts(), scene.gateway.table.meters().recent()), ([(0, 0); 2], vec![]));
     assert_eq!(
@@ -342,7 +343,8 @@ async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
 
 #[tokio::test]
 async fn secret_is_neither_shown_nor_readable_by_others() {
-    let (folder, split) = (tempfile::tempdir().unwrap(), trial(5, 100));
+    let folder = tempfile::tempdir().unwrap();
+    let split = trial(5, 100);
     let scene = Scene::with(
         GatewayConfig { table_file: Some(folder.path().join("routes")), ..config() },
         &split,
@@ -363,7 +365,8 @@ async fn secret_is_neither_shown_nor_readable_by_others() {
 #[tokio::test]
 async fn neither_ejection_nor_retry_reaches_an_idle_release() {
     let scene = Scene::start(&trial(0, 100)).await;
-    let (old, new) = (scene.old.address, scene.new.address);
+    let old = scene.old.address;
+    let new = scene.new.address;
     for (split, old, new) in
         [(trial(0, 100), gone(1), new), (withdrawn(), gone(2), new), (complete(), old, gone(3))]
     {
@@ -377,7 +380,8 @@ async fn neither_ejection_nor_retry_reaches_an_idle_release() {
 
 #[tokio::test]
 async fn arm_is_chosen_before_zone_and_zone_before_region() {
-    let (split, region) = (trial(50, 50), release("region").await);
+    let split = trial(50, 50);
+    let region = release("region").await;
     let scene = Scene::with(GatewayConfig { region: "eu".into(), ..config() }, &split).await;
     let abroad = Instance { region: "us".into(), ..instance(scene.new.address, "a") };
     let old = vec![instance(region.address, "b"), instance(scene.old.address, "a")];
@@ -433,7 +437,8 @@ async fn user_of_an_irreversible_release_never_reaches_the_old_one() {
 #[tokio::test]
 async fn retry_saves_the_request_but_does_not_hide_the_failure() {
     let split = trial(50, 50);
-    let (scene, id) = (Scene::start(&split).await, user(&split, Arm::New));
+    let scene = Scene::start(&split).await;
+    let id = user(&split, Arm::New);
     let new = vec![instance(gone(1), "a"), instance(scene.new.address, "b")];
     scene.apply_instances(&split, vec![instance(scene.old.address, "a")], new);
     assert_eq!(scene.serves(&id).await, "new");
@@ -448,7 +453,8 @@ async fn retry_saves_the_request_but_does_not_hide_the_failure() {
 #[tokio::test]
 async fn fuse_takes_all_users_from_a_broken_release_until_its_trial_ends() {
     let split = changed(Split { has_fuse: true, ..trial(50, 50) }, |trial| trial.round = None);
-    let (scene, id) = (Scene::start(&split).await, user(&split, Arm::New));
+    let scene = Scene::start(&split).await;
+    let id = user(&split, Arm::New);
     scene.fail_new_users(&split).await;
     assert_eq!(scene.serves(&id).await, "old");
     assert_eq!(scene.ask("/", &[(PREVIEW_HEADER, &split.preview_token().unwrap())]).await, "new");
@@ -503,8 +509,8 @@ async fn totals_last_for_a_bake_and_marks_for_a_round() {
 async fn abandoned_request_counts_with_its_latency_in_the_bake_that_routed_it() {
     let scene = Scene::start(&trial(100, 100)).await;
     let hang = async || {
-        let (hits, mut stream) =
-            (scene.new.hits(), TcpStream::connect(scene.gateway.address()).await.unwrap());
+        let hits = scene.new.hits();
+        let mut stream = TcpStream::connect(scene.gateway.address()).await.unwrap();
         stream
             .write_all(format!("GET /hang HTTP/1.1\r\nhost: {HOST}\r\n\r\n").as_bytes())
             .await
@@ -544,8 +550,8 @@ async fn slow_upload_does_not_count_as_latency() {
 
 #[tokio::test]
 async fn answer_that_breaks_off_is_a_failure() {
-    let (scene, listener) =
-        (Scene::start(&trial(100, 100)).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let scene = Scene::start(&trial(100, 100)).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     scene.apply_at(&trial(100, 100), &[], &[listener.local_addr().unwrap()]);
     let instance = async {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -580,7 +586,8 @@ async fn servers_hear_of_every_trial_of_a_blown_fuse_and_of_recent_traffic() {
 
     scene.apply(&split);
     scene.fail_new_users(&split).await;
-    let (mut blown, mut recent) = (None, Vec::new());
+    let mut blown = None;
+    let mut recent = Vec::new();
     let expected = [("shop@1".to_owned(), 20, 0), ("shop@2".to_owned(), 20, 20)];
     let listen = async {
         while blown.is_none() || recent != expected {

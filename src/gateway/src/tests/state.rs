@@ -267,8 +267,9 @@ async fn server_that_is_behind_is_left() {
 
 #[tokio::test]
 async fn busy_or_refusing_server_is_left_for_another() {
-    let ((busy, busy_address), (old, old_address), (server, address)) =
-        (FakeServer::start().await, FakeServer::start().await, FakeServer::start().await);
+    let (busy, busy_address) = FakeServer::start().await;
+    let (old, old_address) = FakeServer::start().await;
+    let (server, address) = FakeServer::start().await;
     let gateway = gateway_of(&[busy_address, address, old_address]).await;
     let (mut session, _) = busy.session().await;
     session.send(ServerToGateway::Busy { retry_after: Millis::from_secs(3600) }).await;

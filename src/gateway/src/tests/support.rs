@@ -113,24 +113,27 @@ impl Upstream {
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (hits, in_flight, stop) = (
-            Arc::<AtomicUsize>::default(),
-            Arc::<AtomicUsize>::default(),
-            CancellationToken::new(),
-        );
-        let (counted, flying, stopped, handler) =
-            (hits.clone(), in_flight.clone(), stop.clone(), Arc::new(handler));
+        let hits = Arc::<AtomicUsize>::default();
+        let in_flight = Arc::<AtomicUsize>::default();
+        let stop = CancellationToken::new();
+        let counted = hits.clone();
+        let flying = in_flight.clone();
+        let stopped = stop.clone();
+        let handler = Arc::new(handler);
         let task = tokio::spawn(async move {
             let graceful = GracefulShutdown::new();
             let mut connections = JoinSet::new();
             while let Some(Ok((stream, _))) = stopped.run_until_cancelled(listener.accept()).await {
-                let (watcher, counted, flying, handler) =
-                    (graceful.watcher(), counted.clone(), flying.clone(), handler.clone());
+                let watcher = graceful.watcher();
+                let counted = counted.clone();
+                let flying = flying.clone();
+                let handler = handler.clone();
                 connections.spawn(async move {
                     let service = service_fn(|request| {
                         counted.fetch_add(1, SeqCst);
                         flying.fetch_add(1, SeqCst);
-                        let (flying, answer) = (flying.clone(), handler(request));
+                        let flying = flying.clone();
+                        let answer = handler(request);
                         async move {
                             let answer = answer.await;
                             flying.fetch_sub(1, SeqCst);
@@ -187,8 +190,9 @@ impl Running {
 
     pub async fn with(config: GatewayConfig) -> Self {
         let gateway = Gateway::bind(config).await.unwrap();
-        let (addresses, admin, table) =
-            (gateway.addresses(), gateway.admin_address().unwrap(), gateway.table_handle());
+        let addresses = gateway.addresses();
+        let admin = gateway.admin_address().unwrap();
+        let table = gateway.table_handle();
         let shutdown = CancellationToken::new();
         let task = tokio::spawn(gateway.run(shutdown.clone()));
         Self { addresses, admin, table, shutdown, task }

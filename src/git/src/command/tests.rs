@@ -86,7 +86,8 @@ async fn assert_confined(git: &Git) {
             .success
     };
     assert!(succeeds("cat ../shown.git/HEAD > copy && ln -s ../other.git/HEAD link").await);
-    let (us, listener) = (std::process::id(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let us = std::process::id();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut attacks =
         ["cat link", "touch ../other.git/x", "touch ../x", "cat /etc/shadow", "chown 1 copy"]
             .map(String::from)
@@ -125,7 +126,8 @@ async fn git_that_was_taken_over_reaches_only_its_repository() {
         eprintln!("SKIPPED: this test needs root and Landlock");
         return;
     }
-    let (mut landlock_alone, mut jail_alone) = (git.clone(), git.clone());
+    let mut landlock_alone = git.clone();
+    let mut jail_alone = git.clone();
     Arc::make_mut(&mut landlock_alone.confinement).jail = None;
     Arc::make_mut(&mut jail_alone.confinement).has_landlock = false;
     for git in [&git, &landlock_alone, &jail_alone] {
@@ -141,7 +143,8 @@ async fn git_that_was_taken_over_reaches_only_its_repository() {
 #[tokio::test]
 async fn tree_of_a_billion_paths_ends_at_the_bound_of_memory() {
     let dir = tempfile::tempdir().unwrap();
-    let (git, git_dir) = (Git::with_config_in(dir.path()).await.unwrap(), dir.path().join("x.git"));
+    let git = Git::with_config_in(dir.path()).await.unwrap();
+    let git_dir = dir.path().join("x.git");
     git.init(&git_dir, "main").await.unwrap();
     let tree = async |kind: &str, id: &str, count: u32| -> CommitId {
         let entries: String =
@@ -153,8 +156,8 @@ async fn tree_of_a_billion_paths_ends_at_the_bound_of_memory() {
             .stdin(entries);
         String::from_utf8(made.run_ok().await.unwrap()).unwrap().trim().parse().unwrap()
     };
-    let (empty, mut bomb) =
-        (tree("", "", 0).await, tree("100644 blob", &"1".repeat(40), 1000).await);
+    let empty = tree("", "", 0).await;
+    let mut bomb = tree("100644 blob", &"1".repeat(40), 1000).await;
     for _ in 0..2 {
         bomb = tree("040000 tree", bomb.as_str(), 1000).await;
     }

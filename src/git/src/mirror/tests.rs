@@ -41,15 +41,15 @@ async fn mirrors(dir: &Path, settings: GitSettings) -> Mirrors {
 /// requests so far.
 async fn host(head: &str) -> (String, Arc<Mutex<String>>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, requests) =
-        (format!("http://{}", listener.local_addr().unwrap()), Arc::<Mutex<String>>::default());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let requests = Arc::<Mutex<String>>::default();
     let answer =
         format!("HTTP/1.1 {head}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nsecret\n");
     let seen = Arc::clone(&requests);
     tokio::spawn(async move {
         loop {
-            let (mut stream, mut request) =
-                (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut request = String::new();
             while stream.read_line(&mut request).await.unwrap() > 2 {}
             seen.lock().unwrap().push_str(&request);
             stream.write_all(answer.as_bytes()).await.unwrap();
@@ -61,8 +61,8 @@ async fn host(head: &str) -> (String, Arc<Mutex<String>>) {
 #[tokio::test]
 async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
     let dir = tempfile::tempdir().unwrap();
-    let (mirrors, dest) =
-        (mirrors(dir.path(), GitSettings::default()).await, dir.path().join("checkout"));
+    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
+    let dest = dir.path().join("checkout");
     let url = remote(&dir.path().join("root/shop"), b"first");
     let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
     let mirror = mirrors.of(&url, None).await.unwrap();
@@ -108,7 +108,8 @@ async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
 #[tokio::test]
 async fn checkout_needs_its_mirror_no_more_whatever_the_folder_is_called() {
     let dir = tempfile::Builder::new().prefix("a:b\"c\\").tempdir().unwrap();
-    let (sources, dest) = (tempfile::tempdir().unwrap(), dir.path().join("checkout"));
+    let sources = tempfile::tempdir().unwrap();
+    let dest = dir.path().join("checkout");
     let url = remote(&sources.path().join("shop"), b"first");
     let settings = GitSettings {
         local_roots: vec![sources.path().display().to_string()],
@@ -134,9 +135,10 @@ async fn checkout_needs_its_mirror_no_more_whatever_the_folder_is_called() {
 #[tokio::test]
 async fn local_source_reaches_nothing_beyond_its_root() {
     let dir = tempfile::tempdir().unwrap();
-    let (mirrors, path) =
-        (mirrors(dir.path(), GitSettings::default()).await, |name: &str| dir.path().join(name));
-    let (inside, outside) = (remote(&path("root/x"), b"x"), remote(&path("private"), b"x"));
+    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
+    let path = |name: &str| dir.path().join(name);
+    let inside = remote(&path("root/x"), b"x");
+    let outside = remote(&path("private"), b"x");
     assert_eq!(mirrors.ls_remote(&format!("file://{inside}")).await.unwrap().refs.len(), 1);
     for url in [
         outside.clone(),
@@ -182,7 +184,8 @@ async fn credential_stays_below_its_prefix_and_answers_are_not_repeated() {
     let anonymous =
         GitSettings { http_roots: vec![forge.clone(), inner.clone()], ..GitSettings::default() };
     let mirrors = mirrors(dir.path(), GitSettings { credentials, ..anonymous.clone() }).await;
-    let (url, basic) = (format!("{forge}/team/x"), "b2F1dGgyOnQwaw==");
+    let url = format!("{forge}/team/x");
+    let basic = "b2F1dGgyOnQwaw==";
 
     mirrors.ls_remote(&format!("{forge}/teams/x")).await.unwrap_err();
     assert!(!requests.lock().unwrap().contains(basic));
@@ -277,8 +280,8 @@ async fn command_that_is_given_up_is_killed_at_once() {
     child.stdout.read_u8().await.unwrap();
     drop(child.group);
     // This blocks the runtime's only thread, so no deferred task can kill the command.
-    let (mut output, (closed, is_closed)) =
-        (fs::File::from(child.stdout.into_blocking_fd().unwrap()), mpsc::channel());
+    let mut output = fs::File::from(child.stdout.into_blocking_fd().unwrap());
+    let (closed, is_closed) = mpsc::channel();
     std::thread::spawn(move || closed.send(std::io::copy(&mut output, &mut std::io::sink())));
     is_closed.recv_timeout(Duration::from_secs(20)).expect("it goes on").unwrap();
 }
@@ -286,10 +289,8 @@ async fn command_that_is_given_up_is_killed_at_once() {
 #[tokio::test]
 async fn fetch_removes_what_a_killed_one_left() {
     let dir = tempfile::tempdir().unwrap();
-    let (mirrors, url) = (
-        mirrors(dir.path(), GitSettings::default()).await,
-        remote(&dir.path().join("root/shop"), b"first"),
-    );
+    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
+    let url = remote(&dir.path().join("root/shop"), b"first");
     let branch = |how: &str| {
         std::process::Command::new("git")
             .args(["-C", &url, "branch", how, "brief"])

@@ -76,10 +76,8 @@ pub async fn guard(
         Err(problem) => return challenge(rule, problem),
     }
     if rule.class.needs_majority() && !app.sessions.may_serve() {
-        let (detail, hint) = (
-            "this server has lost touch with the majority",
-            "use another server; see `swell cluster status`",
-        );
+        let detail = "this server has lost touch with the majority";
+        let hint = "use another server; see `swell cluster status`";
         return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint)
             .retryable()
             .into_response();

@@ -121,7 +121,8 @@ fn unknown(proof: Proof, usage: Usage) -> (Denial, Problem) {
 }
 
 fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
-    let (id, holder) = (token.id(), token.grant.holder());
+    let id = token.id();
+    let holder = token.grant.holder();
     let (subject, replace) = match token.credential {
         Credential::Secret => (
             format!("the token {id} of {holder}"),
@@ -198,8 +199,8 @@ impl Authenticated {
     /// request needed no token.
     pub fn begin(app: &App, rule: &Rule, request: &Request) -> Option<Self> {
         let Caller(sender) = request.extensions().get::<Caller>()?.clone();
-        let (token, peer) =
-            (sender.origin.as_ref()?.token?, request.extensions().get::<Arc<Peer>>()?);
+        let token = sender.origin.as_ref()?.token?;
+        let peer = request.extensions().get::<Arc<Peer>>()?;
         let is_long = rule.streams
             || !matches!(
                 rule.class,

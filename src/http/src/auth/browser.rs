@@ -90,7 +90,8 @@ pub fn session_token(
     seal_key: &SealKey,
     now: Timestamp,
 ) -> Result<Digest, Problem> {
-    let (name, key) = (cookie_name(headers, uri), Digest::of(key.as_bytes()));
+    let name = cookie_name(headers, uri);
+    let key = Digest::of(key.as_bytes());
     let cookies =
         headers.get_all(COOKIE).iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b';'));
     let values = cookies.filter_map(|cookie| {

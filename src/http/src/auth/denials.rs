@@ -192,7 +192,8 @@ mod tests {
         let mut note = |token: Option<u64>, number: u32| {
             let origin =
                 Origin { token: token.map(TokenId), address: (number % 1000).to_be_bytes().into() };
-            let (sender, request) = (anonymous().with_origin(origin), format!("GET /{number}"));
+            let sender = anonymous().with_origin(origin);
+            let request = format!("GET /{number}");
             window.note(Entry { sender, denial: Denial::Forbidden, request, count: 1 });
         };
         for number in 0..10_000 {
@@ -200,7 +201,8 @@ mod tests {
             note(Some(1), number);
         }
         note(Some(2), 77_777);
-        let (at_once, at_end) = (window.take(false), window.take(true));
+        let at_once = window.take(false);
+        let at_end = window.take(true);
         assert_eq!(
             (at_once.len(), at_end.len()),
             (STRANGERS_MAX + REQUESTS_MAX + 1, STRANGERS_MAX + 2)

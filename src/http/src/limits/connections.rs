@@ -83,7 +83,8 @@ struct State {
 impl Connection {
     /// Registers a new connection that has sent nothing yet.
     pub fn accept(connections: &Arc<Connections>) -> Arc<Self> {
-        let (connections, evicted) = (Arc::clone(connections), CancellationToken::new());
+        let connections = Arc::clone(connections);
+        let evicted = CancellationToken::new();
         let place = Some(connections.wait(evicted.clone()));
         Arc::new(Self {
             connections,
@@ -179,7 +180,8 @@ mod tests {
         let connections = Arc::new(Connections::new(2, Arc::new(Semaphore::new(0))));
         let busy = Connection::accept(&connections);
         let request = busy.begin();
-        let (first, second) = (Connection::accept(&connections), Connection::accept(&connections));
+        let first = Connection::accept(&connections);
+        let second = Connection::accept(&connections);
         let third = Connection::accept(&connections);
         assert!(
             first.evicted.is_cancelled()

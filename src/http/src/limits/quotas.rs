@@ -115,8 +115,8 @@ impl Quotas {
         now: Instant,
     ) -> Result<Share, Exceeded> {
         let places = u32::try_from(self.limits.of(class)).unwrap_or(u32::MAX);
-        let (rate, concurrency) =
-            (self.quota.rate.map(u32::from), self.quota.concurrency.map(u32::from));
+        let rate = self.quota.rate.map(u32::from);
+        let concurrency = self.quota.concurrency.map(u32::from);
         let half = concurrency.map(|_| places / 2);
         let (rate, concurrency) = match sender.map(|sender| sender.role) {
             None => (None, half),
@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn principal_has_its_burst_and_then_its_rate() {
-        let (quotas, now) = (quotas(2, 0), Instant::now());
+        let quotas = quotas(2, 0);
+        let now = Instant::now();
         let admitted = |sender: &Principal, at| {
             (0..999).filter(|_| quotas.admit(Some(sender), Read, at).is_ok()).count()
         };
@@ -246,14 +247,17 @@ mod tests {
 
     #[test]
     fn cache_has_no_rate_since_it_asks_for_a_whole_region() {
-        let (quotas, now, cache) =
-            (quotas(2, 0), Instant::now(), Principal::new(Role::Agent, "cache"));
+        let quotas = quotas(2, 0);
+        let now = Instant::now();
+        let cache = Principal::new(Role::Agent, "cache");
         assert!((0..9999).all(|_| quotas.admit_cache(Some(&cache), now).is_ok()));
     }
 
     #[test]
     fn nobody_takes_a_whole_class() {
-        let (quotas, now, eve) = (quotas(0, 5), Instant::now(), viewer("eve"));
+        let quotas = quotas(0, 5);
+        let now = Instant::now();
+        let eve = viewer("eve");
         let held = |sender, class| {
             (0..99).filter_map(|_| quotas.admit(sender, class, now).ok()).collect::<Vec<_>>()
         };
@@ -264,7 +268,8 @@ mod tests {
 
     #[test]
     fn join_token_keeps_no_other_out() {
-        let (quotas, now) = (quotas(0, 64), Instant::now());
+        let quotas = quotas(0, 64);
+        let now = Instant::now();
         let held = [1, 2].map(|token| {
             let origin = Origin { token: Some(TokenId(token)), address: [192, 0, 2, 1].into() };
             let sender = Principal::new(Role::Runner, "join").with_origin(origin);
@@ -277,7 +282,8 @@ mod tests {
 
     #[test]
     fn streams_of_one_principal_take_turns_at_its_rate() {
-        let (quotas, now) = (quotas(1, 0), Instant::now());
+        let quotas = quotas(1, 0);
+        let now = Instant::now();
         let streams = [(); 2].map(|()| quotas.admit(Some(&viewer("eve")), Watch, now).unwrap());
         assert_eq!(
             [0, 1, 0].map(|stream| (streams[stream].reserve(now) - now).as_secs()),
@@ -287,7 +293,8 @@ mod tests {
 
     #[test]
     fn only_idle_accounts_are_forgotten() {
-        let (quotas, now) = (quotas(1, 1), Instant::now());
+        let quotas = quotas(1, 1);
+        let now = Instant::now();
         let _held = quotas.admit(Some(&viewer("eve")), Read, now).unwrap();
         for number in 0..5000 {
             quotas.admit(Some(&viewer(&number.to_string())), Read, now + number * BURST).unwrap();

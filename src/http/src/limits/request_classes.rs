@@ -254,10 +254,12 @@ impl Limits {
         if limits.agents >= most.min(AGENTS_WANTED) {
             return limits;
         }
-        let (reads, watches, gateways) =
-            (self.reads.min(128), self.watches.min(128), self.gateways.min(32));
-        let (contents, transfers, waiting) =
-            (self.contents.min(64), self.transfers.min(64), self.waiting.min(320));
+        let reads = self.reads.min(128);
+        let watches = self.watches.min(128);
+        let gateways = self.gateways.min(32);
+        let contents = self.contents.min(64);
+        let transfers = self.transfers.min(64);
+        let waiting = self.waiting.min(320);
         with_agents(Self {
             reads,
             watches,

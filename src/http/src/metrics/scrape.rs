@@ -26,7 +26,8 @@ use swell_system::{clock::unix_ms, metrics::Scrape};
 
 /// All metrics, in the text format of Prometheus.
 pub async fn text(app: &App) -> Result<String, Problem> {
-    let (node, waits) = (app.node.clone(), app.waits.clone());
+    let node = app.node.clone();
+    let waits = app.waits.clone();
     let mut out = app
         .read(move |view| {
             let mut out = Scrape::new(metric::METRICS);
@@ -97,7 +98,8 @@ fn of_fetches(FetchTotals { bytes, dropped, pending }: FetchTotals, out: &mut Sc
 }
 
 fn of_servers(survey: &Survey, out: &mut Scrape) {
-    let (servers, healthy) = (&survey.servers, survey.healthy());
+    let servers = &survey.servers;
+    let healthy = survey.healthy();
     out.add(&metric::SERVERS, &[], servers.members.len() as f64);
     out.add(&metric::SERVERS_HEALTHY, &[], healthy.len() as f64);
     let tolerance = failure_tolerance(&servers.in_state(ServerState::Voter), &healthy)

@@ -54,10 +54,8 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
     }
     match error {
         ProposeError::TimedOut => {
-            let (detail, hint) = (
-                "this server is behind the leader",
-                "retry in a few seconds, or use another server",
-            );
+            let detail = "this server is behind the leader";
+            let hint = "retry in a few seconds, or use another server";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", detail, hint)
                 .retryable()
                 .into_response()

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn decision_is_made_once_for_a_hundred_followers() {
-        let (memo, made) = (Memo::new(4), AtomicU32::new(0));
+        let memo = Memo::new(4);
+        let made = AtomicU32::new(0);
         thread::scope(|scope| {
             for _ in 0..100 {
                 scope.spawn(|| {
@@ -159,7 +160,9 @@ mod tests {
 
     #[test]
     fn expensive_decision_takes_a_tenth_of_the_time_however_fast_state_changes() {
-        let (memo, made, applied) = (Memo::new(4), AtomicU32::new(0), AtomicU64::new(0));
+        let memo = Memo::new(4);
+        let made = AtomicU32::new(0);
+        let applied = AtomicU64::new(0);
         let took = Duration::from_millis(5);
         let began = Instant::now();
         thread::scope(|scope| {
@@ -189,7 +192,8 @@ mod tests {
 
     #[test]
     fn older_answer_that_lacks_what_is_asked_for_is_decided_again() {
-        let (memo, decided) = (Memo::new(1), Ok::<u32, Infallible>);
+        let memo = Memo::new(1);
+        let decided = Ok::<u32, Infallible>;
         assert_eq!(*memo.get((), 1, Duration::MAX, |_, _| true, || decided(1)).unwrap(), 1);
         assert_eq!(
             *memo
@@ -213,7 +217,8 @@ mod tests {
     fn list_shows_an_older_answer_while_others_get_the_newest() {
         let memo = Memo::new(1);
         let decide = |answer: u32| move || Ok::<_, Infallible>(answer);
-        let (hour, now) = (Duration::from_secs(3600), Duration::ZERO);
+        let hour = Duration::from_secs(3600);
+        let now = Duration::ZERO;
         assert_eq!(*memo.get((), 1, hour, |_, _| true, decide(1)).unwrap(), 1);
         assert_eq!(*memo.get((), 2, hour, |_, _| true, decide(2)).unwrap(), 1);
         assert_eq!(

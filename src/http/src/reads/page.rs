@@ -169,7 +169,8 @@ mod tests {
     fn consecutive_pages_have_no_gap_or_repeat() {
         for count in [0, 1, 7, 8, 1201] {
             let tables = tables(count);
-            let (mut seen, mut after) = (Vec::new(), None);
+            let mut seen = Vec::new();
+            let mut after = None;
             loop {
                 let (page, last) =
                     collect::<_, OpenBuild>(&tables, scan(Key::all(), after), 8, |b| {

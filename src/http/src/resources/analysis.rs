@@ -64,7 +64,8 @@ pub async fn get(
 /// Reads a stored series. Returns `None` if it is missing: a series is stored just after its
 /// verdict, and deleted when its rollout is archived.
 async fn stored(app: &App, series: Option<Digest>) -> Option<Vec<SeriesPoint>> {
-    let (digest, content) = (series?, &app.content);
+    let digest = series?;
+    let content = &app.content;
     let size = content.stat(digest).await.ok()??.size;
     let parts: Vec<_> = content.get_range(digest, 0..size).await.ok()?.try_collect().await.ok()?;
     serde_json::from_slice(&parts.concat()).ok()

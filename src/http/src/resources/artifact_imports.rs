@@ -103,7 +103,8 @@ pub async fn create(
         // The number of files is not part of the manifest.
         files: 0,
     };
-    let (commit, git_ref) = (query.commit, query.git_ref);
+    let commit = query.commit;
+    let git_ref = query.git_ref;
     let origin = Origin {
         pipeline: pipeline.clone(),
         build: None,

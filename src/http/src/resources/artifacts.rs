@@ -81,7 +81,8 @@ pub async fn list(
 ) -> Result<Json<Page<ArtifactView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Digest> = page::cursor(&query.cursor)?;
-    let (pipeline, digits) = (query.pipeline, query.prefix.unwrap_or_default());
+    let pipeline = query.pipeline;
+    let digits = query.prefix.unwrap_or_default();
     if digits.len() >= DIGITS
         || !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
     {

@@ -36,8 +36,8 @@ pub async fn verify(
     State(app): State<App>,
     Params(query): Params<ChainQuery>,
 ) -> Result<Json<ChainView>, Problem> {
-    let (after, up_to) =
-        (seq("after", query.after)?.unwrap_or_default(), seq("up_to", query.up_to)?);
+    let after = seq("after", query.after)?.unwrap_or_default();
+    let up_to = seq("up_to", query.up_to)?;
     let is_archived = after < app.read_here(|view| Ok(archive::sealed_up_to(view)?))?;
     let archived = if is_archived {
         Some(archive::events(&app, after, Wanted::All, EVENTS_MAX).await?.events)

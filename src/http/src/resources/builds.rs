@@ -74,7 +74,8 @@ pub async fn list(
             page::states(name, "builds", &BuildState::ALL, BuildState::name, BuildState::is_end)
         })
         .transpose()?;
-    let (pipeline, waits) = (query.pipeline, Arc::clone(&app.waits));
+    let pipeline = query.pipeline;
+    let waits = Arc::clone(&app.waits);
     let only_open = state.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
     let order =
         Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };

@@ -55,7 +55,8 @@ pub async fn call(
     At((id, number, call)): At<(BuildId, u32, CacheCall)>,
     body: Body,
 ) -> Result<Bytes, Problem> {
-    let (runner, attempt) = (runner_of(&caller.0)?, (id, number));
+    let runner = runner_of(&caller.0)?;
+    let attempt = (id, number);
     let build = app
         .read_latest(move |view| {
             assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))

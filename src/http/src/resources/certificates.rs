@@ -166,8 +166,8 @@ pub async fn to_gateway(
     for HostCertificate { host, account, issued, .. } in
         all.into_iter().filter(|one| one.is_for(&grant))
     {
-        let (version, mut pem) =
-            (issued.as_ref().map(|issued| Digest::of(issued.chain.as_bytes())), None);
+        let version = issued.as_ref().map(|issued| Digest::of(issued.chain.as_bytes()));
+        let mut pem = None;
         if let Some(issued) = issued.filter(|_| wanted.contains(&host)) {
             let key = app
                 .secrets

@@ -65,6 +65,7 @@ pub async fn whoami(
     Caller(caller): Caller,
 ) -> Result<Json<WhoamiView>, Problem> {
     let token = token_of(&app, &caller)?;
-    let (token_id, expires_at) = (token.id().to_string(), token.expires_at.0);
+    let token_id = token.id().to_string();
+    let expires_at = token.expires_at.0;
     Ok(Json(WhoamiView { role: caller.role, name: caller.name, token_id, expires_at }))
 }

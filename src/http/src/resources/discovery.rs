@@ -132,7 +132,8 @@ fn chosen<T: ReadTables>(
     deployments.retain(|deployment| {
         filter.environment.as_ref().is_none_or(|name| deployment.environment == *name)
     });
-    let (mut chosen, mut reports) = (Vec::new(), 0);
+    let mut chosen = Vec::new();
+    let mut reports = 0;
     for deployment in deployments {
         let members = members(tables, &deployment.environment)?;
         let present = &members - lost_of(tables, &members)?;
@@ -181,7 +182,8 @@ mod tests {
     #[test]
     fn answering_instances_are_listed_with_their_release_up_to_a_bound() {
         let (mut world, file) = World::with_fleet(2, FILE);
-        let (old, new) = (world.deployed(1, &file), world.deployed(2, &file));
+        let old = world.deployed(1, &file);
+        let new = world.deployed(2, &file);
         let instance = |release: &ReleaseId, state, ports: &[(&str, u16)]| InstanceObserved {
             service: name("web"),
             release: release.clone(),

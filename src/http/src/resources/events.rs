@@ -260,7 +260,8 @@ pub async fn about(
     from: Timestamp,
     to: Option<Timestamp>,
 ) -> Result<NewestEvents, Problem> {
-    let (events, wanted) = (app.node.events(), subject.clone());
+    let events = app.node.events();
+    let wanted = subject.clone();
     let read = app.read(move |view| {
         let newest =
             events.by_subject(&wanted, None, true, ABOUT_MAX + 1).map_err(Problem::internal)?;

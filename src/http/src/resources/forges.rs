@@ -104,7 +104,8 @@ pub async fn set(
     let action = TriggerAction::SetForge(forge.clone().into());
     // Do a dry run first: the Raft log also stores rejected commands, and an invalid URL may
     // contain a password.
-    let (tried, principal) = (action.clone(), caller.0.clone());
+    let tried = action.clone();
+    let principal = caller.0.clone();
     app.read_latest(move |view| Ok(apply::dry_run(view, tried.into(), principal, None)?)).await?;
     for secret in forge.hook_secret.iter().chain(&forge.token_secret) {
         app.secrets.open(secret, Purpose::Administration).await?;

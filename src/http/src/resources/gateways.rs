@@ -28,7 +28,8 @@ pub async fn list(
     State(app): State<App>,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<GatewayView>>, Problem> {
-    let (limit, connected) = (page::limit(query.limit)?, app.sessions.connected_gateways());
+    let limit = page::limit(query.limit)?;
+    let connected = app.sessions.connected_gateways();
     app.read(move |view| {
         let scan = page::scan(Key::all(), query.cursor.as_deref().map(key));
         let (gateways, last) = page::collect::<_, RegisteredGateway>(view, scan, limit, |_| true)?;

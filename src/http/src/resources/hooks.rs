@@ -113,7 +113,9 @@ async fn receive(
     body: Body,
     large: &Arc<Semaphore>,
 ) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Problem> {
-    let (mut chunks, mut bytes, mut place) = (body.into_data_stream(), Vec::new(), None);
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
+    let mut place = None;
     while let Some(chunk) = chunks.next().await {
         bytes.extend_from_slice(
             &chunk.map_err(|_| Problem::invalid("the body was cut off", "deliver it again"))?,
@@ -140,7 +142,8 @@ async fn open_secrets(
     hook: &Hook,
 ) -> Result<(Vec<(Reach, SecretValue)>, bool), Problem> {
     let named = app.read_here(|view| Ok(secrets_of(view, hook)?))?;
-    let (mut secrets, mut is_incomplete) = (Vec::new(), false);
+    let mut secrets = Vec::new();
+    let mut is_incomplete = false;
     let opening = named.into_iter().map(|(reach, name, purpose)| async move {
         (reach, app.secrets.open(&name, purpose).await)
     });
@@ -166,7 +169,8 @@ fn read(
     mut secrets: Vec<(Reach, SecretValue)>,
 ) -> Result<Option<(Vec<Reach>, Delivery)>, Problem> {
     let header = |name: &str| std::str::from_utf8(headers.get(name)?.as_bytes()).ok();
-    let (payload, now) = (payload(body), Timestamp(unix_ms()));
+    let payload = payload(body);
+    let now = Timestamp(unix_ms());
     // For a form-encoded body, GitHub signs the whole body, while the other forges sign only the
     // payload.
     let signed = if provider == Provider::Github { body } else { &*payload };

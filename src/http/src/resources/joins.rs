@@ -100,8 +100,8 @@ pub async fn create_token(
         environments: granted_environments(new.role, &new.environments, new.all_environments)?,
     });
     let secret = tokens::generate(new.role).map_err(Problem::internal)?;
-    let (hash, lifetime) =
-        (tokens::hash(&secret), new.lifetime_ms.map_or(DEFAULT_LIFETIME, Millis));
+    let hash = tokens::hash(&secret);
+    let lifetime = new.lifetime_ms.map_or(DEFAULT_LIFETIME, Millis);
     let action =
         IdentityAction::CreateJoinToken { hash, role: new.role, terms, lifetime, why: new.why };
     let outcome = app.propose(caller, guards, action).await?;
@@ -118,7 +118,8 @@ pub async fn join(
     Extension(peer): Extension<Arc<Peer>>,
     Body(applicant): Body<Applicant>,
 ) -> Result<Json<JoinAnswer>, Problem> {
-    let (key, role) = (proved_key(&peer)?, applicant.role());
+    let key = proved_key(&peer)?;
+    let role = applicant.role();
     // Check before proposing, so that an ended token cannot add entries to the log.
     let view = app.node.linearizable_view().await?;
     let token = token_of(&app, &sender)?;

@@ -63,10 +63,8 @@ impl FromRequestParts<App> for Change {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        let (caller, guards) = (
-            Caller::from_request_parts(parts, app).await?,
-            Guards::from_request_parts(parts, app).await?,
-        );
+        let caller = Caller::from_request_parts(parts, app).await?;
+        let guards = Guards::from_request_parts(parts, app).await?;
         let Params(DryRun { dry_run }) = Params::from_request_parts(parts, app).await?;
         Ok(Self { app: app.clone(), caller, guards, is_dry_run: dry_run == Some(true) })
     }
@@ -75,8 +73,9 @@ impl FromRequestParts<App> for Change {
 impl Change {
     pub(super) async fn make(self, action: Action) -> Impact {
         let Self { app, caller, guards, is_dry_run } = self;
-        let (tried, principal, if_revision) =
-            (action.clone(), caller.0.clone(), guards.if_revision);
+        let tried = action.clone();
+        let principal = caller.0.clone();
+        let if_revision = guards.if_revision;
         let impact = app.read_latest(move |view| {
             let mut all = placement::effects(view, &tried, &principal)?;
             all.extend(consequences(view, &tried)?);
@@ -455,10 +454,8 @@ pub async fn leftovers(
     app.read(move |view| {
         let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up } =
             Leftovers::of(view, &subject)?;
-        let (stopping, unreachable) = (
-            TargetSet::of(view, &stopping, NAMED_MAX)?,
-            TargetSet::of(view, &unreachable, NAMED_MAX)?,
-        );
+        let stopping = TargetSet::of(view, &stopping, NAMED_MAX)?;
+        let unreachable = TargetSet::of(view, &unreachable, NAMED_MAX)?;
         Ok(Json(LeftoversView { stopping, unreachable, cleaning_up }))
     })
     .await

@@ -95,7 +95,8 @@ async fn read(
     mut filter: LineFilter,
     chunks: BoxStream<'static, Result<LogChunk, Problem>>,
 ) -> Result<(Excerpt, bool), Problem> {
-    let (deadline, mut batches) = (Instant::now() + READ_WITHIN, chunks.ready_chunks(BATCH_CHUNKS));
+    let deadline = Instant::now() + READ_WITHIN;
+    let mut batches = chunks.ready_chunks(BATCH_CHUNKS);
     while Instant::now() < deadline {
         let Ok(batch) = timeout_at(deadline, batches.next()).await else { break };
         let Some(batch) = batch else { return Ok((filter.finish(), true)) };

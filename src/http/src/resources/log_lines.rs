@@ -56,7 +56,8 @@ pub async fn get(
     At(id): At<BuildId>,
     Params(query): Params<LinesQuery>,
 ) -> Result<Json<LogLinesView>, Problem> {
-    let (from, count) = (query.from.unwrap_or(1), query.count.unwrap_or(COUNT_DEFAULT));
+    let from = query.from.unwrap_or(1);
+    let count = query.count.unwrap_or(COUNT_DEFAULT);
     if from == 0 || !(1..=COUNT_MAX).contains(&count) {
         return Err(Problem::invalid(
             "`from` or `count` is out of range",

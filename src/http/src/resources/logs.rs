@@ -70,7 +70,8 @@ pub async fn log(
     At(id): At<BuildId>,
     Params(query): Params<LogQuery>,
 ) -> Result<Response, Problem> {
-    let (asked, tail) = (query.attempt, checked_tail(query.tail)?);
+    let asked = query.attempt;
+    let tail = checked_tail(query.tail)?;
     let attempt = attempt(&app, id, asked).await?;
     if let Some(digest) = attempt.log {
         let chunks = kept(&app, digest, query.start, tail).await?;
@@ -156,9 +157,13 @@ async fn before_silence(live: &mut BoxStream<'static, LogChunk>) -> Option<LogCh
 
 /// Reads the log of a running attempt up to the present, and returns its last `count` lines.
 async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecDeque<LogChunk> {
-    let (asked_at, mut last, mut lines, mut bytes) = (unix_ms(), VecDeque::new(), 0, 0);
+    let asked_at = unix_ms();
+    let mut last = VecDeque::new();
+    let mut lines = 0;
+    let mut bytes = 0;
     while let Some(chunk) = before_silence(live).await {
-        let (is_present, its_lines) = (chunk.at.0 >= asked_at, line_count(&chunk));
+        let is_present = chunk.at.0 >= asked_at;
+        let its_lines = line_count(&chunk);
         (lines, bytes) = (lines + its_lines, bytes + chunk.bytes());
         last.push_back((its_lines, chunk));
         while let Some((gone, first)) =
@@ -182,7 +187,8 @@ pub(super) async fn attempt(
     asked: Option<u32>,
 ) -> Result<Attempt, Problem> {
     let build = builds::live_or_archived(app, id).await?;
-    let (has_ended, mut attempts) = (build.state.is_end(), build.attempts);
+    let has_ended = build.state.is_end();
+    let mut attempts = build.attempts;
     let found = match asked {
         Some(number) => attempts.into_iter().find(|attempt| attempt.number == number),
         None => attempts.pop(),

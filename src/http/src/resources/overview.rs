@@ -99,7 +99,8 @@ fn read(
         .filter(|one| one.pipeline.as_ref().is_none_or(|name| query.matches(name)))
         .collect();
 
-    let (mut open_rollouts, mut open_builds) = (Vec::new(), Vec::new());
+    let mut open_rollouts = Vec::new();
+    let mut open_builds = Vec::new();
     view.for_each(Scan::all(), |open: OpenRollout| {
         open_rollouts.extend(query.matches(open.pipeline.as_str()).then_some(open.rollout))
     })?;
@@ -164,7 +165,8 @@ fn page_of_names(
     query: &OverviewQuery,
     known: &[PipelineName],
 ) -> Result<(Vec<PipelineName>, Option<PipelineName>), Problem> {
-    let (limit, after) = (page::limit(query.limit)?, page::cursor::<PipelineName>(&query.cursor)?);
+    let limit = page::limit(query.limit)?;
+    let after = page::cursor::<PipelineName>(&query.cursor)?;
     let mut names: Vec<PipelineName> = match (&query.pipeline, &query.search) {
         (None, Some(_)) => known.to_vec(),
         (Some(name), _) => view

@@ -55,7 +55,8 @@ pub async fn list(
     State(app): State<App>,
     Params(query): Params<PlacementQuery>,
 ) -> Result<Json<Page<PlacementView>>, Problem> {
-    let (limit, after) = (page::limit(query.limit)?, page::cursor::<PipelineName>(&query.cursor)?);
+    let limit = page::limit(query.limit)?;
+    let after = page::cursor::<PipelineName>(&query.cursor)?;
     let read = app.read(move |view| match query.pipeline {
         Some(name) => Ok((
             vec![existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?],

@@ -86,7 +86,8 @@ pub async fn add_window(
     At(environment): At<EnvironmentName>,
     Body(AddWindow { name, from, until, time_zone }): Body<AddWindow>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let (time_zone, now) = (time_zone.unwrap_or_else(|| "UTC".to_owned()), app.node.now());
+    let time_zone = time_zone.unwrap_or_else(|| "UTC".to_owned());
+    let now = app.node.now();
     let hint = "write two local times such as 2027-12-24T12:00, or two cron expressions such as \"0 18 * * FRI\"";
     let (begins, ends) = window_at(&from, &until, &time_zone, now.0)
         .map_err(|error| Problem::unprocessable(error.to_string(), hint))?;

@@ -50,7 +50,8 @@ pub async fn create(
 ) -> Result<Answer<DeploymentView>, Problem> {
     let chosen =
         app.read_latest(move |view| chosen_deployment(view, &pipeline, environment)).await?;
-    let (name, pipeline) = (chosen.environment.clone(), chosen.pipeline.clone());
+    let name = chosen.environment.clone();
+    let pipeline = chosen.pipeline.clone();
     let outcome = app
         .propose(caller, guards, EnvironmentAction::Restart { name, pipeline, target, why })
         .await?;

@@ -129,7 +129,8 @@ pub async fn newest(
         states.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
     let order =
         Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
-    let (wanted_pipeline, wanted_environment) = (pipeline.clone(), in_environment.clone());
+    let wanted_pipeline = pipeline.clone();
+    let wanted_environment = in_environment.clone();
     let is_filtered = in_environment.is_some() || states.is_some();
     let wanted = move |rollout: &RolloutHead| {
         wanted_pipeline.as_ref().is_none_or(|pipeline| rollout.pipeline == *pipeline)
@@ -191,7 +192,8 @@ fn open_rollouts(
     view.for_each(scan, |open: OpenRollout| ids.push(open.rollout))?;
     ids.retain(|id| before.is_none_or(|before| *id < before));
     ids.sort_by(|a, b| b.cmp(a));
-    let (mut heads, mut ids) = (Vec::new(), ids.into_iter().peekable());
+    let mut heads = Vec::new();
+    let mut ids = ids.into_iter().peekable();
     while let Some(id) = ids.next() {
         heads.extend(view.get::<RolloutHead>(&key(id.0))?.filter(&wanted));
         if heads.len() == limit {
@@ -294,7 +296,8 @@ pub fn full(
 }
 
 async fn shown(app: &App, id: RolloutId) -> Result<Answer<RolloutView>, Problem> {
-    let (rollout, waits) = (live_or_archived(app, id).await?, Arc::clone(&app.waits));
+    let rollout = live_or_archived(app, id).await?;
+    let waits = Arc::clone(&app.waits);
     let measured = measured(app, &rollout).await?;
     app.read(move |view| {
         Ok(Answer::read(

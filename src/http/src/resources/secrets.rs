@@ -65,7 +65,8 @@ pub async fn get(
 async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Problem> {
     app.read(move |view| {
         let secret = access::existing(view, &name)?;
-        let (usages, revision) = (access::usages(view, &secret)?, secret.revision);
+        let usages = access::usages(view, &secret)?;
+        let revision = secret.revision;
         Ok(Answer::read(view, SecretView::new(secret, Some(usages)), Some(revision)))
     })
     .await
@@ -120,8 +121,8 @@ pub async fn set(
             "`/openapi.json` describes it",
         )
     })?;
-    let (scope, version) =
-        (scope.map(Scope::from).map(Box::new), new_version(&app, &wanted).await?);
+    let scope = scope.map(Scope::from).map(Box::new);
+    let version = new_version(&app, &wanted).await?;
     let SetSecret { name, environment, why, .. } = wanted;
     let outcome = app
         .propose(
@@ -209,7 +210,8 @@ pub async fn reveal(
             Ok(access::for_administrator(view, &name, environment.as_ref(), version)?)
         })
         .await?;
-    let (value, version) = (app.secrets.value(&granted).await?, granted.version.number);
+    let value = app.secrets.value(&granted).await?;
+    let version = granted.version.number;
     // Drop the idempotency key. With it, a repeated request would reveal the value without an
     // event.
     let guards = Guards { idempotency_key: None, fingerprint: None, ..guards };

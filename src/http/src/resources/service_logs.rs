@@ -88,8 +88,8 @@ pub async fn read(
     } else {
         TAIL_DEFAULT
     });
-    let (start, follow) =
-        (LogStart::Tail { lines, age_max: query.since_ms.map(Millis) }, query.follow);
+    let start = LogStart::Tail { lines, age_max: query.since_ms.map(Millis) };
+    let follow = query.follow;
     let environment = query.environment.clone();
     let deployment = app.read(move |view| chosen_deployment(view, &pipeline, environment)).await?;
     let reader = app.log_relay.reader(caller.0.to_string(), deployment.id(), query.service.clone());
@@ -128,8 +128,8 @@ fn targets(
     query: ServiceLogQuery,
 ) -> Result<(Vec<(u32, String)>, u64), Problem> {
     let pipeline = &deployment.pipeline;
-    let (health, environment) =
-        (DeploymentHealth::of(view, deployment, &connected(view)?)?, &deployment.environment);
+    let health = DeploymentHealth::of(view, deployment, &connected(view)?)?;
+    let environment = &deployment.environment;
     if health.total() == 0 {
         return Err(no_log(
             format!("no target of {environment} runs {pipeline}"),

@@ -103,7 +103,8 @@ pub async fn create_session(
     headers: HeaderMap,
     Body(SignIn { token, code }): Body<SignIn>,
 ) -> Result<Response, Problem> {
-    let (now, seal_key) = (app.node.now(), app.secrets.seal_key());
+    let now = app.node.now();
+    let seal_key = app.secrets.seal_key();
     let (hash, link) = match (token, code) {
         (Some(token), None) => (tokens::hash(token.trim()), None),
         (None, Some(code)) => {
@@ -138,7 +139,8 @@ pub async fn create_session(
     }
     let end =
         if person.role == Role::Viewer { Timestamp(u64::MAX) } else { now.plus(SESSION_LIFETIME) };
-    let ((key, key_hash), expires_at) = (random_key()?, token.expires_at.min(end));
+    let (key, key_hash) = random_key()?;
+    let expires_at = token.expires_at.min(end);
     let sealed =
         Pass { token: hash, key: key_hash, expires_at }.seal(seal_key, PassKind::Session)?;
     let cookie = browser::cookie(&headers, &uri, &sealed, expires_at.since(now).0 / 1000);

@@ -102,7 +102,8 @@ pub async fn list(
         };
         targets.retain(|target| target.info.name.as_str().starts_with(prefix));
         let last = last.filter(|last| last.name.as_str().starts_with(prefix));
-        let (mut items, mut chunks) = (Vec::new(), BTreeMap::new());
+        let mut items = Vec::new();
+        let mut chunks = BTreeMap::new();
         for target in targets {
             let chunk = match chunks.entry(chunk_of(target.index)) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -155,7 +156,8 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
         let by_name: TargetByName =
             existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
         let target: Target = existing(view, &key(by_name.index), || Subject::Target(name.clone()))?;
-        let (revision, index) = (target.revision, target.index);
+        let revision = target.revision;
+        let index = target.index;
         let chunk = ChunkRecords::of(view, index)?;
         let mut shown = TargetView::brief(target, &connected_of(view, &[index].into())?, &chunk);
         for ObservedTargets { pipeline, environment, .. } in

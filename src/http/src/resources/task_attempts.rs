@@ -82,7 +82,8 @@ pub async fn step(
         Step::End => {
             let TaskReport { exit, mut output } = decode(&body)?;
             output.append(&[]);
-            let (last_output, skipped) = (output.last_lines(), output.offset);
+            let last_output = output.last_lines();
+            let skipped = output.offset;
             // The result is recorded even if the output cannot be stored: a full content store must
             // not hide how a migration ended.
             let stored = if output.bytes.is_empty() {

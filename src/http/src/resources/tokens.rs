@@ -188,11 +188,9 @@ pub async fn create(
     Body(mut new): Body<NewToken>,
 ) -> Result<Answer<TokenView>, Problem> {
     let secret = tokens::generate(new.role).map_err(Problem::internal)?;
-    let (hash, lifetime, why) = (
-        tokens::hash(&secret),
-        new.lifetime_ms.map_or(default_lifetime(new.role), Millis),
-        new.why.take(),
-    );
+    let hash = tokens::hash(&secret);
+    let lifetime = new.lifetime_ms.map_or(default_lifetime(new.role), Millis);
+    let why = new.why.take();
     let action = TokenAction::Create { hash, grant: Box::new(new.into_grant()?), lifetime, why };
     let outcome = app.propose(caller, guards, action).await?;
     created(&app, &outcome, TokenId::of(&hash), secret)

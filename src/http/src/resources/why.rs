@@ -58,7 +58,8 @@ fn of_build(
     newest: NewestEvents,
     build: Build,
 ) -> Result<WhyView, Problem> {
-    let (id, state) = (build.id, build.state);
+    let id = build.id;
+    let state = build.state;
     let shown = builds::full(view, waits, build)?;
     let failure = shown
         .attempts

@@ -129,7 +129,8 @@ pub async fn oldest_first(
                 as_of: view.applied(),
             }));
         }
-        let (mut items, mut decoded) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut decoded = 0;
         loop {
             let found = read_events(&events, cursor, READ_EVENTS_MAX)?;
             let is_last = found.is_empty();
@@ -159,8 +160,11 @@ pub async fn newest_first(
     selection: Selection,
     limit: Option<usize>,
 ) -> Result<Json<Page<EventView>>, Problem> {
-    let (limit, (since, _)) = (page::limit(limit)?, selection.window());
-    let (mut before, mut items, mut decoded) = (before, Vec::new(), 0);
+    let limit = page::limit(limit)?;
+    let (since, _) = selection.window();
+    let mut before = before;
+    let mut items = Vec::new();
+    let mut decoded = 0;
     let next = 'read: loop {
         let found = earlier(app, before, &selection).await?;
         if found.is_empty() {
@@ -195,7 +199,8 @@ async fn earlier(
     before: Option<EventSeq>,
     selection: &Selection,
 ) -> Result<Vec<Event>, Problem> {
-    let (events, wanted) = (app.node.events(), selection.clone());
+    let events = app.node.events();
+    let wanted = selection.clone();
     let live = app.read(move |view| {
         let before = match (before, wanted.until) {
             (Some(before), _) => before,

@@ -213,7 +213,9 @@ impl EventStream {
     /// Like `read_tail`, but reads the database. Only a few streams may do that at a time.
     async fn read_state(&self) -> Result<(Vec<EncodedEvent>, Option<EventSeq>), Problem> {
         let permit = self.app.events.database_read_permit().await?;
-        let (cursor, filter, events) = (self.cursor, self.filter.clone(), self.app.node.events());
+        let cursor = self.cursor;
+        let filter = self.filter.clone();
+        let events = self.app.node.events();
         if cursor < self.app.read(|view| Ok(archive::sealed_up_to(view)?)).await? {
             let read = archive::events(&self.app, cursor, filter.wanted(), READ_EVENTS_MAX).await?;
             let wanted = read.events.into_iter().filter(|event| filter.matches(event));

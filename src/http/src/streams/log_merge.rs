@@ -77,7 +77,8 @@ impl MergedLog {
     pub async fn next(&mut self) -> Option<Vec<ServiceLogEntry>> {
         let due = |source: &Source| source.due.filter(|_| source.lines.is_empty());
         sleep_until(self.sources.iter().filter_map(due).min()?).await;
-        let (now, reader) = (Instant::now(), &self.reader);
+        let now = Instant::now();
+        let reader = &self.reader;
         let mut asking = Vec::new();
         for source in
             self.sources.iter_mut().filter(|source| due(source).is_some_and(|due| due <= now))

@@ -151,7 +151,8 @@ impl LogRelay {
             tracing::error!(%error, "failed to read random bytes for a ticket");
             NoPage::NoAnswer
         })?;
-        let (ticket, (sender, page)) = (u128::from_le_bytes(random), oneshot::channel());
+        let ticket = u128::from_le_bytes(random);
+        let (sender, page) = oneshot::channel();
         lock(&self.tickets).insert(ticket, sender);
         let _issued = Issued(self, ticket);
         let request = LogRequest { ticket, deployment, service: service.clone(), start };

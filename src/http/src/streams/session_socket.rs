@@ -186,8 +186,8 @@ impl<T> SessionSocket<T> {
     }
 
     fn append(&mut self, opcode: OpCode, payload: &[u8]) -> Result<(), LinkClosed> {
-        let (header, unsent) =
-            (FrameHeader { opcode, ..FrameHeader::default() }, self.unsent.get_mut());
+        let header = FrameHeader { opcode, ..FrameHeader::default() };
+        let unsent = self.unsent.get_mut();
         unsent.reserve(header.len(payload.len() as u64) + payload.len());
         header.format(payload.len() as u64, unsent).map_err(closed)?;
         unsent.extend_from_slice(payload);

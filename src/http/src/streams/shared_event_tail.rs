@@ -93,7 +93,8 @@ async fn follow(node: Node, tail: Arc<Tail>) {
     let mut changes = node.changes();
     while let Some(items) = changes.next_chunk(FEED_ITEMS_MAX).await {
         let announce_at = Instant::now() + ANNOUNCE_EVERY;
-        let (is_behind, mut newest) = (items.len() == FEED_ITEMS_MAX, None);
+        let is_behind = items.len() == FEED_ITEMS_MAX;
+        let mut newest = None;
         for item in items {
             newest = match item {
                 FeedItem::StartOver(view) => tail.start_over(view).await,

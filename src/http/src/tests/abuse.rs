@@ -48,10 +48,8 @@ async fn token_beyond_its_rate_is_refused_and_others_are_served() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_of_one_token_leave_others_their_places() {
-    let (quota, limits) = (
-        Quota { rate: None, concurrency: NonZeroU32::new(64) },
-        Limits { watches: 16, ..Limits::default() },
-    );
+    let quota = Quota { rate: None, concurrency: NonZeroU32::new(64) };
+    let limits = Limits { watches: 16, ..Limits::default() };
     let server = Server::with(Options { quota, limits, ..Options::default() }).await;
     let stream = |role| {
         server

@@ -69,7 +69,8 @@ async fn put(server: &Server, sealed: Sealed) -> swell_model::archive::SegmentSu
 /// Archives `builds`, as the leader's archiver does.
 async fn archive(server: &Server, builds: &[BuildId]) {
     let view = server.node.view();
-    let (mut records, mut entries) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut entries = Vec::new();
     let due: Vec<ArchiveEntry> = view.scan(&Scan::all(), 1000).unwrap();
     for id in builds {
         let build: Build = view.get(&key(id.0)).unwrap().unwrap();
@@ -96,7 +97,8 @@ async fn seal_events(server: &Server) -> EventSeq {
         }
     }
     let sealed = writer.finish().unwrap();
-    let (up_to, chain_head) = (sealed.up_to, sealed.head);
+    let up_to = sealed.up_to;
+    let chain_head = sealed.head;
     let segment = put(server, sealed.sealed).await;
     server
         .apply(ClusterAction::ArchiveEvents { up_to, chain_head, segment, lost_up_to: None })
@@ -111,7 +113,8 @@ async fn listed(server: &Server, path: &str) -> Vec<String> {
 
 /// Like `listed`, with pages of `limit` items.
 async fn listed_by(server: &Server, path: &str, limit: usize) -> Vec<String> {
-    let (mut ids, mut cursor) = (Vec::new(), String::new());
+    let mut ids = Vec::new();
+    let mut cursor = String::new();
     loop {
         let (status, page) = server.get(&format!("{path}&limit={limit}{cursor}")).await;
         assert_eq!(status, StatusCode::OK, "{page}");
@@ -208,7 +211,8 @@ async fn sealed_events_are_read_by_pages_streams_and_why() {
 
 /// The sequence numbers of a list of events that begins after `0.0`, page by page.
 async fn events_of(server: &Server, path: &str) -> Vec<String> {
-    let (mut seqs, mut from) = (Vec::new(), path.to_owned());
+    let mut seqs = Vec::new();
+    let mut from = path.to_owned();
     loop {
         let (status, page) = server.get(&format!("{from}&limit=3")).await;
         assert_eq!(status, StatusCode::OK, "{page}");
@@ -303,7 +307,8 @@ async fn first_page_has_the_events_of_a_release_however_many_others_are_archived
 #[tokio::test(flavor = "multi_thread")]
 async fn filtered_list_looks_at_more_archived_records_than_its_limit() {
     let server = Server::start().await;
-    let (shop, site) = (canceled(&server, "shop", 7).await, canceled(&server, "site", 2).await);
+    let shop = canceled(&server, "shop", 7).await;
+    let site = canceled(&server, "site", 2).await;
     archive(&server, &[&shop[..6], &site[..1]].concat()).await;
     for filter in ["state=build-failed", "state=build-failed&pipeline=shop"] {
         let (status, page) = server.get(&format!("/v1/builds?{filter}&limit=1")).await;
@@ -377,7 +382,8 @@ async fn newest_events_go_on_into_the_archive_without_a_gap_or_a_repeat() {
     seal_events(&server).await;
     canceled(&server, "wiki", 2).await;
     let events = async |query: &str| {
-        let (mut events, mut cursor) = (Vec::new(), String::new());
+        let mut events = Vec::new();
+        let mut cursor = String::new();
         loop {
             let page = server.get(&format!("/v1/events?limit=3&{query}{cursor}")).await.1;
             events.extend(page["items"].as_array().unwrap().clone());

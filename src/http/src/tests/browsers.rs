@@ -66,8 +66,8 @@ async fn session_of(server: &Server, role: Role) -> Session {
 #[tokio::test(flavor = "multi_thread")]
 async fn session_needs_both_halves_and_has_the_role_and_the_end_of_its_token() {
     let server = Server::start().await;
-    let (viewer, admin) =
-        (session_of(&server, Role::Viewer).await, session_of(&server, Role::Admin).await);
+    let viewer = session_of(&server, Role::Viewer).await;
+    let admin = session_of(&server, Role::Admin).await;
     let create = |session: &Session| {
         session.request(&server, Method::POST, "/v1/repositories").json(&json!({ "name": "shop" }))
     };
@@ -219,7 +219,8 @@ async fn every_path_of_the_dashboard_gets_the_page_and_files_are_compressed() {
         assert_eq!(page.headers()["cache-control"], "no-cache");
         assert_eq!(page.text().await.unwrap(), "<!doctype html>");
     }
-    let (script, mut unpacked) = (get("/ui/assets/app-1.js").await, Vec::new());
+    let script = get("/ui/assets/app-1.js").await;
+    let mut unpacked = Vec::new();
     assert_eq!(script.headers()["content-type"], "text/javascript; charset=utf-8");
     flate2::read::GzDecoder::new(&*script.bytes().await.unwrap())
         .read_to_end(&mut unpacked)

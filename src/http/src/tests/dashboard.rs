@@ -128,8 +128,8 @@ async fn map_has_a_byte_for_each_target_and_sends_only_chunks_that_changed() {
     until(&server, "/v1/fleet/map?pipeline=shop", cells, json!([8 + 2, 8 + 5, 8 + 6, 8 + 2, 0]))
         .await;
 
-    let (map, layout) =
-        (server.get("/v1/fleet/map?pipeline=shop").await.1, server.get("/v1/fleet/layout").await.1);
+    let map = server.get("/v1/fleet/map?pipeline=shop").await.1;
+    let layout = server.get("/v1/fleet/layout").await.1;
     assert_eq!((&map["releases"], &map["layout"]), (&json!(["shop@1"]), &layout["tag"]));
     assert_eq!(each(&layout["zones"], "count").iter().filter_map(Value::as_u64).sum::<u64>(), 4);
     let known = format!(

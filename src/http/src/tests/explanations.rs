@@ -125,7 +125,9 @@ async fn report_failure(server: &Server, release: &str, step: AssignedBy, hint: 
 async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
     for (is_reported, hint) in [(true, "free some space"), (false, "`swell why shop`")] {
         let server = second_deploy().await;
-        let (rollout, gate, verdict) = (RolloutId(2), Gate::Convergence, Verdict::Fail);
+        let rollout = RolloutId(2);
+        let gate = Gate::Convergence;
+        let verdict = Verdict::Fail;
         server
             .apply(RolloutAction::AssignTargets {
                 rollout,
@@ -186,7 +188,8 @@ async fn deployment_with_an_open_deploy_shows_the_release_that_a_rollback_takes(
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_read_a_rollout_before_its_pause_leaves_no_old_wait_behind() {
     let server = second_deploy().await;
-    let (id, waits) = (RolloutId(2), Waits::new(server.sessions.clone()));
+    let id = RolloutId(2);
+    let waits = Waits::new(server.sessions.clone());
     let before = Rollout::load(&server.node.view(), id).unwrap().unwrap();
     server.done("/v1/rollouts/r2/pause", json!({})).await;
     let view = server.node.view();

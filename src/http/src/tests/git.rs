@@ -85,7 +85,8 @@ async fn commits_are_described_by_id_and_between_releases() {
     let server = Server::start().await;
     server.done("/v1/repositories", json!({ "name": "shop" })).await;
     server.done("/v1/pipelines", json!({ "name": "shop", "source": { "hosted": "shop" } })).await;
-    let (work, mut commits) = (server.dir.path().join("work"), Vec::new());
+    let work = server.dir.path().join("work");
+    let mut commits = Vec::new();
     ok(server.dir.path(), &["init", "-q", "work"]).await;
     for subject in ["Open the shop", "Add <b>coupons</b>\n\nWith a body", &"long ".repeat(1000)] {
         ok(&work, &["commit", "-q", "--allow-empty", "-m", subject]).await;

@@ -85,7 +85,8 @@ impl Server {
         let content: Arc<dyn ContentStore> = Arc::new(
             Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap(),
         );
-        let (sessions, logs) = (Arc::new(Sessions::default()), Arc::new(Logs::default()));
+        let sessions = Arc::new(Sessions::default());
+        let logs = Arc::new(Logs::default());
         let push_sink = RaftPushSink {
             node: node.clone(),
             proposer: Arc::new(node.clone()),

@@ -56,7 +56,8 @@ async fn consecutive_pages_of_list_have_no_gap_or_repeat() {
     for name in ["e", "b", "d", "a", "c"] {
         server.pipeline(name).await;
     }
-    let (mut names, mut path) = (Vec::new(), "/v1/pipelines?limit=2".to_owned());
+    let mut names = Vec::new();
+    let mut path = "/v1/pipelines?limit=2".to_owned();
     for _ in 0..5 {
         let (_, page) = server.get(&path).await;
         let items = page["items"].as_array().unwrap();

@@ -98,8 +98,8 @@ pub async fn carry_out(server: &Server, id: &str) {
 pub async fn pass_step(server: &Server, id: &str) {
     let rollout = Rollout::load(&server.node.view(), id.parse().unwrap()).unwrap().unwrap();
     if rollout.gate == Gate::Convergence {
-        let (targets, left_out) =
-            (&rollout.plan.waves[rollout.wave as usize].targets, Default::default());
+        let targets = &rollout.plan.waves[rollout.wave as usize].targets;
+        let left_out = Default::default();
         server
             .apply(RolloutAction::AssignTargets {
                 rollout: rollout.id,
@@ -233,8 +233,8 @@ async fn truncated_copy_of_an_artifact_is_set_aside_and_not_served() {
     let release = release(&server, 1).await;
     let (_, shown) = server.get(&format!("/v1/releases/{release}")).await;
     let digest = shown["artifact"].as_str().unwrap();
-    let (content, digits) =
-        (server.dir.path().join("content"), digest.trim_start_matches("sha256:"));
+    let content = server.dir.path().join("content");
+    let digits = digest.trim_start_matches("sha256:");
     let object = content.join("objects").join(&digits[..2]).join(&digits[2..]);
     std::fs::File::options().write(true).open(object).unwrap().set_len(8).unwrap();
     let request =
@@ -576,8 +576,8 @@ async fn reconfiguration_changes_variables_of_what_runs() {
     carry_out(&server, "r1").await;
     release(&server, 2).await;
     assert_eq!(server.done("/v1/reconfigurations", wanted).await["release"], "shop@3");
-    let (before, after) =
-        (server.get("/v1/releases/shop@1").await.1, server.get("/v1/releases/shop@3").await.1);
+    let before = server.get("/v1/releases/shop@1").await.1;
+    let after = server.get("/v1/releases/shop@3").await.1;
     assert_eq!(after["artifact"], before["artifact"]);
     assert_eq!(after["file"]["environment"]["production"]["env"]["LOG"], "debug");
 }

@@ -84,7 +84,8 @@ async fn resumed_stream_has_no_gap_or_repeat() {
             }
         })
     };
-    let (mut seen, mut last) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut last = None;
     // Six followers, one after the other, while the log grows.
     for _ in 0..6 {
         let mut follower = Sse::open(&server, "?after=0.0", last.as_deref()).await;

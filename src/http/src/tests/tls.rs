@@ -21,7 +21,8 @@ async fn handshake_that_stalls_or_is_malformed_ends_only_its_connection() {
     let server =
         Server::with(Options { tls, head_timeout: Duration::from_secs(2), ..Options::default() })
             .await;
-    let (address, mut hello) = (server.base.trim_start_matches("http://"), Vec::new());
+    let address = server.base.trim_start_matches("http://");
+    let mut hello = Vec::new();
     let client =
         rustls::ClientConnection::new(Arc::new(config.clone()), "localhost".try_into().unwrap());
     client.unwrap().write_tls(&mut hello).unwrap();

@@ -92,7 +92,8 @@ async fn analysis_has_the_running_bake_with_its_limits_and_keeps_it_after_the_ve
     let rounds = async || server.get("/v1/rollouts/r2/analysis").await.1["rounds"].clone();
     assert_eq!(rounds().await, json!([]));
     pass_step(&server, "r2").await;
-    let (new, old) = (totals(100, 9).figures(), totals(1000, 10).figures());
+    let new = totals(100, 9).figures();
+    let old = totals(1000, 10).figures();
     let assessment = Assessment {
         finding: Finding::Leaning,
         new,
@@ -123,7 +124,8 @@ async fn analysis_has_the_running_bake_with_its_limits_and_keeps_it_after_the_ve
     let series = Some(server.content.put(stored, None).await.unwrap().digest);
     let assessment =
         Assessment { finding: Finding::Worse(Symptom::Errors), evidence: 1100, ..assessment };
-    let (service, weight) = (name("web"), Weight(50_000));
+    let service = name("web");
+    let weight = Weight(50_000);
     let last = TrafficEvidence {
         service,
         region: None,

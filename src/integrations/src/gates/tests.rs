@@ -22,7 +22,8 @@ async fn serve(answer: String) -> (SocketAddr, JoinHandle<(String, TcpStream)>) 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let task = tokio::spawn(async move {
-        let (mut stream, mut head) = (listener.accept().await.unwrap().0, String::new());
+        let mut stream = listener.accept().await.unwrap().0;
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap().into());
         }
@@ -112,7 +113,8 @@ async fn query_is_sent_below_the_prefix_with_its_time_and_the_current_token() {
     };
     let gates = Gates::open(Some(&settings)).unwrap();
     std::fs::write(&file, "second\n").unwrap();
-    let (query, before) = (r#"a{b=~"c&d#"} + 1"#, unix_ms());
+    let query = r#"a{b=~"c&d#"} + 1"#;
+    let before = unix_ms();
     assert_eq!(gates.query(query, Millis(60_000)).await, Ok(0.5));
     let head = server.await.unwrap().0;
     assert!(head.contains("authorization: Bearer second\r\n"), "{head}");

@@ -140,7 +140,8 @@ mod tests {
             );
             return;
         };
-        let (mut count, mut wrong) = (0, Vec::new());
+        let mut count = 0;
+        let mut wrong = Vec::new();
         for file in entries
             .map(|entry| entry.unwrap().path())
             .filter(|file| file.extension().is_some_and(|end| end == "json"))

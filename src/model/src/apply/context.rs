@@ -318,8 +318,8 @@ impl<'a, T: Tables> Context<'a, T> {
     /// Writes a deployment. A new deployment also gets its index entry.
     pub fn put_deployment(&mut self, deployment: &mut Deployment) -> Result<(), RuleError> {
         if deployment.revision == 0 {
-            let (pipeline, environment) =
-                (deployment.pipeline.clone(), deployment.environment.clone());
+            let pipeline = deployment.pipeline.clone();
+            let environment = deployment.environment.clone();
             self.tables.put(&DeploymentByPipeline { pipeline, environment })?;
         }
         self.forget_deleted_candidates(deployment)?;
@@ -330,7 +330,8 @@ impl<'a, T: Tables> Context<'a, T> {
 
     /// Deletes a deployment and its index entry.
     pub fn delete_deployment(&mut self, deployment: &Deployment) -> Result<(), RuleError> {
-        let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
+        let pipeline = deployment.pipeline.clone();
+        let environment = deployment.environment.clone();
         self.tables.delete::<DeploymentByPipeline>(
             &DeploymentByPipeline { pipeline, environment }.key(),
         )?;

@@ -97,7 +97,8 @@ pub(crate) fn tried<T: ReadTables>(
     if_revision: Option<u64>,
 ) -> Result<Overlay<'_, T>, RuleError> {
     let cluster = Cluster::load(tables)?;
-    let (at, monotonic) = (cluster.clock.real(), Default::default());
+    let at = cluster.clock.real();
+    let monotonic = Default::default();
     let command = Command {
         action,
         principal,

@@ -195,7 +195,8 @@ impl World {
     /// Creates a rollout and lets the leader begin it. Like the API, first rejects a rollout that
     /// cannot be planned.
     pub fn start(&mut self, release: &ReleaseId, purpose: Purpose) -> Result<RolloutId, Rejection> {
-        let (environment, release) = (name("production"), release.clone());
+        let environment = name("production");
+        let release = release.clone();
         match check_plannable(&self.tables, &environment, &release, purpose) {
             Ok(()) => {}
             Err(RuleError::Rejected(rejection)) => return Err(rejection),
@@ -353,7 +354,8 @@ impl World {
 
     /// Takes a target out of the environment `production`, whatever its labels.
     pub fn leave(&mut self, target: u32) {
-        let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target]));
+        let none = RoaringBitmap::new();
+        let only = RoaringBitmap::from([target]);
         change_set::<EnvironmentMembers, _>(&mut self.tables, &name("production"), &none, &only)
             .unwrap();
     }
@@ -529,7 +531,8 @@ impl Savepoint<'_> {
     }
 
     fn remember<R: Record>(&mut self, key: &Key) {
-        let (before, key) = (self.tables.get::<R>(key).unwrap(), key.clone());
+        let before = self.tables.get::<R>(key).unwrap();
+        let key = key.clone();
         self.undo.push(Box::new(move |tables| match before {
             Some(record) => tables.put(&record).unwrap(),
             None => tables.delete::<R>(&key).unwrap(),
@@ -593,7 +596,8 @@ pub fn artifact(number: u8) -> StoredArtifact {
 }
 
 pub fn phase_record(phase: Phase) -> PhaseRecord {
-    let (started_at, ended_at) = (Timestamp(1), Some(Timestamp(2)));
+    let started_at = Timestamp(1);
+    let ended_at = Some(Timestamp(2));
     PhaseRecord {
         phase,
         started_at,

@@ -285,8 +285,10 @@ mod tests {
 
     #[test]
     fn segment_is_searched_for_the_builds_and_rollouts_of_its_events_and_for_all_other_subjects() {
-        let (build, rollout) = (Subject::Build(BuildId(7)), Subject::Rollout(RolloutId(3)));
-        let (mut subjects, mut others) = (SubjectRanges::default(), SubjectRanges::default());
+        let build = Subject::Build(BuildId(7));
+        let rollout = Subject::Rollout(RolloutId(3));
+        let mut subjects = SubjectRanges::default();
+        let mut others = SubjectRanges::default();
         [&build, &build, &Subject::Cluster].into_iter().for_each(|subject| subjects.add(subject));
         others.add(&rollout);
         subjects.add_all(&others);

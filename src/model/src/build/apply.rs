@@ -117,7 +117,9 @@ pub(crate) fn apply<T: Tables>(
             if !build.state.is_end() || build.state == BuildState::ReadyToDeploy {
                 return Err(illegal(&build, RefusedStep::Retry));
             }
-            let (pipeline, commit, git_ref) = (&build.pipeline, &build.commit, &build.git_ref);
+            let pipeline = &build.pipeline;
+            let commit = &build.commit;
+            let git_ref = &build.git_ref;
             let cause = &build.cause.of_retry();
             request_build(
                 context,

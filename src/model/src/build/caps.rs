@@ -49,7 +49,8 @@ impl BuildCaps {
     /// The limits that a build of `file` runs with. Each is the requested value or the cap,
     /// whichever is lower.
     pub fn grant(&self, file: &PipelineFile) -> BuildLimits {
-        let (asked, most) = (BuildLimits::asked_by(file), self.each);
+        let asked = BuildLimits::asked_by(file);
+        let most = self.each;
         let resources = Resources {
             cpu_millis: asked
                 .resources
@@ -99,7 +100,8 @@ mod tests {
     fn build_gets_the_least_of_what_it_asks_its_cap_and_the_runner() {
         let file = "[build]\ncpu = 4\nmemory = '4GiB'\ndisk = '4GiB'\ntimeout = '4s'\n[package]\nrun = 'true'\n";
         let file = PipelineFile::parse(file).unwrap();
-        let (small, large) = (limits(1000, 1, 1, 1), limits(8500, 8, 8, 8));
+        let small = limits(1000, 1, 1, 1);
+        let large = limits(8500, 8, 8, 8);
         let caps = |total: BuildLimits, each| BuildCaps {
             total: total.resources,
             each,

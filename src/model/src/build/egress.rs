@@ -155,8 +155,8 @@ mod tests {
         };
         let reached = EgressEntry::once("a.test", Some(1), EgressOutcome::Reached);
         let entries = [reached].into_iter().chain((0..REFUSALS_MAX).map(refused)).collect();
-        let (phase, mut total) =
-            (EgressLedger { entries, omitted: 0, is_incomplete: true }, EgressLedger::default());
+        let phase = EgressLedger { entries, omitted: 0, is_incomplete: true };
+        let mut total = EgressLedger::default();
         total.merge(phase.clone());
         total.merge(EgressLedger::default());
         assert_eq!(total, phase);

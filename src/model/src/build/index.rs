@@ -69,7 +69,9 @@ impl QueuedBuild {
         let Build {
             id, pipeline, git_ref, resources, queued_at, is_of_default_branch, cause, ..
         } = build;
-        let (build, pipeline, git_ref) = (*id, pipeline.clone(), git_ref.clone());
+        let build = *id;
+        let pipeline = pipeline.clone();
+        let git_ref = git_ref.clone();
         Some(Self {
             build,
             pipeline,
@@ -226,7 +228,8 @@ pub(crate) fn update<T: Tables>(
     after: Option<&Build>,
 ) -> Result<(), TablesError> {
     before.map_or(Ok(()), |before| super::cache::state::follow_build(tables, before, after))?;
-    let (listed_before, listed) = (before.map(BuildByPipeline::of), after.map(BuildByPipeline::of));
+    let listed_before = before.map(BuildByPipeline::of);
+    let listed = after.map(BuildByPipeline::of);
     match (&listed_before, &listed) {
         (Some(before), None) => tables.delete::<BuildByPipeline>(&before.key())?,
         (before, Some(after)) if before.as_ref() != Some(after) => tables.put(after)?,
@@ -234,14 +237,15 @@ pub(crate) fn update<T: Tables>(
     }
     let open_state =
         |build: Option<&Build>| build.map(|build| build.state).filter(|state| !state.is_end());
-    let (state_before, state) = (open_state(before), open_state(after));
+    let state_before = open_state(before);
+    let state = open_state(after);
     if state_before != state {
         state_before
             .map_or(Ok(()), |state| change_count(tables, state, |count| count.saturating_sub(1)))?;
         state.map_or(Ok(()), |state| change_count(tables, state, |count| count + 1))?;
     }
-    let (queued_before, queued) =
-        (before.and_then(QueuedBuild::of), after.and_then(QueuedBuild::of));
+    let queued_before = before.and_then(QueuedBuild::of);
+    let queued = after.and_then(QueuedBuild::of);
     if queued_before != queued {
         if let Some(QueuedBuild { pipeline, git_ref, build, .. }) = &queued_before {
             tables.delete::<QueuedByRef>(&queued_by_ref_prefix(pipeline, git_ref).then(build.0))?;
@@ -255,7 +259,8 @@ pub(crate) fn update<T: Tables>(
         }
         replace(tables, queued_before.as_ref(), queued.as_ref())?;
     }
-    let (live_before, live) = (before.and_then(LiveAttempt::of), after.and_then(LiveAttempt::of));
+    let live_before = before.and_then(LiveAttempt::of);
+    let live = after.and_then(LiveAttempt::of);
     if live_before != live {
         replace(tables, live_before.as_ref(), live.as_ref())?;
         if let Some(gone) = &live_before {
@@ -273,17 +278,15 @@ pub(crate) fn update<T: Tables>(
     }
     let is_open = |build: &&Build| !build.state.is_end();
     let open_of = |build: &Build| OpenBuild { build: build.id, pipeline: build.pipeline.clone() };
-    let (open_before, open) =
-        (before.filter(is_open).map(open_of), after.filter(is_open).map(open_of));
+    let open_before = before.filter(is_open).map(open_of);
+    let open = after.filter(is_open).map(open_of);
     if open_before != open {
         replace(tables, open_before.as_ref(), open.as_ref())?;
     }
     let Some(pipeline) = before.or(after).map(|build| &build.pipeline) else { return Ok(()) };
     let of = |is: bool| u32::from(is);
-    let (was, is) = (
-        (of(open_before.is_some()), of(live_before.is_some())),
-        (of(open.is_some()), of(live.is_some())),
-    );
+    let was = (of(open_before.is_some()), of(live_before.is_some()));
+    let is = (of(open.is_some()), of(live.is_some()));
     if was == is {
         return Ok(());
     }

@@ -63,7 +63,8 @@ impl NetworkSettings {
         address: IpAddr,
         is_ours: bool,
     ) -> Result<(), EgressOutcome> {
-        let (text, port) = (address.to_canonical().to_string(), destination.port);
+        let text = address.to_canonical().to_string();
+        let port = destination.port;
         let mut patterns = self.allow.iter().flatten();
         if is_ours || is_protected(address) {
             let is_granted =

@@ -31,7 +31,8 @@ pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> 
                 .push(runner);
         }
     }
-    let (demand, mut advice) = (input.schedule().demand, BTreeMap::new());
+    let demand = input.schedule().demand;
+    let mut advice = BTreeMap::new();
     for ((labels, is_launched), pool) in pools {
         let Some(oldest) =
             pool.iter().filter(|runner| runner.is_pooled).min_by_key(|runner| runner.registered_at)

@@ -139,8 +139,10 @@ mod tests {
         world.ok(BuildAction::Assign { build: id, runner: name("r1") });
         let build: &Build = &world.get::<Build>(key(id.0));
         let pipeline = &world.get::<Pipeline>(key(build.pipeline.as_str()));
-        let (artifact, other, attempt, times) =
-            (Digest::default(), Digest([1; 32]), &build.attempts[0], Default::default());
+        let artifact = Digest::default();
+        let other = Digest([1; 32]);
+        let attempt = &build.attempts[0];
+        let times = Default::default();
         let statement = Provenance {
             artifact,
             pipeline,
@@ -153,7 +155,8 @@ mod tests {
         }
         .statement();
         let wrong = |expected: Expected| expected.check(&statement).err().map(|wrong| wrong.claim);
-        let (pipeline, commit) = (Some(build.pipeline.to_string()), Some(build.commit.to_string()));
+        let pipeline = Some(build.pipeline.to_string());
+        let commit = Some(build.commit.to_string());
         assert_eq!(wrong(Expected { pipeline, commit, ..Expected::default() }), None);
         assert_eq!(wrong(Expected { artifact: other, ..Expected::default() }), Some("artifact"));
         assert_eq!(wrong(Expected { sbom: Some(other), ..Expected::default() }), Some("SBOM"));

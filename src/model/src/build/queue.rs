@@ -29,7 +29,9 @@ pub fn scheduler_input<T: ReadTables>(
     tables: &T,
     connected: &BTreeSet<RunnerName>,
 ) -> Result<SchedulerInput, TablesError> {
-    let (mut queue, mut usage, mut runners) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let mut queue = Vec::new();
+    let mut usage = BTreeMap::new();
+    let mut runners = Vec::new();
     tables.for_each(Scan::all(), |queued: QueuedBuild| queue.push(queued))?;
     for name in queue.iter().map(|queued| &queued.pipeline).collect::<BTreeSet<_>>() {
         let Some(pipeline) = tables.get::<Pipeline>(&key(name.as_str()))? else { continue };

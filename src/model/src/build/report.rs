@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn texts_are_cut_and_an_invalid_pipeline_file_is_rejected() {
-        let (build, attempt) = (BuildId(1), 1);
+        let build = BuildId(1);
+        let attempt = 1;
         let lost = |count| AttemptEnd::Lost(LossReason::Reported("€".repeat(count)));
         let action =
             AttemptReport::Ended { end: lost(100_000), log: None }.into_action((build, attempt));
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn reported_caches_are_cut_to_their_bounds_and_lose_control_characters() {
-        let (build, attempt) = (BuildId(1), 1);
+        let build = BuildId(1);
+        let attempt = 1;
         let with = |path: String, count: usize| {
             let caches = vec![CacheOutcome { path, ..CacheOutcome::default() }; count];
             Box::new(AttemptFacts { caches, ..AttemptFacts::default() })

@@ -26,7 +26,8 @@ const OS: &str = "os";
 const ARCH: &str = "arch";
 
 fn new_runner(name: RunnerName, registered_at: Timestamp) -> Runner {
-    let (labels, recent) = (BTreeMap::new(), BTreeMap::new());
+    let labels = BTreeMap::new();
+    let recent = BTreeMap::new();
     Runner {
         name,
         resources: Resources::NONE,
@@ -112,7 +113,8 @@ pub(crate) fn register<T: Tables>(
     // A single-use runner executes untrusted code, so it must not be able to take over the role of
     // its launcher.
     let may_scale = known.once.is_none();
-    let (is_pooled, is_launcher) = (info.is_pooled && may_scale, info.is_launcher && may_scale);
+    let is_pooled = info.is_pooled && may_scale;
+    let is_launcher = info.is_launcher && may_scale;
     let mut runner = Runner { resources: info.resources, is_pooled, is_launcher, ..known };
     runner
         .labels

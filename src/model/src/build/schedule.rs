@@ -138,7 +138,9 @@ impl SchedulerInput {
     /// need a search of the runners: those that are assigned, reserve resources, avoid a runner,
     /// suit no runner, or are the first to wait with their labels and size.
     pub fn schedule(&self) -> Schedule {
-        let (mut free, mut schedule, mut ahead) = (self.runners.clone(), Schedule::default(), 0);
+        let mut free = self.runners.clone();
+        let mut schedule = Schedule::default();
+        let mut ahead = 0;
         let mut queues: BTreeMap<Turn, PipelineQueue<'_>> = self
             .queues()
             .into_values()
@@ -149,7 +151,8 @@ impl SchedulerInput {
         let mut without_capacity = BTreeSet::new();
         while let Some((_, mut waiting)) = queues.pop_first() {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
-            let (pipeline, running) = (waiting.pipeline, waiting.running);
+            let pipeline = waiting.pipeline;
+            let running = waiting.running;
             // Without a reservation, smaller builds could take all freed resources and starve this
             // one.
             let reserves =

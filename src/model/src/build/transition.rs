@@ -66,7 +66,8 @@ pub(super) fn move_to<'c, T: Tables>(
     if !build.state.may_become(next) && is_enforced(Check::BuildArrow) {
         return Err(illegal(build, RefusedStep::Become(next.to_string())));
     }
-    let (at, from) = (context.at, build.state);
+    let at = context.at;
+    let from = build.state;
     build.state = next;
     build.ended_at = next.is_end().then_some(at);
     let event =

@@ -42,7 +42,8 @@ fn issued(not_before: Timestamp) -> Issued {
 fn certificate_is_renewed_after_two_thirds_and_stays_while_orders_fail() {
     let mut world = World::with_fleet(0, FILE).0;
     world.ok(request(&[]));
-    let (revision, record) = (world.index, |world: &World| world.get::<HostCertificate>(key(HOST)));
+    let revision = world.index;
+    let record = |world: &World| world.get::<HostCertificate>(key(HOST));
     assert_eq!(record(&world).step(Timestamp(0)), Some(OrderStep::Register));
     world.ok(CertificateAction::SetAccount {
         host: name(HOST),
@@ -61,7 +62,8 @@ fn certificate_is_renewed_after_two_thirds_and_stays_while_orders_fail() {
 
     world.ok(request(&[]));
     world.ok(CertificateAction::Issue { host: name(HOST), revision, issued: issued(Timestamp(0)) });
-    let (revision, mut pauses) = (record(&world).revision, Vec::new());
+    let revision = record(&world).revision;
+    let mut pauses = Vec::new();
     for _ in 0..9 {
         world.ok(CertificateAction::Fail {
             host: name(HOST),

@@ -133,7 +133,8 @@ fn archive_events<T: Tables>(
     segment: &SegmentSummary,
     lost_up_to: Option<EventSeq>,
 ) -> Result<Subject, RuleError> {
-    let (first, last) = (context.cluster.events_archived_to, context.cluster.last_event);
+    let first = context.cluster.events_archived_to;
+    let last = context.cluster.last_event;
     if up_to <= first || up_to > last {
         return Err(ArchiveRejection::EventRange { up_to, first, last }.into());
     }

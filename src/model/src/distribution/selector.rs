@@ -167,7 +167,8 @@ impl Selector {
                     self.neighbors.len() - 1
                 },
             );
-        let (known, copies) = (&mut self.neighbors[place].has, &mut self.copies);
+        let known = &mut self.neighbors[place].has;
+        let copies = &mut self.copies;
         has.without(known)
             .for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_add(1));
         known
@@ -235,10 +236,8 @@ impl Selector {
     }
 
     fn pause(&mut self, source: Source, outcome: Outcome, now: u64) {
-        let (jitter, longest) = (
-            scramble(self.random ^ now) % 1024,
-            if self.is_early { PAUSE_MAX_MS.1 } else { PAUSE_MAX_MS.0 },
-        );
+        let jitter = scramble(self.random ^ now) % 1024;
+        let longest = if self.is_early { PAUSE_MAX_MS.1 } else { PAUSE_MAX_MS.0 };
         let Some(backoff) = self.backoff(source) else { return };
         // The backoff for a busy neighbor does not double, because a neighbor is busy only briefly.
         let (first, doubles) = match outcome {

@@ -39,7 +39,9 @@ fn piece_set_is_read_back_and_ignores_bits_beyond_its_end() {
 fn neighbors_are_mutual_at_most_twenty_and_connect_the_zone() {
     for size in [1, 2, 3, 10, 3000] {
         let zone = zone(0..size);
-        let (mut reached, mut frontier, mut hops) = (BTreeSet::from([0]), vec![0], 0);
+        let mut reached = BTreeSet::from([0]);
+        let mut frontier = vec![0];
+        let mut hops = 0;
         while reached.len() < size as usize {
             frontier = frontier
                 .iter()
@@ -59,7 +61,8 @@ fn neighbors_are_mutual_at_most_twenty_and_connect_the_zone() {
 
 #[test]
 fn member_that_leaves_changes_only_the_lists_of_its_neighbors() {
-    let (before, mut after) = (zone(0..500), zone((0..500).rev()));
+    let before = zone(0..500);
+    let mut after = zone((0..500).rev());
     after.remove(77);
     let changed = (0..500).filter(|member| before.neighbors(*member) != after.neighbors(*member));
     assert_eq!(changed.collect::<Vec<_>>(), before.neighbors(77));
@@ -245,7 +248,8 @@ fn targets_leave_a_failing_or_slow_cache_one_after_the_other_and_early_ones_stay
 
 #[test]
 fn early_fetch_asks_a_busy_upstream_ever_more_rarely() {
-    let (mut selector, mut asked) = (Selector::new(pieces(9, []), true, 0, 1), 0);
+    let mut selector = Selector::new(pieces(9, []), true, 0, 1);
+    let mut asked = 0;
     for now in (0..300_000).step_by(100) {
         for request in requests(&mut selector, FetchRole::Direct, now) {
             selector.ended(request, Outcome::Busy, now);
@@ -269,9 +273,11 @@ fn false_accusations_of_one_target_do_not_hide_a_true_one() {
 
 #[test]
 fn port_is_blocked_until_anybody_reaches_it_in_the_same_or_a_later_rollout() {
-    let (mut ledger, connected) = (Ledger::default(), RoaringBitmap::from_iter(0..4));
+    let mut ledger = Ledger::default();
+    let connected = RoaringBitmap::from_iter(0..4);
     let mut report = |rollout, reached: &[u32], unreachable: &[u32]| {
-        let (reached, unreachable) = (reached.to_vec(), unreachable.to_vec());
+        let reached = reached.to_vec();
+        let unreachable = unreachable.to_vec();
         ledger.record(
             0,
             FetchReport {

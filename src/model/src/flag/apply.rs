@@ -28,8 +28,8 @@ pub(crate) fn apply<T: Tables>(
     let FlagAction { environment, pipeline, name, edit, why } = action;
     check_operator(&context.environment(environment)?, &context.principal, "change a flag")?;
     context.pipeline(pipeline)?;
-    let (empty, subject) =
-        (FlagSet::empty(environment, pipeline), Subject::Environment(environment.clone()));
+    let empty = FlagSet::empty(environment, pipeline);
+    let subject = Subject::Environment(environment.clone());
     let mut set = context.tables.get(&empty.key())?.unwrap_or(empty);
     let before = set.values.flags.remove(name);
     let after = match edit {

@@ -37,8 +37,8 @@ fn flag(world: &World, environment: &str, pipeline: &str) -> Option<Flag> {
 /// Sets the shares, and returns which of 5,000 users get each variant.
 fn users(world: &mut World, percents: &[(&str, u32)]) -> BTreeMap<String, BTreeSet<u32>> {
     world.ok(shares(percents, &[]));
-    let (flag, mut users) =
-        (flag(world, "production", "shop").unwrap(), BTreeMap::<_, BTreeSet<_>>::new());
+    let flag = flag(world, "production", "shop").unwrap();
+    let mut users = BTreeMap::<_, BTreeSet<_>>::new();
     for user in 0..5000 {
         let variant =
             flag.evaluate(&name("checkout"), Some(&format!("user-{user}"))).unwrap().variant;

@@ -142,7 +142,8 @@ fn remove<T: Tables>(
         TargetState::Disconnected | TargetState::Lost => {}
     }
     forget_reports(context, target.index)?;
-    let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target.index]));
+    let none = RoaringBitmap::new();
+    let only = RoaringBitmap::from([target.index]);
     port_leases::free_except(context.tables, target.index, &BTreeSet::new())?;
     for presence in context
         .tables
@@ -168,7 +169,8 @@ fn rename<T: Tables>(
     to: &TargetName,
 ) -> Result<Subject, RuleError> {
     let mut target = context.target(name)?;
-    let (former, subject) = (Subject::Target(name.clone()), Subject::Target(to.clone()));
+    let former = Subject::Target(name.clone());
+    let subject = Subject::Target(to.clone());
     context.check_revision(&former, target.revision)?;
     if context.tables.get::<TargetByName>(&key(to.as_str()))?.is_some() {
         return Err(Rejection::Exists(subject).into());
@@ -275,7 +277,8 @@ fn report<T: Tables>(
         existing_of(context.tables, &reporting)? - displaced_of(context.tables, &reporting)?;
     let removed = removed_pipelines(context.tables, targets)?;
     let mut progress = rollout_apply::Progress::default();
-    let (mut observed, mut events) = (ObservedBatch::default(), InstanceEvents::default());
+    let mut observed = ObservedBatch::default();
+    let mut events = InstanceEvents::default();
     for TargetReports { target, origin, reports } in
         targets.iter().filter(|target| known.contains(target.target))
     {

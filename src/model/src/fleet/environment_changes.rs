@@ -150,8 +150,8 @@ fn take<T: Tables>(
 ) -> Result<(Environment, RoaringBitmap, Vec<Deployment>), RuleError> {
     let environment = context.environment(name)?;
     context.check_revision(&Subject::Environment(name.clone()), environment.revision)?;
-    let (members, deployments) =
-        (members(context.tables, name)?, deployments_in(context.tables, name)?);
+    let members = members(context.tables, name)?;
+    let deployments = deployments_in(context.tables, name)?;
     change_set::<EnvironmentMembers, _>(context.tables, name, &RoaringBitmap::new(), &members)?;
     deployments
         .iter()

@@ -144,7 +144,8 @@ fn take_address<T: Tables>(
             context.tables.put(&Target { is_displaced: true, revision: context.index, ..other })?;
             continue;
         }
-        let (first, last) = (other.info.ports.first, other.info.ports.last);
+        let first = other.info.ports.first;
+        let last = other.info.ports.last;
         let holder = Subject::Target(other.info.name);
         return Err(Rejection::AddressInUse { address: info.address, first, last, holder }.into());
     }
@@ -176,7 +177,8 @@ fn new_target<T: Tables>(
     context.cluster.target_count += 1;
     context.tables.put(&TargetByName { name: info.name.clone(), index })?;
     context.created.push(Subject::Target(info.name.clone()));
-    let (joined_at, revision) = (context.at, context.index);
+    let joined_at = context.at;
+    let revision = context.index;
     Ok(Target {
         index,
         info: info.clone(),

@@ -63,7 +63,8 @@ pub(super) fn update<T: Tables>(
 ) -> Result<(), TablesError> {
     let before: Option<Target> = tables.get(&key(target))?;
     let [before, after] = [before.as_ref(), after].map(entries);
-    let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target]));
+    let none = RoaringBitmap::new();
+    let only = RoaringBitmap::from([target]);
     for label in before.difference(&after) {
         change_set::<TargetsByLabel, T>(tables, label, &none, &only)?;
     }

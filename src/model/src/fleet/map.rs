@@ -67,10 +67,12 @@ impl FleetMap {
         tables: &T,
         pipeline: Option<&PipelineName>,
     ) -> Result<Self, TablesError> {
-        let (mut map, connected) = (Self::default(), connected(tables)?);
+        let mut map = Self::default();
+        let connected = connected(tables)?;
         let mut reached: Vec<(ReleaseId, u32, TargetChunk)> = Vec::new();
         for attributes in tables.scan::<TargetAttributes>(&Scan::all(), SCAN_RECORDS_MAX)? {
-            let (chunk, all) = (attributes.chunk, attributes.zones.targets());
+            let chunk = attributes.chunk;
+            let all = attributes.zones.targets();
             for (zone, targets) in attributes.zones.iter() {
                 *map.zones.entry(zone.clone()).or_default() |= targets.bitmap(chunk);
             }

@@ -351,7 +351,8 @@ mod tests {
     use crate::tables::{MemoryTables, Tables as _};
 
     fn report(serving: bool) -> Report {
-        let (pipeline, progress) = ("shop".parse().unwrap(), Progress::Healthy);
+        let pipeline = "shop".parse().unwrap();
+        let progress = Progress::Healthy;
         Report {
             pipeline,
             environment: "production".parse().unwrap(),
@@ -366,7 +367,8 @@ mod tests {
 
     #[test]
     fn reports_are_read_in_the_order_of_their_targets() {
-        let (mut tables, mut read) = (MemoryTables::new(), Vec::new());
+        let mut tables = MemoryTables::new();
+        let mut read = Vec::new();
         for (target, serving) in [(7, true), (2, false)] {
             let origin =
                 ReportOrigin { agent: AgentId("a".to_owned()), incarnation: 1, sequence: 1 };

@@ -263,7 +263,8 @@ impl ObservedSets {
         deployment: &DeploymentId,
         targets: &RoaringBitmap,
     ) -> Result<Self, TablesError> {
-        let (mut all, mut silent) = (Self::default(), targets.clone());
+        let mut all = Self::default();
+        let mut silent = targets.clone();
         for chunk in chunk_numbers(targets) {
             let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, deployment))?
             else {

@@ -108,7 +108,8 @@ pub(crate) fn refuse<T: ReadTables>(
 ) -> Result<(), RuleError> {
     let Some(index) = without.min() else { return Ok(()) };
     let Some(target) = tables.get::<Target>(&key(index))? else { return Ok(()) };
-    let (PortRange { first, last }, target) = (target.info.ports, target.info.name);
+    let PortRange { first, last } = target.info.ports;
+    let target = target.info.name;
     let fixed = ports(release).find_map(|(service, port, kind)| match kind {
         Port::Fixed(number) if (first..=last).contains(number) => {
             Some((service.clone(), port.clone(), *number))
@@ -132,7 +133,8 @@ pub(crate) fn follow_range<T: Tables>(
     range: PortRange,
 ) -> Result<(), TablesError> {
     let chunk = chunk_of(target);
-    let (only, mut taken) = (TargetChunk::of(&[target].into(), chunk), Taken::default());
+    let only = TargetChunk::of(&[target].into(), chunk);
+    let mut taken = Taken::default();
     let mut outside = Vec::new();
     for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
         match leases.pair(target) {
@@ -345,7 +347,8 @@ impl ChunkLeases {
         environment: &EnvironmentName,
         release: &Release,
     ) -> Result<Self, TablesError> {
-        let (chunk, wanted) = (places.chunk, places.wanted);
+        let chunk = places.chunk;
+        let wanted = places.wanted;
         let own = own_leases(tables, chunk, environment, release)?;
         let has_all = own.iter().all(|leases| (wanted - leases.first_ports.targets()).is_empty());
         let fixed = |range: &PortRange| {

@@ -81,7 +81,8 @@ impl ReturningAgent {
         {
             let known: Option<Observation> = tables.get(&observation_key(&deployment, target))?;
             if known.is_some_and(|known| known.origin.agent != *agent) {
-                let (progress, instances) = (Progress::Stopped, Vec::new());
+                let progress = Progress::Stopped;
+                let instances = Vec::new();
                 reports.push(Report {
                     pipeline: deployment.pipeline,
                     environment: deployment.environment,
@@ -105,7 +106,8 @@ mod tests {
     use crate::apply::testing::{FILE, World};
 
     fn report(pipeline: &str) -> Report {
-        let (pipeline, progress) = (pipeline.parse().unwrap(), Progress::Starting);
+        let pipeline = pipeline.parse().unwrap();
+        let progress = Progress::Starting;
         Report {
             pipeline,
             environment: "production".parse().unwrap(),
@@ -120,10 +122,8 @@ mod tests {
 
     #[test]
     fn restarted_agent_counts_once_it_has_reported_on_all_that_its_target_should_run() {
-        let (mut agent, both) = (
-            ReturningAgent::new(0),
-            ["blog/production", "shop/production"].map(|name| name.parse().unwrap()).into(),
-        );
+        let mut agent = ReturningAgent::new(0);
+        let both = ["blog/production", "shop/production"].map(|name| name.parse().unwrap()).into();
         assert_eq!(agent.sufficient(&BTreeSet::new()), Some(0), "there is nothing to report");
         agent.report(1, &[report("shop")]);
         assert_eq!(agent.sufficient(&both), None);
@@ -158,8 +158,8 @@ mod tests {
 
     #[test]
     fn agent_that_lost_its_connection_counts_once_it_has_sent_what_waited() {
-        let (mut agent, shop) =
-            (ReturningAgent::new(8), ["shop/production".parse().unwrap()].into());
+        let mut agent = ReturningAgent::new(8);
+        let shop = ["shop/production".parse().unwrap()].into();
         agent.report(7, &[report("shop")]);
         assert_eq!(agent.sufficient(&shop), None, "it was under way before, and may be outdated");
         agent.report(8, &[report("shop")]);

@@ -25,15 +25,14 @@ pub(super) fn change_lost<T: Tables>(
     lost: &RoaringBitmap,
     found: &RoaringBitmap,
 ) -> Result<(), RuleError> {
-    let (mut newly_lost, mut returned) = (RoaringBitmap::new(), RoaringBitmap::new());
+    let mut newly_lost = RoaringBitmap::new();
+    let mut returned = RoaringBitmap::new();
     for chunk in chunk_numbers(&(lost | found)) {
         let known = context.tables.get(&key(chunk))?;
         let mut record =
             known.unwrap_or_else(|| LostTargets::new(&(), chunk, TargetChunk::default()));
-        let (before, after) = (
-            record.targets,
-            (record.targets | TargetChunk::of(lost, chunk)) - TargetChunk::of(found, chunk),
-        );
+        let before = record.targets;
+        let after = (record.targets | TargetChunk::of(lost, chunk)) - TargetChunk::of(found, chunk);
         if before == after {
             continue;
         }

@@ -114,7 +114,8 @@ fn set_authority<T: Tables>(
     authority: &Authority,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    let (before, uptime) = (Authority::read(context.tables)?, context.cluster.clock.uptime);
+    let before = Authority::read(context.tables)?;
+    let uptime = context.cluster.clock.uptime;
     if authority.number != before.as_ref().map_or(1, |before| before.number + 1) {
         return Err(IdentityRejection::AuthorityChanged.into());
     }

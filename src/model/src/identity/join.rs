@@ -117,8 +117,8 @@ impl<'a> Join<'a> {
                     !addresses.is_empty()
                 };
                 allow("address", &address.to_string(), is_allowed)?;
-                let (region, zone) =
-                    (place("region", region, &terms.regions)?, place("zone", zone, &terms.zones)?);
+                let region = place("region", region, &terms.regions)?;
+                let zone = place("zone", zone, &terms.zones)?;
                 Grant {
                     target: Some(TargetGrant { region, zone, labels: labels.clone(), addresses }),
                     ..Grant::new(Role::Agent, name)

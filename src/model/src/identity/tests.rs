@@ -83,8 +83,8 @@ fn joiner_claims_only_what_its_token_allows() {
         (2, "a", "role", "web", 1, false),
     ];
     for (key, (token, zone, label, value, host, is_allowed)) in (10..).zip(claims) {
-        let (labels, address) =
-            ([(label.to_owned(), value.to_owned())].into(), Some([192_u8, 0, 2, host].into()));
+        let labels = [(label.to_owned(), value.to_owned())].into();
+        let address = Some([192_u8, 0, 2, host].into());
         let applicant = Applicant::Agent {
             name: format!("web-{key}"),
             region: None,
@@ -244,7 +244,8 @@ fn renewal_is_due_once_the_clock_has_moved_a_day_either_way() {
 
 #[test]
 fn expired_key_renews_for_90_days_then_needs_an_administrator_and_then_is_forgotten() {
-    let (mut world, renew) = (joined(), || IdentityAction::Renew { token: id(10) });
+    let mut world = joined();
+    let renew = || IdentityAction::Renew { token: id(10) };
     let after = |world: &mut World, days: u64| {
         world.now.0 += days * DAY.0;
         let number = world.now.0;

@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn image_outlives_a_name_that_moves_and_keeps_its_layers_until_it_is_removed() {
         let (mut world, _) = World::with_fleet(1, FILE);
-        let (old, new) = (Digest([1; 32]), Digest([2; 32]));
+        let old = Digest([1; 32]);
+        let new = Digest([2; 32]);
         let found = |world: &World, text: &str| {
             find(&world.tables, text).unwrap().map(|image| image.digest)
         };

@@ -51,8 +51,10 @@ pub(crate) fn pin<T: Tables>(
         let image = find(context.tables, name.as_str())?
             .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
         for layer in &image.layers {
-            let (digest, manifest, size, unpacked_size) =
-                (layer.digest, layer.manifest, ByteSize(layer.size), ByteSize(layer.unpacked_size));
+            let digest = layer.digest;
+            let manifest = layer.manifest;
+            let size = ByteSize(layer.size);
+            let unpacked_size = ByteSize(layer.unpacked_size);
             let stored = StoredArtifact {
                 digest,
                 size,

@@ -158,7 +158,8 @@ fn artifact<T: Tables>(
     to: Option<&Successor>,
 ) -> Result<(), RuleError> {
     context.tables.delete::<ArtifactByPipeline>(&listed.key())?;
-    let (digest, by_digest) = (listed.digest, key(listed.digest.hex().as_str()));
+    let digest = listed.digest;
+    let by_digest = key(listed.digest.hex().as_str());
     let Some(artifact) = context.tables.get::<Artifact>(&by_digest)? else { return Ok(()) };
     if let Some(to) = to {
         put_artifact(context.tables, None, &Artifact { pipeline: to.name.clone(), ..artifact })?;

@@ -99,8 +99,8 @@ mod tests {
     use super::*;
 
     fn login(address: &str, user: Option<&str>, host_key: Option<&str>) -> SourceAccessEdit {
-        let (user, host_keys) =
-            (user.map(str::to_owned), Vec::from_iter(host_key.map(str::to_owned)));
+        let user = user.map(str::to_owned);
+        let host_keys = Vec::from_iter(host_key.map(str::to_owned));
         let login = GitLogin {
             address: address.to_owned(),
             secret: "key".parse().unwrap(),

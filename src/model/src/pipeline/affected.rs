@@ -195,10 +195,9 @@ mod tests {
     /// Returns whether the first of the numbered files is built after a change in the directory
     /// `changed`, and the number of files that were read.
     fn is_built(graph: &[BTreeSet<usize>], changed: usize) -> (bool, usize) {
-        let (mut affected, mut reads) = (
-            AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")])),
-            0,
-        );
+        let mut affected =
+            AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")]));
+        let mut reads = 0;
         while let Some(paths) = affected.take_unread() {
             assert!(!paths.is_empty(), "git is asked for nothing");
             for path in paths {

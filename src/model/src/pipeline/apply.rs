@@ -73,7 +73,8 @@ fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Su
     check_new_source(context, &draft.name)?;
     check(context, &draft)?;
     follow_source(context, &draft)?;
-    let (created_at, revision) = (context.at, context.index);
+    let created_at = context.at;
+    let revision = context.index;
     context.tables.put(&Pipeline {
         created_at,
         revision,
@@ -249,7 +250,9 @@ pub(crate) fn consider<T: Tables>(
         (Some(before), None) if !is_reset => (None, before.deploys_from),
         _ => (None, BuildId(context.cluster.next_build)),
     };
-    let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
+    let pipeline = pipeline.clone();
+    let git_ref = git_ref.to_owned();
+    let commit = commit.clone();
     context.tables.put(&ConsideredRef {
         pipeline,
         git_ref,

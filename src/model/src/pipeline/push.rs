@@ -131,7 +131,8 @@ mod tests {
     }
 
     fn branch(git_ref: &str, number: u8) -> Ref {
-        let (moved_at, moved_by) = (Timestamp(0), ada());
+        let moved_at = Timestamp(0);
+        let moved_by = ada();
         Ref {
             repository: name("shop"),
             name: git_ref.into(),

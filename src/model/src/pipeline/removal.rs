@@ -25,7 +25,8 @@ use crate::{
 /// Claims an unused pipeline name, and returns the first release number that has never been used
 /// under that name.
 pub(super) fn take_name<T: Tables>(tables: &mut T, name: &PipelineName) -> Result<u64, RuleError> {
-    let (subject, by_name) = (Subject::Pipeline(name.clone()), key(name.as_str()));
+    let subject = Subject::Pipeline(name.clone());
+    let by_name = key(name.as_str());
     if tables.get::<Pipeline>(&by_name)?.is_some() {
         return Err(Rejection::Exists(subject).into());
     }
@@ -56,8 +57,8 @@ pub(super) fn rename<T: Tables>(
     let pipeline = changeable(context, name)?;
     let shift = take_name(context.tables, to)?.saturating_sub(pipeline.first_release);
     let successor = Successor { name: to.clone(), shift };
-    let (first_release, next_release) =
-        (pipeline.first_release + shift, pipeline.next_release + shift);
+    let first_release = pipeline.first_release + shift;
+    let next_release = pipeline.next_release + shift;
     let default_release = pipeline.default_release.map(|number| number + shift);
     context.tables.put(&Pipeline {
         name: to.clone(),
@@ -96,7 +97,8 @@ pub(super) fn changeable<T: Tables>(
     context: &Context<'_, T>,
     name: &PipelineName,
 ) -> Result<Pipeline, RuleError> {
-    let (pipeline, subject) = (context.pipeline(name)?, Subject::Pipeline(name.clone()));
+    let pipeline = context.pipeline(name)?;
+    let subject = Subject::Pipeline(name.clone());
     context.check_revision(&subject, pipeline.revision)?;
     check_cleaned(context.tables, &subject)?;
     Ok(pipeline)
@@ -108,7 +110,8 @@ fn give_up<T: Tables>(
     pipeline: &Pipeline,
     successor: Option<Successor>,
 ) -> Result<(), RuleError> {
-    let (name, targets) = (&pipeline.name, context.all_targets());
+    let name = &pipeline.name;
+    let targets = context.all_targets();
     hand_over(context.tables, name, successor.as_ref().map(|successor| &successor.name))?;
     take_considered(context.tables, name)?;
     for deployment in deployments_of(context.tables, name)? {

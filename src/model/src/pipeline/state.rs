@@ -125,7 +125,8 @@ impl Pipeline {
         tables: &T,
         repository: &RepositoryName,
     ) -> Result<Vec<Self>, TablesError> {
-        let (source, mut found) = (Source::Hosted(repository.clone()), Vec::new());
+        let source = Source::Hosted(repository.clone());
+        let mut found = Vec::new();
         tables.for_each(Scan::all(), |pipeline: Self| {
             found.extend((pipeline.source == source).then_some(pipeline))
         })?;

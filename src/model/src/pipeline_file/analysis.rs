@@ -158,7 +158,8 @@ impl Sticky {
                 help,
             );
         }
-        let (header, cookie) = (section.opt("header", token), section.opt("cookie", token));
+        let header = section.opt("header", token);
+        let cookie = section.opt("cookie", token);
         section.finish();
         header.map(Self::Header).or(cookie.map(Self::Cookie))
     }

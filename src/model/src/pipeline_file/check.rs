@@ -266,7 +266,8 @@ impl Checker<'_> {
 
     /// Checks that the traffic steps fit the strategy and the waves.
     fn traffic(&mut self, path: &str, deploy: &Deploy) {
-        let (at, steps) = (format!("{path}.traffic"), deploy.traffic.len());
+        let at = format!("{path}.traffic");
+        let steps = deploy.traffic.len();
         if steps > 0 && deploy.strategy != Strategy::Canary {
             self.contradiction(
                 &at,
@@ -364,7 +365,8 @@ impl Checker<'_> {
         let Some((key, _, what)) = needs.into_iter().find(|(_, is_asked, _)| *is_asked) else {
             return;
         };
-        let (at, file) = (format!("{path}.{key}"), self.file);
+        let at = format!("{path}.{key}");
+        let file = self.file;
         if deploy.strategy == Strategy::Rolling {
             let message = format!(
                 "{what} needs both releases at once, but a rolling deploy replaces one by the other"

@@ -163,7 +163,8 @@ impl Deploy {
             Strategy::BlueGreen => (vec![share(10_000)], default.bake),
             Strategy::Rolling => (vec![share(10_000)], Millis(0)),
         };
-        let (day, week) = (Millis::from_secs(24 * 3600), Millis::from_secs(7 * 24 * 3600));
+        let day = Millis::from_secs(24 * 3600);
+        let week = Millis::from_secs(7 * 24 * 3600);
         let deploy = Self {
             auto: section
                 .or("auto", default.auto, |value| value.texts(r#"["main"]"#, BRANCHES_MAX)),
@@ -317,7 +318,8 @@ fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
     let items =
         value.items(r#"a list of counts and shares such as [1, "10%", "100%"]"#, WAVES_MAX)?;
     let mut waves = Vec::new();
-    let (mut count_before, mut share_before) = (0, BasisPoints(0));
+    let mut count_before = 0;
+    let mut share_before = BasisPoints(0);
     for item in &items {
         let amount = item.amount()?;
         let grows = match amount {

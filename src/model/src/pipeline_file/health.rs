@@ -108,7 +108,8 @@ impl Health {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
-        let (least, most) = (Millis(50), Millis::from_secs(600));
+        let least = Millis(50);
+        let most = Millis::from_secs(600);
         let hour = Millis::from_secs(3600);
         let health = Self {
             port: section.opt("port", |value| value.parsed(r#""http""#)),

@@ -33,7 +33,8 @@ impl PathFilter {
 
     /// Creates a filter from globs. If any glob is invalid, every push affects the pipeline.
     pub fn new(paths: &[String], paths_ignore: &[String]) -> Self {
-        let (wanted, ignored) = (glob_set(paths), glob_set(paths_ignore));
+        let wanted = glob_set(paths);
+        let ignored = glob_set(paths_ignore);
         let is_broken = wanted.is_err() || ignored.is_err();
         let wild = |glob: &String| {
             glob.find(['*', '?', '[', '{']).map_or(0, |first| (glob.len() - first) as u64)

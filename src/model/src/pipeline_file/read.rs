@@ -95,8 +95,8 @@ impl<'t> Source<'t> {
     /// The position of a span of bytes. A span that covers several lines is cut at the end of its
     /// first line.
     pub fn place(&self, span: Range<usize>) -> Place {
-        let (start, end) =
-            (self.text.floor_char_boundary(span.start), self.text.floor_char_boundary(span.end));
+        let start = self.text.floor_char_boundary(span.start);
+        let end = self.text.floor_char_boundary(span.end);
         let line = self.line_starts.partition_point(|line_start| *line_start <= start) - 1;
         let line_start = self.line_starts[line];
         let rest = &self.text[line_start..];

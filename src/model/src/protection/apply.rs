@@ -153,8 +153,8 @@ fn protect<T: Tables>(
     name: &EnvironmentName,
     protection: &Protection,
 ) -> Result<Subject, RuleError> {
-    let (mut environment, subject) =
-        (context.environment(name)?, Subject::Environment(name.clone()));
+    let mut environment = context.environment(name)?;
+    let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, environment.revision)?;
     let Protection { branches, promotion, approvals, approvers, operators } = protection;
     let is_branch = |name: &String| {
@@ -242,7 +242,8 @@ fn advance_window<T: Tables>(
     name: &str,
     (period, next): (Period, Option<Period>),
 ) -> Result<Subject, RuleError> {
-    let (mut environment, now) = (context.environment(environment)?, context.steady);
+    let mut environment = context.environment(environment)?;
+    let now = context.steady;
     let windows = &mut environment.policy.freeze_windows;
     let place = windows.iter().position(|window| window.name == name && window.period == period);
     let (kind, window) = match place {

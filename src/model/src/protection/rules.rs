@@ -52,7 +52,9 @@ pub fn check_entry<T: ReadTables>(
     release: &Release,
     (purpose, is_forced): (Purpose, bool),
 ) -> Result<Clearance, RuleError> {
-    let (name, protection, id) = (&environment.name, &environment.policy.protection, &release.id);
+    let name = &environment.name;
+    let protection = &environment.policy.protection;
+    let id = &release.id;
     // `planning::check_release` already limits a rollback to releases that ran here.
     if purpose == Purpose::Rollback {
         return Ok(Clearance::default());
@@ -119,8 +121,8 @@ pub fn check_request<T: ReadTables>(
     by: Option<&Principal>,
     now: Timestamp,
 ) -> Result<Clearance, RuleError> {
-    let (mut clearance, protection) =
-        (check_entry(tables, environment, release, request)?, &environment.policy.protection);
+    let mut clearance = check_entry(tables, environment, release, request)?;
+    let protection = &environment.policy.protection;
     if request.0 == Purpose::Rollback || !protection.is_set() {
         return Ok(clearance);
     }
@@ -212,7 +214,9 @@ pub fn check_approver(
     rollout: &RolloutHead,
     by: &Principal,
 ) -> Result<(), ProtectionRejection> {
-    let (protection, name, id) = (&environment.policy.protection, by.name.clone(), rollout.id);
+    let protection = &environment.policy.protection;
+    let name = by.name.clone();
+    let id = rollout.id;
     if rollout.state != RolloutState::Blocked || approvals_missing(protection, rollout) == 0 {
         return Err(ProtectionRejection::NotAwaited(id, "an approval".to_owned()));
     }

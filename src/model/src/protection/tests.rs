@@ -158,10 +158,13 @@ fn developer_gets_nothing_past_the_policy() {
     assert_eq!(world.refused(create(&never_ran, Purpose::Rollback, false)), "never_ran");
     assert_eq!(world.refused(reconfigure(&stable, &file)), "branch_not_allowed");
 
-    let (pipeline, environment) = (name("shop"), name("production"));
+    let pipeline = name("shop");
+    let environment = name("production");
     let own = PipelineFile::parse("service.app.command = ['app']\ndeploy.production.auto = ['*']")
         .unwrap();
-    let (commit, git_ref, artifact) = (commit(3), "refs/heads/main".to_owned(), artifact(3));
+    let commit = commit(3);
+    let git_ref = "refs/heads/main".to_owned();
+    let artifact = artifact(3);
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit,
@@ -351,7 +354,8 @@ fn regions() -> (World, ReleaseId, RolloutId) {
         });
     }
     world.connect(1, &(0..6).collect());
-    let (stable, new) = (world.deployed(1, &file), world.release(2, &file));
+    let stable = world.deployed(1, &file);
+    let new = world.release(2, &file);
     let id = world.start(&new, Purpose::Deploy).unwrap();
     (world, stable, id)
 }

@@ -79,7 +79,8 @@ pub fn evictable_artifacts<T: ReadTables>(
     tables: &T,
     limit: usize,
 ) -> Result<Vec<Digest>, TablesError> {
-    let (cluster, mut digests) = (Cluster::load(tables)?, Vec::new());
+    let cluster = Cluster::load(tables)?;
+    let mut digests = Vec::new();
     let mut scan = Scan::all();
     while digests.len() < limit && cluster.content_level > Level::Normal {
         let page: Vec<ArtifactExpiry> = tables.scan(&scan, limit)?;

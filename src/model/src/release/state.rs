@@ -84,8 +84,8 @@ pub(crate) fn put_artifact<T: Tables>(
     before: Option<&Artifact>,
     artifact: &Artifact,
 ) -> Result<(), TablesError> {
-    let (listed_before, listed) =
-        (before.map(ArtifactByPipeline::of), ArtifactByPipeline::of(artifact));
+    let listed_before = before.map(ArtifactByPipeline::of);
+    let listed = ArtifactByPipeline::of(artifact);
     if listed_before.as_ref() != Some(&listed) {
         if let Some(before) = listed_before {
             tables.delete::<ArtifactByPipeline>(&before.key())?;

@@ -149,7 +149,8 @@ fn set_default_branch<T: Tables>(
     name: &RepositoryName,
     branch: &str,
 ) -> Result<Subject, RuleError> {
-    let (mut repository, subject) = (context.repository(name)?, Subject::Repository(name.clone()));
+    let mut repository = context.repository(name)?;
+    let subject = Subject::Repository(name.clone());
     check_ref_name(&format!("refs/heads/{branch}"))?;
     let settings = |branch: &str| [("default_branch", branch.to_owned())];
     if context.edited(
@@ -184,8 +185,10 @@ fn move_ref<T: Tables>(
     match &update.new {
         Some(commit) => {
             check_no_folder(context, repository, &update.name)?;
-            let (name, commit) = (update.name.clone(), commit.clone());
-            let (moved_at, moved_by) = (context.at, context.principal.clone());
+            let name = update.name.clone();
+            let commit = commit.clone();
+            let moved_at = context.at;
+            let moved_by = context.principal.clone();
             context.tables.put(&Ref {
                 repository: repository.clone(),
                 name,

@@ -43,7 +43,8 @@ impl BundleRange {
 /// bytes written proportional to the bytes pushed. Few bundles are left unmerged, because each of
 /// them is more than twice as large as all later ones together.
 pub fn bundles_to_merge(bundles: &[Bundle]) -> Option<&[Bundle]> {
-    let (mut first, mut later_bytes) = (bundles.len(), 0);
+    let mut first = bundles.len();
+    let mut later_bytes = 0;
     for (at, bundle) in bundles.iter().enumerate().rev() {
         if bundle.size.0 / 2 <= later_bytes {
             first = at;
@@ -94,9 +95,12 @@ mod tests {
     /// Simulates a year of a 5 GB repository with one push per minute and a merge check every hour.
     #[test]
     fn merging_writes_a_few_times_what_is_pushed_and_leaves_few_bundles() {
-        let (large, small) = (5 << 30, 10 << 10);
+        let large = 5 << 30;
+        let small = 10 << 10;
         let mut bundles = vec![bundle(0, large)];
-        let (mut pushed, mut written, mut most) = (0, 0, 0);
+        let mut pushed = 0;
+        let mut written = 0;
+        let mut most = 0;
         for number in 1..365 * 24 * 60 {
             bundles.push(bundle(number, small));
             pushed += small;

@@ -192,7 +192,8 @@ impl Rollout {
         head: RolloutHead,
         chunks: &BTreeSet<u32>,
     ) -> Result<Self, TablesError> {
-        let (mut plans, mut sets) = (Vec::new(), Vec::new());
+        let mut plans = Vec::new();
+        let mut sets = Vec::new();
         for chunk in chunks {
             let key = targets_key(head.id, *chunk);
             plans.extend(tables.get::<RolloutPlanTargets>(&key)?);
@@ -274,7 +275,8 @@ impl Rollout {
         self.head.failures_kept = self.failures.len() as u32;
         self.head.before_releases =
             self.before.iter().map(|(release, _)| release.clone()).collect();
-        let (before, stored_before) = (united(&self.before), united(&stored.before));
+        let before = united(&self.before);
+        let stored_before = united(&stored.before);
         let mut moved = self.sets.moved(&stored.sets);
         moved.extend(chunk_numbers(&(&before ^ &stored_before)));
         let record = |chunk| RolloutTargets {

@@ -479,7 +479,8 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
     pub fn of(&mut self, target: &Target) -> Result<DesiredTarget, TablesError> {
         let leases: Vec<PortLeases> =
             self.tables.scan(&Scan::prefix(key(chunk_of(target.index))), SCAN_RECORDS_MAX)?;
-        let (mut deployments, mut steps) = (BTreeMap::new(), BTreeMap::new());
+        let mut deployments = BTreeMap::new();
+        let mut steps = BTreeMap::new();
         for place in
             self.environments.iter_mut().filter(|place| place.members.contains(target.index))
         {

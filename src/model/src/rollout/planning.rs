@@ -209,7 +209,8 @@ pub(crate) fn check_release<T: ReadTables>(
         deployment.quarantined.iter().find(|kept| kept.release == release.id)
     });
     if let Some(quarantined) = quarantined.filter(|_| is_enforced(Check::Quarantine)) {
-        let (release, rollout) = (release.id.clone(), quarantined.rollout);
+        let release = release.id.clone();
+        let rollout = quarantined.rollout;
         return Err(Rejection::Quarantined {
             release,
             environment: Subject::Environment(environment.name.clone()),
@@ -246,7 +247,8 @@ fn check_goes_back(
     let is_open = !policy.protection.is_set()
         && policy.freeze_windows.is_empty()
         && environment.frozen.is_none();
-    let (environment, id) = (Subject::Environment(environment.name.clone()), release.id.clone());
+    let environment = Subject::Environment(environment.name.clone());
+    let id = release.id.clone();
     if *stable == id && deployment.rollout.is_none() {
         return Err(Rejection::AlreadyDeployed { environment, release: id });
     }

@@ -65,7 +65,8 @@ impl RolloutCounts {
     /// Updates the counts of targets after a part of the rollout's target sets has changed from
     /// `before` to `after`.
     pub(super) fn updated(self, before: &TargetSets, after: &TargetSets) -> Self {
-        let (before, after) = (Self::of(before), Self::of(after));
+        let before = Self::of(before);
+        let after = Self::of(after);
         let count = |of: fn(&Self) -> u64| of(&self).saturating_sub(of(&before)) + of(&after);
         Self {
             changed: count(|counts| counts.changed),
@@ -339,7 +340,8 @@ pub struct OpenRollout {
 impl OpenRollout {
     /// The entry of `rollout`.
     pub fn of(rollout: &RolloutHead) -> Self {
-        let (pipeline, environment) = (rollout.pipeline.clone(), rollout.environment.clone());
+        let pipeline = rollout.pipeline.clone();
+        let environment = rollout.environment.clone();
         Self { pipeline, rollout: rollout.id, environment }
     }
 

@@ -35,7 +35,8 @@ pub fn next<T: ReadTables>(
     let Some(restart) = deployment.open_restart() else { return Ok(None) };
     let is_late = Pace::of(tables, deployment)?.is_some_and(|pace| waited > pace.deadline);
     let overdue = if is_late { restart.batch.clone() } else { RoaringBitmap::new() };
-    let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
+    let name = deployment.environment.clone();
+    let pipeline = deployment.pipeline.clone();
     Ok(due_step(tables, deployment, &overdue)?.map(|_| EnvironmentAction::AdvanceRestart {
         name,
         pipeline,

@@ -115,7 +115,9 @@ impl RolloutHead {
 
     /// The command that records that the current step has been watched for `elapsed`.
     pub fn watched_for(&self, elapsed: Millis) -> RolloutAction {
-        let (wave, step, targets_assigned) = (self.wave, self.step, self.targets_assigned());
+        let wave = self.wave;
+        let step = self.step;
+        let targets_assigned = self.targets_assigned();
         RolloutAction::RecordElapsed { rollout: self.id, wave, step, targets_assigned, elapsed }
     }
 }
@@ -137,7 +139,10 @@ mod tests {
         let (mut world, file) = World::with_fleet(6, FILE);
         let release = world.release(1, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
-        let (mut clock, mut now, mut looks, mut records) = (StageClock::default(), Millis(7), 0, 0);
+        let mut clock = StageClock::default();
+        let mut now = Millis(7);
+        let mut looks = 0;
+        let mut records = 0;
         loop {
             looks += 1;
             assert!(looks < 1000, "the leader never rests");
@@ -180,7 +185,8 @@ mod tests {
 
     #[test]
     fn stage_is_watched_from_its_recorded_time_on_and_not_while_it_is_paused() {
-        let (head, mut clock) = (head(), StageClock::default());
+        let head = head();
+        let mut clock = StageClock::default();
         assert_eq!(clock.elapsed(&head, Millis(100)), Millis(3000));
         assert_eq!(clock.elapsed(&head, Millis(1100)), Millis(4000));
         let pause = Pause {
@@ -197,11 +203,14 @@ mod tests {
 
     #[test]
     fn watched_time_is_recorded_after_five_seconds_unless_nothing_is_waited_for() {
-        let (head, mut clock, due) = (head(), StageClock::default(), Some(Millis(60_000)));
+        let head = head();
+        let mut clock = StageClock::default();
+        let due = Some(Millis(60_000));
         assert_eq!(clock.due_record(&head, Millis(9000), due), None, "nothing was watched");
         clock.elapsed(&head, Millis(0));
         assert_eq!(clock.due_record(&head, Millis(7999), due), None);
-        let (rollout, elapsed) = (head.id, Millis(8000));
+        let rollout = head.id;
+        let elapsed = Millis(8000);
         let blocked = RolloutHead { state: RolloutState::Blocked, ..head.clone() };
         assert_eq!(clock.due_record(&blocked, elapsed, due), None);
         assert_eq!(clock.due_record(&head, elapsed, None), None);

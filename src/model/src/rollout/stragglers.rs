@@ -150,7 +150,8 @@ pub fn next<T: ReadTables>(
         return Ok(None);
     }
     let Some(pace) = Pace::of(tables, deployment)? else { return Ok(None) };
-    let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
+    let name = deployment.environment.clone();
+    let pipeline = deployment.pipeline.clone();
     let members = members(tables, &deployment.environment)?;
     let connected = connected_of(tables, &(&deployment.stragglers & &members))?;
     let left = &connected - cordoned_of(tables, &connected)?;

@@ -141,7 +141,8 @@ fn route(
     // If the release's record is missing, fall back to the instance's first port.
     let port = named.or_else(|| instance.ports.values().next())?;
     let address = SocketAddr::new(target.info.address, *port);
-    let (region, zone) = (target.info.region.clone(), target.info.zone.clone());
+    let region = target.info.region.clone();
+    let zone = target.info.zone.clone();
     Some(Instance {
         target: target.info.name.clone(),
         region,

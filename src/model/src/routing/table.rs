@@ -180,7 +180,9 @@ impl RoutedStandings {
     /// Computes the routed standings from `serving`, which has the standing of each serving
     /// instance.
     pub fn of(serving: impl IntoIterator<Item = Standing>) -> Self {
-        let (mut best, mut lost, mut all) = (Standing::CordonedAndLost, 0_usize, 0_usize);
+        let mut best = Standing::CordonedAndLost;
+        let mut lost = 0_usize;
+        let mut all = 0_usize;
         for standing in serving {
             best = best.min(standing);
             lost += usize::from(standing.is_lost());
@@ -267,7 +269,8 @@ mod tests {
 
     #[test]
     fn table_hash_follows_routes_and_not_generations_or_versions() {
-        let (mut changed, key) = (table(8), "shop/production/web".parse().unwrap());
+        let mut changed = table(8);
+        let key = "shop/production/web".parse().unwrap();
         let route = ServiceRoute::clone(&changed.services()[&key]);
         changed.insert(key.clone(), Arc::new(ServiceRoute { version: 8, ..route.clone() }));
         assert_eq!(changed.hash(), table(7).hash());

@@ -66,7 +66,8 @@ impl TrialKey {
     /// The current round of `deployment`. None unless its split is on trial.
     pub fn of(deployment: &Deployment) -> Option<Self> {
         let split = deployment.split.as_ref().filter(|split| split.trial().is_some())?;
-        let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
+        let pipeline = deployment.pipeline.clone();
+        let environment = deployment.environment.clone();
         Some(Self { pipeline, environment, rollout: split.rollout, round: split.rounds })
     }
 }

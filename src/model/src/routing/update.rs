@@ -91,7 +91,9 @@ impl RouteUpdate {
     /// Splits the update into frames of at most `bytes_max`. A service that is larger has a frame
     /// of its own.
     pub fn into_frames(self, bytes_max: usize) -> Vec<RouteUpdate> {
-        let (from, to, hash) = (self.from, self.to, self.hash);
+        let from = self.from;
+        let to = self.to;
+        let hash = self.hash;
         let empty = || RouteUpdate {
             from,
             to,
@@ -100,7 +102,9 @@ impl RouteUpdate {
             removed: BTreeSet::new(),
             more: true,
         };
-        let (mut frames, mut frame, mut bytes) = (Vec::new(), empty(), 0);
+        let mut frames = Vec::new();
+        let mut frame = empty();
+        let mut bytes = 0;
         let mut begin_frame_for = |frame: &mut RouteUpdate, size: usize| {
             if bytes > 0 && bytes + size > bytes_max {
                 frames.push(std::mem::replace(frame, empty()));
@@ -138,7 +142,8 @@ impl RouteTable {
     /// # Errors
     /// See [`UpdateError`]. The table is left unchanged.
     pub fn update(&mut self, update: RouteUpdate) -> Result<BTreeSet<ServiceKey>, UpdateError> {
-        let (current, to) = (self.state_version, update.to);
+        let current = self.state_version;
+        let to = update.to;
         // A complete table with the current state version is accepted, because it repairs a gateway
         // whose hash differed.
         if to < current || (update.from.is_some() && to == current) {
@@ -244,7 +249,8 @@ mod tests {
 
     #[test]
     fn updated_table_is_the_one_that_the_server_holds() {
-        let (before, after) = (table(3, &[1, 2, 3]), table(5, &[1, 4]));
+        let before = table(3, &[1, 2, 3]);
+        let after = table(5, &[1, 4]);
         let delta = change(&before, &after);
         assert_eq!((delta.services.len(), delta.removed.len()), (1, 1));
         assert_eq!(before.updated(delta).unwrap(), after);
@@ -253,7 +259,8 @@ mod tests {
 
     #[test]
     fn refused_update_leaves_the_table_as_it_was() {
-        let (before, after) = (table(3, &[1, 2, 3]), table(5, &[1, 4]));
+        let before = table(3, &[1, 2, 3]);
+        let after = table(5, &[1, 4]);
         let mut held = before.clone();
         for whole in [change(&before, &after), RouteUpdate::snapshot(&after)] {
             let wrong = RouteUpdate { hash: before.hash(), ..whole };
@@ -300,7 +307,8 @@ mod tests {
 
     #[test]
     fn update_of_another_table_asks_for_snapshot() {
-        let (before, after) = (table(3, &[1, 2]), table(5, &[1, 3]));
+        let before = table(3, &[1, 2]);
+        let after = table(5, &[1, 3]);
         let gap = table(4, &[1, 2]).updated(change(&before, &after)).unwrap_err();
         assert_eq!(gap, UpdateError::Gap { from: state_version(3), current: state_version(4) });
         assert_eq!(
@@ -355,7 +363,8 @@ mod tests {
 
     #[test]
     fn frames_keep_their_limit_with_the_longest_names_and_many_releases_or_none() {
-        let (long, bytes_max) = ("n".repeat(NAME_BYTES_MAX), 16_000);
+        let long = "n".repeat(NAME_BYTES_MAX);
+        let bytes_max = 16_000;
         let keys: Vec<ServiceKey> = (0..100)
             .map(|number| format!("{long}/{long}/{number:0NAME_BYTES_MAX$}").parse().unwrap())
             .collect();

@@ -33,7 +33,8 @@ pub(super) fn code_len(text: &[u8], is_last: bool) -> Option<usize> {
 
 /// Returns the text with its color codes removed.
 pub(crate) fn without_colors(text: &str) -> Cow<'_, str> {
-    let (mut plain, mut copied) = (String::new(), 0);
+    let mut plain = String::new();
+    let mut copied = 0;
     for (at, _) in text.match_indices(char::from(ESCAPE)) {
         plain.push_str(&text[copied..at]);
         copied = at + code_len(&text.as_bytes()[at..], true).unwrap_or(0);

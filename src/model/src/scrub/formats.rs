@@ -71,7 +71,8 @@ const FORMATS: &[Format] = &[
 /// formats matches [`ESCAPE`] after any two bytes.
 static ENDINGS: [[u64; 256]; 3] = {
     let escape = 1 << FORMATS.len();
-    let (mut endings, mut at) = ([[0; 256], [escape; 256], [escape; 256]], 0);
+    let mut endings = [[0; 256], [escape; 256], [escape; 256]];
+    let mut at = 0;
     endings[0][ESCAPE as usize] = escape;
     while at < 3 * FORMATS.len() {
         let keyword = FORMATS[at / 3].keyword;
@@ -269,7 +270,8 @@ impl FormatMasker {
 fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
     let [last, second, third] = &ENDINGS;
     let [earlier, later] = before.to_be_bytes().map(usize::from);
-    let (mut with_next, mut with_second) = (third[earlier] & second[later], third[later]);
+    let mut with_next = third[earlier] & second[later];
+    let mut with_second = third[later];
     for (at, &byte) in text.iter().enumerate() {
         let candidates = with_next & last[byte as usize];
         if candidates != 0 {
@@ -293,7 +295,9 @@ impl Format {
 
     /// The word at the start of `text`. None if more input is needed to find its end.
     fn word(&self, text: &[u8], is_last: bool) -> Option<Word> {
-        let (mut word, mut at, mut len) = (Vec::new(), 0, 0);
+        let mut word = Vec::new();
+        let mut at = 0;
+        let mut len = 0;
         while at < WORD_BYTES_MAX {
             match (code_len(&text[at..], is_last)?, text.get(at)) {
                 (0, Some(&byte)) if self.allows(byte) => {

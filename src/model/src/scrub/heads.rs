@@ -35,10 +35,8 @@ impl Heads {
             .saturating_sub(STRIDE_MAX)
             .clamp(HEAD_BYTES_MIN, HEAD_BYTES_MAX)
             .min(shortest);
-        let (mask, stride) = (
-            padded(&[u8::MAX; HEAD_BYTES_MAX][..head_bytes]),
-            (shortest - head_bytes + 1).min(STRIDE_MAX),
-        );
+        let mask = padded(&[u8::MAX; HEAD_BYTES_MAX][..head_bytes]);
+        let stride = (shortest - head_bytes + 1).min(STRIDE_MAX);
         let mut heads = Self {
             words: vec![0; (2 * patterns.len() * stride).next_power_of_two()],
             mask,

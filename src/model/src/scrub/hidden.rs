@@ -55,7 +55,8 @@ impl Hidden {
     /// Appends `text`, the next bytes of the stream, to `out`, with hidden ranges replaced. If
     /// `is_shown` is false, only the replacements are written.
     pub fn write(&mut self, text: &[u8], is_shown: bool, out: &mut Vec<u8>) {
-        let (start, end) = (self.at, self.at + text.len());
+        let start = self.at;
+        let end = self.at + text.len();
         let shown = |bytes: Range<usize>| {
             if is_shown { &text[bytes.start - start..bytes.end - start] } else { &[] }
         };

@@ -7,7 +7,8 @@ use super::color::{ESCAPE, code_len};
 const GROUP_BYTES: usize = 8;
 
 static IS_SIGNIFICANT: [bool; 256] = {
-    let (mut table, mut byte) = ([true; 256], 0);
+    let mut table = [true; 256];
+    let mut byte = 0;
     while byte < table.len() {
         table[byte] = !matches!(byte as u8, b' ' | b'\t' | b'\r' | b'\n' | b'\\' | b'\'' | b'"');
         byte += 1;
@@ -33,8 +34,10 @@ pub(super) struct Significant<'a> {
 
 impl<'a> Significant<'a> {
     pub fn of(raw: &'a [u8], is_last: bool) -> Self {
-        let (mut text, mut groups, mut at, mut count) =
-            (vec![0; raw.len()], Vec::with_capacity(raw.len() / GROUP_BYTES), 0, 0);
+        let mut text = vec![0; raw.len()];
+        let mut groups = Vec::with_capacity(raw.len() / GROUP_BYTES);
+        let mut at = 0;
+        let mut count = 0;
         while at < raw.len() {
             if raw[at] == ESCAPE {
                 let Some(code) = code_len(&raw[at..], is_last) else { break };

@@ -12,7 +12,8 @@ const SECRET: &str = r#"p4ß/w0rd +?>~&<it's "$x">\(2f8K)*9zzQ7!k"#;
 const MASK: &str = "[masked secret]";
 
 fn streamed<'a>(scrubber: &Scrubber, writes: impl IntoIterator<Item = &'a [u8]>) -> String {
-    let (mut scrubber, mut out) = (scrubber.clone(), Vec::new());
+    let mut scrubber = scrubber.clone();
+    let mut out = Vec::new();
     writes.into_iter().for_each(|bytes| scrubber.push(bytes, &mut out));
     scrubber.flush(&mut out);
     String::from_utf8_lossy(&out).into_owned()
@@ -20,7 +21,8 @@ fn streamed<'a>(scrubber: &Scrubber, writes: impl IntoIterator<Item = &'a [u8]>)
 
 #[track_caller]
 fn scrubbed(values: &[&str], text: &str) -> String {
-    let (scrubber, bytes) = (Scrubber::new(values), text.as_bytes());
+    let scrubber = Scrubber::new(values);
+    let bytes = text.as_bytes();
     let whole = scrubber.scrub_text(text);
     for cut in 0..bytes.len() {
         assert_eq!(
@@ -215,7 +217,8 @@ fn replacement_is_not_taken_for_a_part_of_a_credential() {
 
 #[test]
 fn value_does_not_hide_the_format_of_another_credential() {
-    let (ours, other) = ("Zz".repeat(32), varied(64));
+    let ours = "Zz".repeat(32);
+    let other = varied(64);
     for label in ["PRIVATE KEY", "OPENSSH PRIVATE KEY"] {
         let key = |line: &str| {
             format!(
@@ -238,7 +241,8 @@ fn value_does_not_hide_the_format_of_another_credential() {
 
 #[test]
 fn credential_directly_after_a_value_of_its_format_is_masked() {
-    let (ours, other) = (format!("ghp_{}", "Zz".repeat(18)), format!("ghp_{}", varied(36)));
+    let ours = format!("ghp_{}", "Zz".repeat(18));
+    let other = format!("ghp_{}", varied(36));
     let out = scrubbed(&[&ours], &format!("{ours}{other}"));
     assert!(!out.contains("Q7W2") && out.ends_with("_[masked github-token]"), "{out}");
 }
@@ -258,7 +262,8 @@ fn value_is_masked_at_every_place_around_the_end_of_a_block() {
 
 #[test]
 fn only_a_possible_beginning_is_retained_and_never_much() {
-    let (mut scrubber, mut out) = (Scrubber::new([SECRET]), Vec::new());
+    let mut scrubber = Scrubber::new([SECRET]);
+    let mut out = Vec::new();
     assert!(!scrubber.retains_line());
     scrubber.push(b"waiting: p4", &mut out);
     assert!(out == b"waiting: " && !scrubber.retains_line());

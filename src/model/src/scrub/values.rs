@@ -133,9 +133,11 @@ impl ValueMasker {
     }
 
     fn push_block(&mut self, block: &[u8], is_last: bool, write: &mut impl FnMut(Part<'_>)) {
-        let (patterns, raw) = (Arc::clone(&self.patterns), [&self.pending[..], block].concat());
+        let patterns = Arc::clone(&self.patterns);
+        let raw = [&self.pending[..], block].concat();
         let significant = Significant::of(&raw, is_last);
-        let (text, offset) = (&significant.text, |at| significant.offset(at));
+        let text = &significant.text;
+        let offset = |at| significant.offset(at);
         let is_open = |at: &usize| {
             !is_last
                 && patterns.is_begun_by(&text[*at..])
@@ -144,7 +146,9 @@ impl ValueMasker {
         let decided = (text.len().saturating_sub(PIECE_BYTES_MAX)..text.len())
             .find(is_open)
             .unwrap_or(text.len());
-        let (mut at, mut copied, mut candidates_end) = (0, 0, 0);
+        let mut at = 0;
+        let mut copied = 0;
+        let mut candidates_end = 0;
         loop {
             if self.masked_left == 0 && at >= candidates_end {
                 let candidates = patterns.heads.first_candidates(&text[at..]);

@@ -92,7 +92,8 @@ fn grant<T: ReadTables>(
 ) -> Result<Vec<Granted>, RuleError> {
     let environment =
         if let Consumer::Service { environment, .. } = consumer { Some(environment) } else { None };
-    let (mut granted, mut withheld) = (Vec::new(), BTreeMap::new());
+    let mut granted = Vec::new();
+    let mut withheld = BTreeMap::new();
     for (name, needs_text) in wanted {
         let secret = tables.get::<Secret>(&key(name))?.filter(|secret| !secret.entries.is_empty());
         let decided = secret.ok_or(Withheld::Missing).and_then(|secret| {

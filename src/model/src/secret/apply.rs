@@ -126,7 +126,9 @@ fn add_version<T: Tables>(
         usages(context.tables, secret)?
     };
     secret.last_version += 1;
-    let (name, number, entry) = (&secret.name, secret.last_version, &mut secret.entries[place]);
+    let name = &secret.name;
+    let number = secret.last_version;
+    let entry = &mut secret.entries[place];
     let vault = match &new.content {
         Content::Vault(reference) => Some(reference.clone()),
         Content::Sealed(bytes) => {

@@ -218,10 +218,8 @@ fn service_gets_a_value_that_is_not_text_only_as_a_file() {
     ] {
         let service = format!("[service.web]\nsecrets = {{ {secrets} }}");
         let (mut world, file) = World::with_fleet(2, &FILE.replace("[service.web]", &service));
-        let (version, scope) = (
-            Some(NewVersion { content: Content::Sealed(vec![0]), is_text: false }),
-            Some(Box::new(shop())),
-        );
+        let version = Some(NewVersion { content: Content::Sealed(vec![0]), is_text: false });
+        let scope = Some(Box::new(shop()));
         world.ok(SecretAction::Set {
             name: name("db"),
             environment: None,
@@ -273,7 +271,8 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
                 ..shop()
             },
         ));
-        let (git_ref, resources) = (git_ref.to_owned(), Default::default());
+        let git_ref = git_ref.to_owned();
+        let resources = Default::default();
         let request = BuildAction::Request {
             pipeline: name("shop"),
             commit: commit(1),
@@ -317,7 +316,8 @@ fn pushed_build_gets_the_secret_of_its_branch_after_that_has_moved_on() {
 fn import_of_an_administrator_gets_the_secret_of_the_branch_that_it_names() {
     let (mut world, file) = fleet();
     world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
-    let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
+    let git_ref = "refs/heads/main".to_owned();
+    let file = Box::new(file);
     let import = BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit: commit(1),
@@ -338,7 +338,8 @@ fn build_by_hand_gets_the_secret_of_a_branch_for_a_skipped_head_and_for_the_comm
         let (mut world, _) = fleet();
         world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
         let request = |number, cause| {
-            let (git_ref, resources) = ("refs/heads/main".to_owned(), Default::default());
+            let git_ref = "refs/heads/main".to_owned();
+            let resources = Default::default();
             BuildAction::Request {
                 pipeline: name("shop"),
                 commit: commit(number),
@@ -372,7 +373,8 @@ fn commit_that_was_refused_is_built_again_when_merged_and_no_other_branch_borrow
     let (mut world, _) = fleet();
     world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
     for (branch, again) in [("topic", false), ("main", false), ("topic", true)] {
-        let (git_ref, resources) = (format!("refs/heads/{branch}"), Default::default());
+        let git_ref = format!("refs/heads/{branch}");
+        let resources = Default::default();
         let request = BuildAction::Request {
             pipeline: name("shop"),
             commit: commit(1),
@@ -398,7 +400,8 @@ fn commit_that_was_refused_is_built_again_when_merged_and_no_other_branch_borrow
 fn release_of_another_branch_gets_no_secret_of_the_branch_that_moves_to_its_commit() {
     let (mut world, file) = fleet();
     world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
-    let (git_ref, resources) = ("refs/heads/topic".to_owned(), Default::default());
+    let git_ref = "refs/heads/topic".to_owned();
+    let resources = Default::default();
     let push = BuildAction::Request {
         pipeline: name("shop"),
         commit: commit(1),
@@ -430,7 +433,8 @@ fn developer_gets_around_a_branch_by_no_import_setting_or_source() {
         ..PipelineEdit::default()
     };
     assert_eq!(world.refused(PipelineAction::Edit { name: name("shop"), edit }), "secret_refused");
-    let (git_ref, imported) = ("refs/heads/main".to_owned(), Box::new(file.clone()));
+    let git_ref = "refs/heads/main".to_owned();
+    let imported = Box::new(file.clone());
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit: commit(1),
@@ -465,11 +469,9 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
     );
     let mut early = world.clone();
     early.ok(set(None, Scope { pipelines: [name("later")].into(), ..shop() }));
-    let (source, file, retention) = (
-        Source::Remote("https://git.example/mine".into()),
-        "swell.toml".to_owned(),
-        Default::default(),
-    );
+    let source = Source::Remote("https://git.example/mine".into());
+    let file = "swell.toml".to_owned();
+    let retention = Default::default();
     let create = PipelineAction::Create {
         name: name("later"),
         source,

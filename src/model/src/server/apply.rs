@@ -109,8 +109,8 @@ pub(crate) fn admit<T: Tables>(
     let is_apart =
         |other: &Server| is_loopback(&other.info.peer_address) != is_loopback(&info.peer_address);
     if let Some((other, server)) = servers.members.iter().find(|(_, other)| is_apart(other)) {
-        let (address, other_address) =
-            (info.peer_address.clone(), server.info.peer_address.clone());
+        let address = info.peer_address.clone();
+        let other_address = server.info.peer_address.clone();
         return Err(ServerRejection::Loopback { address, other: *other, other_address }.into());
     }
     let server = servers.next_id;

@@ -41,6 +41,7 @@ pub fn check_program(info: &ServerInfo, level: u32) -> Result<(), ServerRejectio
     if info.feature_levels.contains(level) {
         return Ok(());
     }
-    let (name, version) = (info.name.clone(), info.version.clone());
+    let name = info.name.clone();
+    let version = info.version.clone();
     Err(ServerRejection::LevelUnsupported { name, version, supported: info.feature_levels, level })
 }

@@ -48,8 +48,8 @@ pub(super) fn check_absence(
     let stays = |id: &u64| {
         *id != server && servers.members.get(id).is_some_and(|member| !member.is_out_of_space)
     };
-    let (voters, staying): (_, BTreeSet<u64>) =
-        (servers.in_state(ServerState::Voter), healthy.iter().copied().filter(stays).collect());
+    let voters = servers.in_state(ServerState::Voter);
+    let staying: BTreeSet<u64> = healthy.iter().copied().filter(stays).collect();
     match failure_tolerance(&voters, &staying) {
         Some(_) => Ok(()),
         None => Err(ServerRejection::MajorityAtRisk {

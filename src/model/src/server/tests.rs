@@ -185,7 +185,8 @@ fn leader_asks_for_health_only_while_a_member_is_no_voter_or_it_has_diverged_its
 
 #[test]
 fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
-    let (mut world, level) = (with_voters(2), FeatureLevels::SUPPORTED.max + 1);
+    let mut world = with_voters(2);
+    let level = FeatureLevels::SUPPORTED.max + 1;
     for server in [1, 2] {
         assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level }), "feature_level");
         let info = ServerInfo {
@@ -303,7 +304,8 @@ fn server_may_have_the_last_events_while_all_healthy_ones_that_stay_fetch() {
         is_fetching_events: true,
     };
     let complete = ServerReport { is_fetching_events: false, ..fetching };
-    let (empty, silent) = (ServerReport { applied: None, ..complete }, || Err("off".to_owned()));
+    let empty = ServerReport { applied: None, ..complete };
+    let silent = || Err("off".to_owned());
     for (reports, expected) in [
         ([Ok(complete), Ok(fetching), Ok(fetching), Ok(complete)], true),
         ([silent(), Ok(fetching), silent(), silent()], true),
@@ -340,7 +342,8 @@ fn minority_is_blamed_for_another_chain_also_when_it_leads() {
 
 /// Takes the leader's next step, if one is due.
 fn step(world: &mut World, raft: &mut RaftMembers, healthy: &BTreeSet<u64>) -> bool {
-    let (servers, nobody) = (servers(world), BTreeSet::new());
+    let servers = servers(world);
+    let nobody = BTreeSet::new();
     let Some(step) = next_step(
         &servers,
         raft,

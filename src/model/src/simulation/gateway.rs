@@ -78,7 +78,8 @@ pub fn instances_for<'r>(
 
 /// The update from one table to another, as a server sends it.
 pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
-    let (before, after) = (from.services(), to.services());
+    let before = from.services();
+    let after = to.services();
     let is_same = |old: &ServiceRoute, new: &ServiceRoute| {
         old.releases == new.releases && old.split == new.split
     };

@@ -118,7 +118,8 @@ impl History {
         if self.begins_deployed {
             self.begin_with_two_releases()?;
         }
-        let (mut steps, calm) = (0, self.applied);
+        let mut steps = 0;
+        let calm = self.applied;
         // A disabled check is noticed only when a rogue actor proposes a command that the check
         // would reject.
         let rogues = if matches!(self.plant, Some(Plant::Removed(_))) { 20 } else { 0 };

@@ -96,7 +96,9 @@ impl History {
         identities: u64,
         visit_every: u64,
     ) -> Result<BTreeMap<&'static str, u64>, &'static str> {
-        let (world, random, (servers, counts)) = (World::new(), Random(seed), Default::default());
+        let world = World::new();
+        let random = Random(seed);
+        let (servers, counts) = Default::default();
         let mut history = Self {
             world,
             random,
@@ -180,18 +182,18 @@ impl History {
     }
 
     fn join_server(&mut self) -> Result<(), &'static str> {
-        let (token, key, id) = (
-            self.join_token(Role::Server)?,
-            self.secret(),
-            Servers::load(&self.world.tables).unwrap().next_id,
-        );
+        let token = self.join_token(Role::Server)?;
+        let key = self.secret();
+        let id = Servers::load(&self.world.tables).unwrap().next_id;
         self.apply(join(token, key, Applicant::Server(server_info(id).into())))?;
         self.servers.push(Server { id, key, authority: self.authority, state: Servers::default() });
         Ok(())
     }
 
     fn join_machine(&mut self, number: u64) -> Result<Machine, &'static str> {
-        let (token, key, other_key) = (self.join_token(Role::Agent)?, self.secret(), self.secret());
+        let token = self.join_token(Role::Agent)?;
+        let key = self.secret();
+        let other_key = self.secret();
         for _ in 0..=u8::from(self.happens("answers lost", 4)) {
             self.apply(join(token, key, agent(&format!("web-{number}"))))?;
         }
@@ -208,7 +210,8 @@ impl History {
     }
 
     fn begin_day(&mut self) -> Result<(), &'static str> {
-        let (token, key) = (self.join_token(Role::Agent)?, self.secret());
+        let token = self.join_token(Role::Agent)?;
+        let key = self.secret();
         ensure(
             self.apply(join(token, key, agent("web-0"))).is_err(),
             "let in under another's name",
@@ -280,8 +283,8 @@ impl History {
             machine.clock_offset = self.jump();
         }
         ensure(verifies(machine.authority, self.authority), "machine does not trust the servers")?;
-        let (denial, now) =
-            (self.denial(machine.key, Usage::Other), self.clock(machine.clock_offset));
+        let denial = self.denial(machine.key, Usage::Other);
+        let now = self.clock(machine.clock_offset);
         if denial.is_some() {
             ensure(
                 denial == Some(Denial::CertificateExpired) && machine.off_until > 0,
@@ -317,7 +320,8 @@ fn in_ten_years_only_revoked_machines_are_locked_out() {
     let setting = |variable: &str, default: u64| {
         std::env::var(variable).map_or(default, |text| text.parse().unwrap())
     };
-    let (seed, identities) = (setting("SEED", 1), setting("IDENTITIES", 20));
+    let seed = setting("SEED", 1);
+    let identities = setting("IDENTITIES", 20);
     let counts = History::run(seed, identities, setting("VISIT_EVERY", 1))
         .unwrap_or_else(|broken| panic!("SEED={seed}: {broken}"));
     println!("{identities} identities, seed {seed}: {counts:?}");

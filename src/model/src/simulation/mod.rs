@@ -137,7 +137,8 @@ fn outcome(history: &mut History, length: usize) -> Result<(), String> {
 /// Runs histories on every processor, until [`FAILURES_MAX`] have failed. Prints failures and
 /// progress as they come.
 fn run(first: u64, count: u64) -> Seen {
-    let (next, seen) = (AtomicU64::new(0), Mutex::new(Seen::default()));
+    let next = AtomicU64::new(0);
+    let seen = Mutex::new(Seen::default());
     thread::scope(|scope| {
         for _ in 0..threads() {
             scope.spawn(|| {
@@ -192,7 +193,8 @@ fn shrunk(seed: u64) -> String {
 fn invariants_hold_in_every_history_and_everything_ends() {
     let first = number("SEED");
     let default = if first.is_some() { 1 } else { number("SEEDS").unwrap_or(HISTORIES) };
-    let (first, count) = (first.unwrap_or(0), number("HISTORIES").unwrap_or(default));
+    let first = first.unwrap_or(0);
+    let count = number("HISTORIES").unwrap_or(default);
     let seen = run(first, count);
     if let Some((seed, why)) = seen.failures.first_key_value() {
         let failed = format!(
@@ -235,7 +237,8 @@ fn every_planted_bug_is_noticed() {
     let is_chosen =
         |plant: &Plant| one.as_ref().is_none_or(|one| format!("{plant:?}").contains(one.as_str()));
     let chosen: Vec<Plant> = Plant::ALL.into_iter().filter(is_chosen).collect();
-    let (next, unnoticed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
+    let next = AtomicU64::new(0);
+    let unnoticed = Mutex::new(Vec::new());
     let try_next = || {
         let plant = *chosen.get(next.fetch_add(1, Ordering::Relaxed) as usize)?;
         let length = COMMANDS_OF_PLANTS[usize::from(plant.needs_long_histories())];

@@ -210,7 +210,8 @@ pub fn apply(
             *targets = changed.wave_targets(&history.members(&changed.environment))
                 - &changed.sets.changed
                 - history.cordoned();
-            let (most, spread) = (changed.plan.max_unavailable, changed.plan.spread_zone);
+            let most = changed.plan.max_unavailable;
+            let spread = changed.plan.spread_zone;
             (changed.plan.max_unavailable, changed.plan.spread_zone) = (u32::MAX, false);
             state::put_rollout(&mut history.world, &changed);
             let applied = history.world.execute(&command);
@@ -247,7 +248,8 @@ pub fn apply(
                 ..
             }),
         ) => {
-            let (id, mut before) = (*rollout, None);
+            let id = *rollout;
+            let mut before = None;
             change_split(history, id, |split| before = split.clone());
             let applied = history.world.execute(&command);
             change_split(history, id, |split| *split = before);
@@ -269,7 +271,8 @@ pub fn apply(
             return applied;
         }
         (Plant::WeakAbort, Action::Rollout(RolloutAction::Abort { rollout, why })) => {
-            let (rollout, why) = (*rollout, why.clone());
+            let rollout = *rollout;
+            let why = why.clone();
             command.action = RolloutAction::Pause { rollout, why }.into();
         }
         (Plant::Deleted, Action::Artifact(ArtifactAction::Delete { digests })) => {

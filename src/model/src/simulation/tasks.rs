@@ -53,8 +53,8 @@ impl History {
         let text = "service.app.command = ['app']\ndeploy.production.before = 'migrate'\n[task.migrate]\ncommand = ['m']\n";
         let (world, file) =
             World::with_fleet(TARGETS, &format!("{text}idempotent = {}", seed.is_multiple_of(4)));
-        let (agents, connected) =
-            ((0..TARGETS).map(|_| Agent::default()).collect(), (0..TARGETS).collect());
+        let agents = (0..TARGETS).map(|_| Agent::default()).collect();
+        let connected = (0..TARGETS).collect();
         let (late, releases, starts, seen) = Default::default();
         let mut history = Self {
             world,
@@ -75,10 +75,8 @@ impl History {
     }
 
     fn step(&mut self) -> Result<(), String> {
-        let (target, is_running) =
-            (self.random.below(TARGETS as usize) as u32, |exit: &&mut Option<TaskExit>| {
-                exit.is_none()
-            });
+        let target = self.random.below(TARGETS as usize) as u32;
+        let is_running = |exit: &&mut Option<TaskExit>| exit.is_none();
         let agent = &mut self.agents[target as usize];
         match self.random.below(100) {
             0..=44 if self.connected.contains(&target) => return self.work(target),
@@ -125,7 +123,9 @@ impl History {
     fn work(&mut self, target: u32) -> Result<(), String> {
         let is_own = |run: &TaskRun| AssignedTask::of(run).is_some_and(|(of, _)| of == target);
         let Some(run) = self.world.runs().into_iter().find(is_own) else { return Ok(()) };
-        let (id, attempt, agent) = (run.id, run.attempt, &mut self.agents[target as usize]);
+        let id = run.id;
+        let attempt = run.attempt;
+        let agent = &mut self.agents[target as usize];
         let end =
             |exit| TaskAction::End { id, attempt, exit, last_output: String::new(), output: None };
         match (

@@ -380,8 +380,9 @@ pub(super) fn end_attempt<T: Tables>(
     mut run: TaskRun,
     exit: TaskExit,
 ) -> Result<TaskId, RuleError> {
-    let (state, is_gone, was_unknown) =
-        (exit.state(), exit != TaskExit::TargetLost, run.state == TaskState::Unknown);
+    let state = exit.state();
+    let is_gone = exit != TaskExit::TargetLost;
+    let was_unknown = run.state == TaskState::Unknown;
     let may_repeat = run.settings.idempotent || !is_enforced(Check::TaskIdempotent);
     let is_wanted =
         !run.is_stopping && (run.rollout().is_none() || step_of(context, &run)?.is_some());
@@ -405,7 +406,8 @@ pub(super) fn end_attempt<T: Tables>(
 }
 
 fn requeue<T: Tables>(context: &mut Context<'_, T>, run: TaskRun) -> Result<TaskId, RuleError> {
-    let (state, queued_at) = (TaskState::Queued, context.at);
+    let state = TaskState::Queued;
+    let queued_at = context.at;
     let run = TaskRun {
         state,
         queued_at,
@@ -464,8 +466,8 @@ fn close<T: Tables>(
     let mut history = TaskHistory::load(context.tables, &run.release.pipeline, &run.environment)?;
     history.open.retain(|id| *id != run.id);
     if run.is_migration() && state == TaskState::Succeeded {
-        let (build, command) =
-            (context.release(&run.release)?.build, command_digest(&run.settings));
+        let build = context.release(&run.release)?.build;
+        let command = command_digest(&run.settings);
         history.migrations.insert(
             0,
             Migration {

@@ -140,7 +140,8 @@ pub(crate) fn begin_step<T: Tables>(
         .filter(|gate| gate.is_task())
         .collect();
     for gate in gates {
-        let (release, environment) = (context.release(&rollout.release)?, &rollout.environment);
+        let release = context.release(&rollout.release)?;
+        let environment = &rollout.environment;
         let Some(task) = task_of_gate(&release, environment, gate) else { continue };
         // An aborted rollout of the same build may have left its migration running. This rollout
         // then adopts that run and waits for it to end.

@@ -92,7 +92,8 @@ fn expired_token_can_be_renewed_and_revoked_one_cannot() {
 
 #[test]
 fn renewal_without_a_lifetime_repeats_that_of_the_last_renewal() {
-    let (mut world, hour) = (World::new(), Millis::from_secs(3600));
+    let mut world = World::new();
+    let hour = Millis::from_secs(3600);
     world.ok(create(1, ada()));
     world.ok(renew(1, Some(hour)));
     world.ok(renew(1, None));
@@ -104,7 +105,8 @@ fn sessions_end_with_the_expiry_of_a_secret_and_with_any_revocation() {
     let mut world = World::new();
     world.ok(create(1, ada()));
     let secret = token(&world, 1).unwrap();
-    let (end, last) = (secret.expires_at, Timestamp(secret.expires_at.0 - 1));
+    let end = secret.expires_at;
+    let last = Timestamp(secret.expires_at.0 - 1);
     assert_eq!(
         [last, end, end.plus(MONTH)].map(|now| secret.sessions_end(now)),
         [Some(end), None, None]
@@ -126,8 +128,8 @@ fn token_lasts_90_days_for_people_and_a_year_for_machines_by_default() {
 
 #[test]
 fn terms_of_a_join_token_are_shown_without_the_empty_lists() {
-    let (zones, labels) =
-        (["a".into(), "b".into()].into(), [("role".into(), ["web".into()].into())].into());
+    let zones = ["a".into(), "b".into()].into();
+    let labels = [("role".into(), ["web".into()].into())].into();
     assert_eq!(
         JoinTerms { uses_left: 3, zones, labels, ..JoinTerms::default() }.to_string(),
         "uses=3 zones=a,b labels=role=web"
@@ -215,7 +217,8 @@ fn token_is_forgotten_30_days_after_its_end_but_not_by_a_jump_of_the_clock() {
     let mut world = World::new();
     world.ok(create(1, ada()));
     let end = token(&world, 1).unwrap().expires_at;
-    let (early, late) = (end.plus(Millis(MONTH.0 - 3_600_000)), end.plus(Millis(MONTH.0 + 1)));
+    let early = end.plus(Millis(MONTH.0 - 3_600_000));
+    let late = end.plus(Millis(MONTH.0 + 1));
     let mut confirm_and_create = |confirmed: Timestamp, at: Timestamp, number: u8| {
         let mut cluster = Cluster::load(&world.tables).unwrap();
         cluster.clock.confirm(confirmed);
@@ -260,8 +263,8 @@ fn agent_is_admitted_only_as_granted() {
 fn gateway_is_admitted_only_to_its_environments() {
     let grant =
         Grant { environments: Some([name("staging")].into()), ..Grant::new(Role::Gateway, "edge") };
-    let (own, foreign) =
-        ("shop/staging/web".parse().unwrap(), "shop/production/web".parse().unwrap());
+    let own = "shop/staging/web".parse().unwrap();
+    let foreign = "shop/production/web".parse().unwrap();
     let served = admit_gateway(&grant, "edge", &ServedServices::All).unwrap();
     assert!(served.contains(&own) && !served.contains(&foreign));
     let only = ServedServices::Only([own.clone()].into());
@@ -278,7 +281,8 @@ fn gateway_is_admitted_only_to_its_environments() {
 #[test]
 fn agent_downloads_only_artifacts_of_pipelines_in_its_environments() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (release, _) = (world.release(1, &file), world.release(2, &file));
+    let release = world.release(1, &file);
+    let _ = world.release(2, &file);
     let may = |world: &World, agent: &str, number: u8, built_by: &str| {
         let artifact = Artifact {
             pipeline: name(built_by),
@@ -305,7 +309,8 @@ fn chain_breaks_after_an_event_that_was_changed_or_removed() {
     let mut world = World::new();
     let mut events: Vec<_> =
         (1..=3).flat_map(|number| world.ok(create(number, ada())).events).collect();
-    let (start, last) = (events[0].previous, events[2].seq);
+    let start = events[0].previous;
+    let last = events[2].seq;
     assert_eq!(follow_chain(start, &events), Ok(Cluster::load(&world.tables).unwrap().event_head));
     events[1].principal.name = "eve".into();
     assert_eq!(follow_chain(start, &events), Err(last));
@@ -316,7 +321,8 @@ fn chain_breaks_after_an_event_that_was_changed_or_removed() {
 #[test]
 fn cache_downloads_only_for_connected_targets_of_its_region_that_proved_their_keys() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (release, own_key) = (world.release(1, &file), Digest::of(b"key"));
+    let release = world.release(1, &file);
+    let own_key = Digest::of(b"key");
     world.ok(FleetAction::Join {
         info: TargetInfo { peer: Some(PeerInfo { key: own_key, port: None }), ..info(1) },
     });

@@ -41,7 +41,8 @@ pub(crate) fn apply<T: Tables>(
         }
         TriggerAction::Set { pipeline, settings } => set(context, pipeline, settings),
         TriggerAction::Deliver { pipelines, pull_request } => {
-            let (index, at) = (context.index, context.at);
+            let index = context.index;
+            let at = context.at;
             for pipeline in pipelines {
                 update(context, pipeline, |trigger| {
                     (trigger.requested, trigger.delivered_at) = (index, Some(at));
@@ -186,7 +187,8 @@ fn set<T: Tables>(
     name: &PipelineName,
     settings: &TriggerSettings,
 ) -> Result<Subject, RuleError> {
-    let (pipeline, subject) = (context.pipeline(name)?, Subject::Pipeline(name.clone()));
+    let pipeline = context.pipeline(name)?;
+    let subject = Subject::Pipeline(name.clone());
     if matches!(pipeline.source, Source::Hosted(_)) {
         return Err(invalid(
             "pipeline",

@@ -165,10 +165,8 @@ fn github(event: &str, body: &Value) -> ForgeEvent {
         }
         "pull_request" | "pull_request_sync" => {
             let of = &body["pull_request"];
-            let (from, to) = (
-                either(&of["head"]["repo"], &of["head_repo"]),
-                either(&of["base"]["repo"], &of["base_repo"]),
-            );
+            let from = either(&of["head"]["repo"], &of["head_repo"]);
+            let to = either(&of["base"]["repo"], &of["base_repo"]);
             // Anyone with read access can open a pull request by pushing to `refs/for/`. Such a
             // pull request has no branch, and is treated as coming from a fork.
             let from = if text(&of["head"]["ref"]).starts_with("refs/pull/") {

@@ -77,10 +77,11 @@ impl Forge {
     /// The lowercase full name of the repository at `source`, such as `team/shop`. None if the
     /// repository is not on this forge.
     pub(crate) fn repository_at(&self, source: &str) -> Option<String> {
-        let (source, root): (Address, Address) =
-            (source.to_lowercase().parse().ok()?, self.url.to_lowercase().parse().ok()?);
+        let source: Address = source.to_lowercase().parse().ok()?;
+        let root: Address = self.url.to_lowercase().parse().ok()?;
         let path = if source.transport() == Transport::Ssh {
-            let ((host, path), (own, _)) = (source.host_and_path(), root.host_and_path());
+            let (host, path) = source.host_and_path();
+            let (own, _) = root.host_and_path();
             host.eq_ignore_ascii_case(self.ssh_host.as_deref().unwrap_or(own)).then_some(path)?
         } else {
             let path = source

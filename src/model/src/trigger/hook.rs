@@ -76,7 +76,8 @@ pub fn concerned(
     reaches: Vec<Reach>,
     delivery: &Delivery,
 ) -> Result<Vec<PipelineName>, TablesError> {
-    let (mut reached, mut concerned) = (Vec::new(), Vec::new());
+    let mut reached = Vec::new();
+    let mut concerned = Vec::new();
     for reach in reaches {
         match (reach, &delivery.repository) {
             (Reach::Pipeline(name), _) => reached.push(name),

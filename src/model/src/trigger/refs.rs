@@ -94,7 +94,8 @@ pub fn compare(
     let is_recorded = trigger.default_ref.as_deref() == head
         && trigger.pull_requests_after == pull_requests_after
         && trigger.poll_failure.is_none();
-    let (pipeline, default_ref) = (trigger.pipeline.clone(), head.map(str::to_owned));
+    let pipeline = trigger.pipeline.clone();
+    let default_ref = head.map(str::to_owned);
     Comparison {
         record: (!is_recorded).then_some(TriggerAction::RecordListing {
             pipeline,

@@ -153,8 +153,9 @@ pub(crate) fn queue<T: Tables>(
     {
         return Ok(());
     }
-    let (pipeline, commit, git_ref) =
-        (build.pipeline.clone(), build.commit.clone(), build.git_ref.clone());
+    let pipeline = build.pipeline.clone();
+    let commit = build.commit.clone();
+    let git_ref = build.git_ref.clone();
     tables.put(&PendingStatus {
         pipeline,
         commit,

@@ -226,8 +226,9 @@ fn running_build_sends_one_status_for_all_its_phases() {
 #[test]
 fn scheduled_build_and_import_send_no_status() {
     let mut world = world();
-    let (git_ref, cause, resources) =
-        ("refs/heads/main".into(), Cause::Schedule(None), Default::default());
+    let git_ref = "refs/heads/main".into();
+    let cause = Cause::Schedule(None);
+    let resources = Default::default();
     world.ok(BuildAction::Request {
         pipeline: name("shop"),
         commit: commit(1),
@@ -236,7 +237,8 @@ fn scheduled_build_and_import_send_no_status() {
         again: false,
         resources,
     });
-    let (git_ref, file) = ("HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
+    let git_ref = "HEAD".into();
+    let file = Box::new(PipelineFile::parse(FILE).unwrap());
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit: commit(2),
@@ -259,7 +261,8 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
     world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
     assert_eq!(all::<PendingStatus>(&world), []);
     let older = world.request(2);
-    let (git_ref, resources) = ("refs/heads/main".into(), Default::default());
+    let git_ref = "refs/heads/main".into();
+    let resources = Default::default();
     world.ok(BuildAction::Request {
         pipeline: name("shop"),
         commit: commit(2),
@@ -281,7 +284,8 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
 #[test]
 fn status_of_a_commit_of_the_default_branch_yields_to_a_manual_build_but_not_to_a_push() {
     let mut world = world();
-    let (pipeline, default_ref) = (name("shop"), Some("refs/heads/main".to_owned()));
+    let pipeline = name("shop");
+    let default_ref = Some("refs/heads/main".to_owned());
     world.ok(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None });
     let of_main = world.request(1);
     let mut of_topic = request(1);
@@ -317,7 +321,8 @@ fn pending_status_follows_its_pipeline_to_a_new_name() {
 
 #[test]
 fn delivery_and_new_status_are_published_as_changes_of_the_trigger() {
-    let (mut world, change) = (world(), Change::Trigger(name("shop")));
+    let mut world = world();
+    let change = Change::Trigger(name("shop"));
     assert!(
         world
             .ok(TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request: None })
@@ -346,7 +351,8 @@ fn default_branch_is_recorded_and_followed_beyond_the_most_branches() {
     let refs = Vec::from_iter(branches.map(|git_ref| (git_ref, commit(1))));
     let found = compare(&world().get(key("shop")), &[], Some("refs/heads/trunk"), &refs);
     assert_eq!((found.moved[0].git_ref.as_str(), found.moved.len()), ("refs/heads/trunk", 10_001));
-    let (pipeline, default_ref) = (name("shop"), Some("refs/heads/trunk".to_owned()));
+    let pipeline = name("shop");
+    let default_ref = Some("refs/heads/trunk".to_owned());
     assert_eq!(
         found.record,
         Some(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None })
@@ -374,7 +380,8 @@ fn branch_beyond_the_most_is_counted_and_displaces_none() {
 fn build_ends_its_status_although_its_commit_was_imported_meanwhile() {
     let mut world = world();
     let build = world.request(1);
-    let (git_ref, file) = ("HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
+    let git_ref = "HEAD".into();
+    let file = Box::new(PipelineFile::parse(FILE).unwrap());
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit: commit(1),

@@ -252,8 +252,8 @@ impl GatewayRoutes {
         };
         for key in changed.into_iter().filter(|key| self.serves.contains(key)) {
             let route = self.route(routes, &key);
-            let (before, hash) =
-                (self.services.get(&key).copied(), route.as_ref().map(|route| route.hash(&key)));
+            let before = self.services.get(&key).copied();
+            let hash = route.as_ref().map(|route| route.hash(&key));
             if before == hash {
                 continue;
             }
@@ -292,8 +292,9 @@ struct Subset {
 
 impl Subset {
     fn new(hello: &GatewayHello) -> Self {
-        let (digest, region, zone) =
-            (Digest::of(hello.gateway.0.as_bytes()).0, hello.region.clone(), hello.zone.clone());
+        let digest = Digest::of(hello.gateway.0.as_bytes()).0;
+        let region = hello.region.clone();
+        let zone = hello.zone.clone();
         Self { seed: u64::from_le_bytes(std::array::from_fn(|byte| digest[byte])), region, zone }
     }
 

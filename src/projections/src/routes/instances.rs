@@ -170,7 +170,8 @@ fn on_targets<'i>(
     by_target: &'i ByTarget,
     targets: &RoaringBitmap,
 ) -> impl Iterator<Item = (u32, &'i Observed)> {
-    let (mut whole, mut runs) = (Some(0..=u32::MAX), targets.iter());
+    let mut whole = Some(0..=u32::MAX);
+    let mut runs = targets.iter();
     let has_few_instances = by_target.len() as u64 <= targets.len();
     let ranges =
         std::iter::from_fn(

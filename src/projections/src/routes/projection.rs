@@ -525,7 +525,8 @@ impl Routes {
     }
 
     fn set_rollout(&mut self, rollout: &RolloutHead, touched: &mut Touched) {
-        let (environment, release) = (rollout.environment.clone(), rollout.release.clone());
+        let environment = rollout.environment.clone();
+        let release = rollout.release.clone();
         touched.deployments.insert((release.pipeline.clone(), environment.clone()));
         touched.rollouts.insert(rollout.id);
         self.note_release(&release, touched);

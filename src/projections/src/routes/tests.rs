@@ -147,8 +147,8 @@ impl Templates {
                     .clone()
                     .zip(rollout.as_ref())
                     .map(|(old, rollout)| split(old, rollout.release.clone()));
-                let (environment, rollout) =
-                    (environment(*number), rollout.map(|rollout| rollout.id));
+                let environment = environment(*number);
+                let rollout = rollout.map(|rollout| rollout.id);
                 tables
                     .put(&Deployment {
                         environment,
@@ -183,11 +183,10 @@ impl Templates {
     }
 
     fn rollout_of(&self, environment: u8, release: u64, state: RolloutState) -> RolloutHead {
-        let (number, release) = (u64::from(environment % 2), self.release_id(release));
-        let (id, environment) = (
-            RolloutId(10 * number + release.number),
-            name(ENVIRONMENTS[usize::from(environment % 2)]),
-        );
+        let number = u64::from(environment % 2);
+        let release = self.release_id(release);
+        let id = RolloutId(10 * number + release.number);
+        let environment = name(ENVIRONMENTS[usize::from(environment % 2)]);
         RolloutHead { id, environment, release, state, ..self.rollout.clone() }
     }
 }
@@ -498,7 +497,8 @@ fn gateway_of_a_large_fleet_gets_the_old_instances_that_run_beside_its_new_ones(
     let (templates, mut routes) = large(4000);
     let mut tables = MemoryTables::new();
     let mut recording = RecordingTables::new(&mut tables);
-    let (old, new) = (templates.release_id(0), templates.release_id(1));
+    let old = templates.release_id(0);
+    let new = templates.release_id(1);
     let split = Some(split(old.clone(), new.clone()));
     recording
         .put(&Deployment { stable: Some(old.clone()), split, ..templates.deployment.clone() })
@@ -520,7 +520,8 @@ fn gateway_of_a_large_fleet_gets_the_old_instances_that_run_beside_its_new_ones(
     let targets = |release| -> BTreeSet<_> {
         route.releases[release].iter().map(|instance| instance.target.clone()).collect()
     };
-    let (old, new) = (targets(&old), targets(&new));
+    let old = targets(&old);
+    let new = targets(&new);
     assert_eq!((new.len(), old.len()), (INSTANCES_MAX, 2 * INSTANCES_MAX));
     assert!(new.is_subset(&old));
 }
@@ -532,7 +533,9 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
     assert!(gateway.step(&routes));
     gateway.acknowledge();
     let used = &names(&gateway.table, "a") | &names(&gateway.table, "b");
-    let (mut tables, mut index, mut sent) = (MemoryTables::new(), 101, 0);
+    let mut tables = MemoryTables::new();
+    let mut index = 101;
+    let mut sent = 0;
     for target in 0..400 {
         index += 1;
         let mut recording = RecordingTables::new(&mut tables);

@@ -58,7 +58,8 @@ impl Cluster {
             tune,
             _dir: None,
         };
-        let (addresses, is_new) = (cluster.network.addresses(), !dir.join("1").exists());
+        let addresses = cluster.network.addresses();
+        let is_new = !dir.join("1").exists();
         if is_new {
             Node::found(&cluster.options(1), addresses[&1].as_str()).await.unwrap();
         }
@@ -272,7 +273,8 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     cluster.all_have("r99").await;
     assert_eq!(names(&cluster.nodes[&away].view()), names(&leader.view()));
     // Views show an event before subscribers are notified of it.
-    let (published, expected) = (cluster.nodes[&away].last_event(), leader.last_event());
+    let published = cluster.nodes[&away].last_event();
+    let expected = leader.last_event();
     eventually("followers are told of the newest event", || {
         *published.borrow() == *expected.borrow()
     })
@@ -300,7 +302,8 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
     let away = cluster.leave_one_behind().await;
     let (_, leader) = cluster.leader(Some(away)).await;
     let all = leader.events().range(EventSeq::default(), 1000).unwrap();
-    let (mut other, mut head) = (all.clone(), all[10].previous);
+    let mut other = all.clone();
+    let mut head = all[10].previous;
     for event in &mut other[10..] {
         *event = Event { why: Some("another history".to_owned()), previous: head, ..event.clone() };
         head = event.chain_hash();
@@ -347,7 +350,8 @@ async fn events_after_a_gap_of_the_other_servers_are_fetched() {
 async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() {
     let mut cluster = Cluster::start().await;
     let away = cluster.leave_one_behind().await;
-    let ([silent, last], asked) = (cluster.others(away), tokio::sync::watch::Sender::new(0));
+    let [silent, last] = cluster.others(away);
+    let asked = tokio::sync::watch::Sender::new(0);
     for server in [silent, last] {
         let asked = asked.clone();
         cluster.nodes[&server].peers().unwrap().answer(&EVENTS, move |_, _| {
@@ -410,12 +414,14 @@ async fn events_around_one_that_was_altered_are_not_given_up() {
 /// servers answer its requests only with the result of `answer` on all events.
 async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<Vec<Event>>) {
     let cluster = Cluster::start().await;
-    let (away, asked) = (cluster.leave_one_behind().await, tokio::sync::watch::Sender::new(0));
+    let away = cluster.leave_one_behind().await;
+    let asked = tokio::sync::watch::Sender::new(0);
     let answer = answer(
         cluster.leader(Some(away)).await.1.events().range(EventSeq::default(), 1000).unwrap(),
     );
     for server in cluster.others(away) {
-        let (asked, answer) = (asked.clone(), answer.clone());
+        let asked = asked.clone();
+        let answer = answer.clone();
         cluster.nodes[&server].peers().unwrap().answer(&EVENTS, move |_, _| {
             asked.send_modify(|count| *count += 1);
             ready(answer.clone())

@@ -34,7 +34,8 @@ async fn child() {
     let node = Node::start(options(Path::new(&dir))).await.unwrap();
     leads(&node).await;
     let work = (0..4).map(|worker| {
-        let (node, round) = (node.clone(), round.clone());
+        let node = node.clone();
+        let round = round.clone();
         tokio::spawn(async move {
             for number in 0.. {
                 let name = format!("r{round}-{worker}-{number}");
@@ -114,7 +115,9 @@ async fn assert_there(dir: &Path, expected: &[String]) {
 /// Asserts that the events form one chain without holes, whose head is the one in state.
 fn assert_events_lead_to(node: &Node, view: &View) {
     let cluster: Cluster = view.get(&Key::all()).unwrap().unwrap_or_default();
-    let (mut cursor, mut head, mut count) = (EventSeq::default(), Digest([0; 32]), 0);
+    let mut cursor = EventSeq::default();
+    let mut head = Digest([0; 32]);
+    let mut count = 0;
     loop {
         let events = node.events().range(cursor, 1000).unwrap();
         let Some(last) = events.last() else { break };

@@ -29,9 +29,11 @@ fn has(view: &View, name: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_or_read_fails_while_the_leadership_moves() {
     let cluster = Cluster::tuned(|options| options).await;
-    let (nodes, done) = (&cluster.nodes, &AtomicBool::new(false));
+    let nodes = &cluster.nodes;
+    let done = &AtomicBool::new(false);
     let client = |client: u64| async move {
-        let (here, there) = (&nodes[&(client % 3 + 1)], &nodes[&((client + 1) % 3 + 1)]);
+        let here = &nodes[&(client % 3 + 1)];
+        let there = &nodes[&((client + 1) % 3 + 1)];
         let mut written = 0;
         while !done.load(Ordering::Relaxed) {
             let name = format!("r{client}-{written}");
@@ -45,7 +47,8 @@ async fn no_write_or_read_fails_while_the_leadership_moves() {
     };
     let transfers = async {
         for round in 1..=12 {
-            let (asked, to) = (&nodes[&(round % 2 + 1)], round % 3 + 1);
+            let asked = &nodes[&(round % 2 + 1)];
+            let to = round % 3 + 1;
             asked.wait_applied(asked.view().applied() + 20).await.unwrap();
             asked.transfer_leadership(to).await.unwrap();
             assert_eq!(asked.leadership().borrow().leader, Some(to));
@@ -89,10 +92,13 @@ async fn write_that_a_dying_leader_passed_on_is_not_repeated_and_one_that_it_los
 async fn leader_takes_an_entry_once_in_its_own_term_and_none_of_an_earlier_leader_s_actors() {
     let cluster = Cluster::start().await;
     let (first, leader) = cluster.leader(None).await;
-    let ([second, _], term) = (cluster.others(first), leader.leadership().borrow().term);
+    let [second, _] = cluster.others(first);
+    let term = leader.leadership().borrow().term;
     let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } =
         create("once");
-    let (at, monotonic, began) = (Timestamp(1), Default::default(), unix_ms());
+    let at = Timestamp(1);
+    let monotonic = Default::default();
+    let began = unix_ms();
     let command = Command {
         action,
         principal,

@@ -73,8 +73,9 @@ async fn server_that_returns_empty_or_older_neither_votes_nor_follows() {
     let mut cluster = Cluster::start().await;
     let (first, leader) = cluster.leader(None).await;
     let [lost, _] = cluster.others(first);
-    let (folder, older, empty) =
-        (cluster.options(lost).data_dir, cluster.path.join("older"), cluster.path.join("empty"));
+    let folder = cluster.options(lost).data_dir;
+    let older = cluster.path.join("older");
+    let empty = cluster.path.join("empty");
     cluster.kill(lost).await;
     fs::create_dir(&empty).unwrap();
     assert!(Command::new("cp").arg("-a").arg(&folder).arg(&older).status().unwrap().success());
@@ -116,7 +117,8 @@ async fn server_that_leads_alone_sleeps_and_is_elected_again_when_deposed() {
     }
     // openraft publishes its metrics whenever it wakes up, and its timer fires several times in an
     // election timeout.
-    let (raft, quiet) = (&leader.consensus().raft, cluster.options(id).election_timeout_min);
+    let raft = &leader.consensus().raft;
+    let quiet = cluster.options(id).election_timeout_min;
     let mut metrics = raft.metrics();
     let asleep = async { while let Ok(Ok(())) = timeout(quiet, metrics.changed()).await {} };
     timeout(WAIT_MAX, asleep).await.expect("consensus never sleeps");

@@ -17,7 +17,8 @@ use crate::{
 #[tokio::test]
 async fn leader_takes_no_answer_for_that_to_a_later_append() {
     let servers = swell_peers::testing::Network::new(2);
-    let (leader, follower) = (servers.start(1), servers.start(2));
+    let leader = servers.start(1);
+    let follower = servers.start(2);
     follower.answer_stream(&APPEND, |_, _, bytes| async {
         (
             Ok(()),

@@ -81,8 +81,8 @@ impl HostedRepositories {
         state: &RepositoryState,
     ) -> Result<(), GitError> {
         self.check_space(&self.bundles(name).await?, REBUILD_COPIES)?;
-        let (rebuilt, replaced) =
-            (self.rebuilt(name), self.incoming().join(format!("{name}.replaced")));
+        let rebuilt = self.rebuilt(name);
+        let replaced = self.incoming().join(format!("{name}.replaced"));
         self.update(name, &rebuilt, state).await?;
         save_position(&rebuilt, state.created_at, state.next_bundle).await?;
         files::remove(&replaced).await?;

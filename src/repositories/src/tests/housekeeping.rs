@@ -45,8 +45,10 @@ async fn many_refs_are_packed_in_the_turn_also_after_a_killed_attempt() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
     let name: RepositoryName = "shop".parse().unwrap();
-    let (cache, git_dir) = (world.hosted.cache(&name), world.hosted.refresh(&name).await.unwrap());
-    let (heads, half) = (git_dir.join("refs/heads"), git_dir.join("packed-refs.new"));
+    let cache = world.hosted.cache(&name);
+    let git_dir = world.hosted.refresh(&name).await.unwrap();
+    let heads = git_dir.join("refs/heads");
+    let half = git_dir.join("packed-refs.new");
     std::fs::write(&half, "").unwrap();
     push_topics(&work, 150).await;
     until("the attempt that fails should remove what is in its way", || !half.exists()).await;

@@ -16,8 +16,8 @@ async fn cache_that_cannot_be_rebuilt_stays_until_it_can() {
     ok(&work, &["switch", "-q", "-c", "topic"]).await;
     commit(&work, "third", "lost").await;
     ok(&work, &["push", "-q", "swell", "topic"]).await;
-    let (name, git_dir): (RepositoryName, _) =
-        ("shop".parse().unwrap(), world.path("hosted/shop.git"));
+    let name: RepositoryName = "shop".parse().unwrap();
+    let git_dir = world.path("hosted/shop.git");
     let lost = ok(&work, &["rev-parse", "topic:third"]).await;
     std::fs::remove_file(git_dir.join("objects").join(&lost[..2]).join(&lost[2..])).unwrap();
     let first = world.cluster.order.lock().unwrap()[0].digest;
@@ -94,8 +94,8 @@ async fn packed_refs_that_a_power_cut_shortened_are_restored() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
     ok(&work, &["push", "-q", "swell", "main", "main:topic"]).await;
-    let (git_dir, listed) =
-        (world.path("hosted/shop.git"), ok(&work, &["ls-remote", "swell"]).await);
+    let git_dir = world.path("hosted/shop.git");
+    let listed = ok(&work, &["ls-remote", "swell"]).await;
     // Truncate the file first within its last line, and then to nothing.
     for lost_bytes in [10, usize::MAX] {
         ok(&git_dir, &["pack-refs", "--all"]).await;

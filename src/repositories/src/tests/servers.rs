@@ -7,7 +7,8 @@ use swell_model::units::Timestamp;
 async fn server_takes_in_what_was_pushed_elsewhere_once_also_when_its_branch_is_gone() {
     let one = World::new().await;
     let two = World::of(Arc::clone(&one.cluster), |_| {}).await;
-    let (work, shop) = (one.work_tree("work").await, "shop".parse().unwrap());
+    let work = one.work_tree("work").await;
+    let shop = "shop".parse().unwrap();
     for server in [&one, &two, &one] {
         commit(&work, "readme", &server.url("shop")).await;
         ok(&work, &["push", &server.url("shop"), "main"]).await;
@@ -30,7 +31,8 @@ async fn server_takes_in_what_was_pushed_elsewhere_once_also_when_its_branch_is_
 #[tokio::test]
 async fn server_that_missed_a_removal_keeps_no_object_of_that_repository() {
     let world = World::new().await;
-    let (work, cache) = (world.work_tree("work").await, world.path("hosted/shop.git"));
+    let work = world.work_tree("work").await;
+    let cache = world.path("hosted/shop.git");
     ok(&work, &["push", "swell", "main"]).await;
     let secret = ok(&work, &["rev-parse", "HEAD"]).await;
     world.hosted.remove_stale(|_| None).await.unwrap();
@@ -55,7 +57,8 @@ async fn server_that_missed_a_removal_keeps_no_object_of_that_repository() {
 async fn server_goes_on_taking_in_a_push_when_its_caller_gives_up() {
     let one = World::new().await;
     let two = World::of(Arc::clone(&one.cluster), |_| {}).await;
-    let (work, shop): (_, RepositoryName) = (one.work_tree("work").await, "shop".parse().unwrap());
+    let work = one.work_tree("work").await;
+    let shop: RepositoryName = "shop".parse().unwrap();
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let hold = Arc::new(Hold::default());
     *one.cluster.hold_bundle.lock().unwrap() = Some(Arc::clone(&hold));
@@ -74,7 +77,8 @@ async fn server_goes_on_taking_in_a_push_when_its_caller_gives_up() {
 async fn server_merges_the_packs_of_what_was_pushed_elsewhere() {
     let one = World::new().await;
     let two = World::of(Arc::clone(&one.cluster), |_| {}).await;
-    let (work, shop): (_, RepositoryName) = (one.work_tree("work").await, "shop".parse().unwrap());
+    let work = one.work_tree("work").await;
+    let shop: RepositoryName = "shop".parse().unwrap();
     let cache = two.hosted.refresh(&shop).await.unwrap();
     // Git's own limit is 50.
     swell_git::files::append(&cache.join("config"), "[gc]\n\tautoPackLimit = 2\n".to_owned())

@@ -48,8 +48,8 @@ impl CacheLayers {
     /// Returns the directory of a cache if this runner has it. The cache is kept as long as the
     /// directory `attempt` exists.
     pub fn take(&self, index: Digest, attempt: &Path) -> io::Result<Option<PathBuf>> {
-        let (_choosing, folder) =
-            (self.choosing.lock().unwrap_or_else(PoisonError::into_inner), self.folder(index));
+        let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
+        let folder = self.folder(index);
         match fs::hard_link(folder.join(SIZE_FILE), attempt.join(format!("cache-{}", index.hex())))
         {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -102,7 +102,8 @@ impl CacheLayers {
     /// smaller of `bytes_max` and half of the space that would be free without any layer.
     fn evict_for(&self, bytes: u64, trash: &Path) -> io::Result<()> {
         let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut unused, mut total) = (Vec::new(), 0);
+        let mut unused = Vec::new();
+        let mut total = 0;
         for entry in fs::read_dir(&self.root)? {
             let name = entry?.file_name();
             let file = self.root.join(&name).join(SIZE_FILE);
@@ -141,9 +142,8 @@ mod tests {
     #[test]
     fn least_recently_used_layer_goes_unless_an_attempt_has_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (layers, attempt) = (CacheLayers::at(dir.path().join("caches"), ByteSize(30)), || {
-            tempfile::tempdir_in(dir.path()).unwrap()
-        });
+        let layers = CacheLayers::at(dir.path().join("caches"), ByteSize(30));
+        let attempt = || tempfile::tempdir_in(dir.path()).unwrap();
         let add = |number, bytes, attempt: &Path| {
             layers.add(Digest([number; 32]), bytes, attempt, |_| Ok(())).is_ok()
         };

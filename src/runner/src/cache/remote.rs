@@ -98,9 +98,10 @@ impl Remote {
         key: CacheKey,
         snapshot: Snapshot,
     ) -> io::Result<(Digest, u64)> {
-        let (runtime, mut index) =
-            (Handle::current(), CacheIndex { disk_bytes: snapshot.disk_bytes, chunks: Vec::new() });
-        let (mut objects, mut sent) = (chunks(owner, snapshot).peekable(), 0);
+        let runtime = Handle::current();
+        let mut index = CacheIndex { disk_bytes: snapshot.disk_bytes, chunks: Vec::new() };
+        let mut objects = chunks(owner, snapshot).peekable();
+        let mut sent = 0;
         while objects.peek().is_some() {
             let batch = objects.by_ref().take(CacheCall::DIGESTS_MAX).collect::<io::Result<_>>()?;
             index.chunks.extend(runtime.block_on(self.put_missing(batch, &mut sent))?);

@@ -102,7 +102,8 @@ impl Run {
         file: &PipelineFile,
         text: &str,
     ) -> Result<Lookup, Stop> {
-        let (commit, files) = (self.job.build.commit.clone(), mirror.commit_files());
+        let commit = self.job.build.commit.clone();
+        let files = mirror.commit_files();
         let image = match self.record.facts.image {
             Some(digest) => digest.to_string(),
             None => self.run_blocking(host::fingerprint).await?,
@@ -122,10 +123,8 @@ impl Run {
         if file.cache.is_empty() {
             return Ok(lookup);
         }
-        let (ids, own) = (
-            self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?,
-            file.clone(),
-        );
+        let ids = self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?;
+        let own = file.clone();
         let found = move || {
             own.cache
                 .iter()
@@ -154,7 +153,8 @@ impl Run {
         deadline: Instant,
         outcome: &mut CacheOutcome,
     ) -> Result<String, Stop> {
-        let (began, disk) = (Instant::now(), self.inner.options.caps.each.disk.0);
+        let began = Instant::now();
+        let disk = self.inner.options.caps.each.disk.0;
         let fetch = move |remote: &Remote,
                           layers: &CacheLayers,
                           folder: &Folder|
@@ -193,10 +193,8 @@ impl Run {
                 &format!("copying the caches, which is slower than mounting them: {why}"),
             )?;
             let paths: Vec<_> = file.cache.iter().flat_map(|cache| cache.paths.clone()).collect();
-            let (trees, granted) = (
-                std::mem::take(&mut self.record.caches.layers),
-                self.inner.options.caps.grant(file),
-            );
+            let trees = std::mem::take(&mut self.record.caches.layers);
+            let granted = self.inner.options.caps.grant(file);
             let copy = move |remote: &Remote, _: &CacheLayers, folder: &Folder| -> io::Result<()> {
                 // Reset the workspace's owner, so that the first phase hands the copied files over
                 // to the container too.
@@ -229,7 +227,8 @@ impl Run {
     /// runner must do this again, because it has lost its mounts. The inner error says why mounting
     /// is impossible.
     pub(crate) async fn mount_caches(&self) -> Result<Result<(), String>, Stop> {
-        let (lower, workspace) = (self.record.caches.layers.clone(), self.folder.workspace());
+        let lower = self.record.caches.layers.clone();
+        let workspace = self.folder.workspace();
         if lower.is_empty() {
             return Ok(Ok(()));
         }
@@ -246,12 +245,13 @@ impl Run {
     /// Saves the caches that had no exact match for their key, unless they are already saved. No
     /// process of the build may still be running.
     pub(crate) async fn save_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
-        let (deadline, disk) =
-            (Instant::now() + TRANSFER_WITHIN, self.inner.options.caps.grant(file).disk.0);
+        let deadline = Instant::now() + TRANSFER_WITHIN;
+        let disk = self.inner.options.caps.grant(file).disk.0;
         while let Some((place, key)) = self.record.caches.unsaved.pop() {
             self.check_disk().await?;
-            let (owner, paths, secrets) =
-                (self.record.caches.owner, file.cache[place].paths.clone(), self.secrets.clone());
+            let owner = self.record.caches.owner;
+            let paths = file.cache[place].paths.clone();
+            let secrets = self.secrets.clone();
             let save = move |remote: &Remote,
                              layers: &CacheLayers,
                              folder: &Folder|
@@ -312,8 +312,9 @@ impl Run {
         deadline: Instant,
         work: impl FnOnce(&Remote, &CacheLayers, &Folder) -> T + Send + 'static,
     ) -> Result<T, Stop> {
-        let (remote, inner, folder) =
-            (self.remote(deadline), self.inner.clone(), self.folder.clone());
+        let remote = self.remote(deadline);
+        let inner = self.inner.clone();
+        let folder = self.folder.clone();
         let _stop = remote.stopped.clone().drop_guard();
         self.unless_stopped(self.run_blocking(move || work(&remote, &inner.caches, &folder)))
             .await?

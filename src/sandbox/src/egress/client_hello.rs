@@ -22,7 +22,8 @@ pub(super) fn server_names(body: &[u8]) -> Option<Vec<&[u8]>> {
     for length_bytes in [1, 2, 1] {
         vector(&mut rest, length_bytes)?;
     }
-    let (mut extensions, mut names) = (vector(&mut rest, 2)?, Vec::new());
+    let mut extensions = vector(&mut rest, 2)?;
+    let mut names = Vec::new();
     while !extensions.is_empty() {
         let kind = extensions.split_off(..2).filter(|kind| !HIDDEN_NAMES.contains(kind))?;
         let mut data = vector(&mut extensions, 2)?;

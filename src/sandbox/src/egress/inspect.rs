@@ -86,7 +86,8 @@ pub(super) async fn pass_inspected(
 /// Reads enough to identify the protocol: the first non-empty line, or everything up to the first
 /// byte that is not text.
 async fn read_start(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, RelayError> {
-    let (mut start, mut is_blank) = (Vec::new(), true);
+    let mut start = Vec::new();
+    let mut is_blank = true;
     while !from.fill_buf().await?.is_empty() {
         require(start.len() < HEAD_BYTES_MAX)?;
         let byte = from.read_u8().await?;
@@ -105,7 +106,8 @@ async fn read_hello(
     from: &mut (impl AsyncBufRead + Unpin),
     destination: &Destination,
 ) -> Result<Vec<u8>, RelayError> {
-    let (mut records, mut handshake) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut handshake = Vec::new();
     while client_hello::body(&handshake).is_none() {
         let mut header = [0; 5];
         from.read_exact(&mut header).await?;
@@ -249,7 +251,8 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_passes_only_with_the_one_name_in_the_open() {
-        let (named, nameless) = (hello(&["A.test"], &[]), hello(&[], &[]));
+        let named = hello(&["A.test"], &[]);
+        let nameless = hello(&[], &[]);
         assert_eq!(passed("a.test", &named).await, named);
         assert_eq!(passed("10.0.0.1", &nameless).await, nameless);
         let other = hello(&["b.test"], &[]);

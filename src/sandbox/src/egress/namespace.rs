@@ -89,8 +89,8 @@ fn addresses(destinations: &[Destination]) -> io::Result<BTreeMap<String, Ipv4Ad
 
 /// Does `work` in the network namespace of `pid`, then returns to our own.
 fn within<T>(pid: Pid, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let (theirs, ours) =
-        (File::open(format!("/proc/{pid}/ns/net"))?, File::open("/proc/self/ns/net")?);
+    let theirs = File::open(format!("/proc/{pid}/ns/net"))?;
+    let ours = File::open("/proc/self/ns/net")?;
     setns(theirs.as_fd(), CloneFlags::CLONE_NEWNET)?;
     let done = work();
     setns(ours.as_fd(), CloneFlags::CLONE_NEWNET)?;

@@ -86,8 +86,8 @@ pub(super) async fn serve(
     control.read_u8().await.ok();
     let mut ledger = relay.ledger().clone();
     for (destination, traffic) in routes.iter().map(|route| &**route) {
-        let (sent_bytes, received_bytes) =
-            (traffic.sent.load(Relaxed), traffic.received.load(Relaxed));
+        let sent_bytes = traffic.sent.load(Relaxed);
+        let received_bytes = traffic.received.load(Relaxed);
         if (sent_bytes, received_bytes) != (0, 0) {
             ledger.add(EgressEntry {
                 count: 0,
@@ -140,9 +140,11 @@ impl Relay {
                 continue;
             };
             let permit = Arc::clone(&self.connections).acquire_owned().await;
-            let (relay, route) = (Arc::clone(&self), Arc::clone(&route));
+            let relay = Arc::clone(&self);
+            let route = Arc::clone(&route);
             tokio::spawn(async move {
-                let (mut inside, _permit) = (inside, permit);
+                let mut inside = inside;
+                let _permit = permit;
                 if let Err(error) = relay.carry(&mut inside, &route.0, &route.1).await {
                     if let RelayError::Refused(outcome) = error {
                         relay.ledger().add(entry(&route.0, outcome));
@@ -166,8 +168,8 @@ impl Relay {
         self.ledger().add(entry(destination, EgressOutcome::Reached));
         inside.set_nodelay(true)?;
         outside.set_nodelay(true)?;
-        let ((from_inside, to_inside), (from_outside, to_outside)) =
-            (inside.split(), outside.split());
+        let (from_inside, to_inside) = inside.split();
+        let (from_outside, to_outside) = outside.split();
         let outward = async {
             let mut to = Counted { writer: to_outside, bytes: &traffic.sent };
             match pass_inspected(

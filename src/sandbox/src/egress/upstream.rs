@@ -94,7 +94,8 @@ impl Upstream {
         addresses: Vec<IpAddr>,
     ) -> Result<TcpStream, EgressOutcome> {
         let mut failure = None;
-        let (mut tries, mut spares) = (JoinSet::new(), Vec::new());
+        let mut tries = JoinSet::new();
+        let mut spares = Vec::new();
         for address in alternate_families(addresses) {
             if let Err(refusal) = self.judge(destination, address).await {
                 failure.get_or_insert(refusal);

@@ -89,8 +89,8 @@ pub(super) fn start(
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
     // The relay uses the last id of the container's range, which is not mapped into the container.
-    let (egress, relay_id) =
-        (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
+    let egress = container.egress.as_deref();
+    let relay_id = container.id_base + (ContainerSpec::ID_COUNT - 1);
     let mut container = create(spec, container, &staged, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");
     let pid =
@@ -140,7 +140,8 @@ fn create(
     if let Err(errno) = setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS) {
         tracing::warn!(%errno, "failed to turn off core dumps to piped handlers");
     }
-    let (bundle, state) = (staged.place.join("bundle"), staged.place.join("state"));
+    let bundle = staged.place.join("bundle");
+    let state = staged.place.join("state");
     let prepare = || {
         fs::DirBuilder::new().mode(0o700).create(&bundle)?;
         fs::DirBuilder::new().mode(0o700).create(&state)?;
@@ -260,7 +261,8 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("groundswell"), place, Some("tmpfs"), flags, Some("mode=0755,size=16m"))
         .map_err(mounting("mounting a tmpfs"))?;
-    let (root, held) = (place.join("root"), place.join("binds"));
+    let root = place.join("root");
+    let held = place.join("binds");
     make_dir(&root)?;
     make_dir(&held)?;
     let mounted = root.clone();
@@ -273,7 +275,8 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         }
     };
     for (index, (bind, source)) in container.binds.iter().zip(&sources).enumerate() {
-        let (point, is_dir) = (held.join(index.to_string()), source.is_dir);
+        let point = held.join(index.to_string());
+        let is_dir = source.is_dir;
         let file = |path: &Path| File::create(path).map(drop).map_err(filing("creating", path));
         if is_dir {
             make_dir(&point)?

@@ -69,8 +69,8 @@ fn read_topmost(layers: &[PathBuf], path: &str) -> Option<String> {
         let how = OpenHow::new()
             .flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC)
             .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
-        let (file, mut bytes) =
-            (File::from(openat2(File::open(layer).ok()?, path, how).ok()?), Vec::new());
+        let file = File::from(openat2(File::open(layer).ok()?, path, how).ok()?);
+        let mut bytes = Vec::new();
         file.take(LIST_BYTES_MAX).read_to_end(&mut bytes).ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
     })
@@ -100,7 +100,8 @@ fn owner(user: &str, users: &str, groups: &str) -> Option<(u32, u32)> {
 
 /// An id map that swaps `one` and `other` and leaves all other ids unchanged.
 fn swapping(one: u32, other: u32) -> String {
-    let (low, high) = (one.min(other), one.max(other));
+    let low = one.min(other);
+    let high = one.max(other);
     let between = (high - low).saturating_sub(1);
     let ranges = [
         (0, 0, low),

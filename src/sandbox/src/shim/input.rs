@@ -43,9 +43,11 @@ pub(super) fn take_terminal() -> nix::Result<()> {
 /// Copies the named pipe in `dir` to `command` on a thread, until its writer closes it. Call it
 /// after the last fork.
 pub(super) fn forward(dir: &Path, command: OwnedFd) {
-    let (path, mut command) = (dir.join(INPUT_FILE), File::from(command));
+    let path = dir.join(INPUT_FILE);
+    let mut command = File::from(command);
     std::thread::spawn(move || {
-        let (mut source, mut bytes) = (File::open(path)?, [0; 1024]);
+        let mut source = File::open(path)?;
+        let mut bytes = [0; 1024];
         loop {
             let mut rest = match io::Read::read(&mut source, &mut bytes)? {
                 0 => return io::Result::Ok(()),

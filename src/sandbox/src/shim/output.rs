@@ -33,7 +33,8 @@ impl Output {
         if let Some((other, _)) = self.waiting.filter(|(other, _)| *other != stream) {
             self.flush(other);
         }
-        let (scrubber, mut masked) = (self.scrubber(stream), Vec::with_capacity(bytes.len()));
+        let scrubber = self.scrubber(stream);
+        let mut masked = Vec::with_capacity(bytes.len());
         scrubber.push(bytes, &mut masked);
         self.waiting = scrubber.retains_line().then(|| (stream, Instant::now() + NEXT_LINE_WITHIN));
         self.spool.append(now(), stream, &masked);
@@ -57,7 +58,8 @@ impl Output {
         self.flush(Stream::Stdout);
         self.flush(Stream::Stderr);
         if self.spool.is_full() {
-            let (all, dropped) = (self.spool.output_bytes, self.spool.truncated_bytes);
+            let all = self.spool.output_bytes;
+            let dropped = self.spool.truncated_bytes;
             self.spool.note(
                 now(),
                 &format!(

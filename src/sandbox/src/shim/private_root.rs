@@ -101,7 +101,8 @@ pub(super) fn enter(
             ("group", format!("{name}:x:{id}:")),
         ];
         for (file, line) in lines {
-            let (path, copy) = (Path::new("/etc").join(file), Path::new("/run").join(file));
+            let path = Path::new("/etc").join(file);
+            let copy = Path::new("/run").join(file);
             add_line(&path, &copy, &line).map_err(failed("name the user in", &path))?;
         }
     }

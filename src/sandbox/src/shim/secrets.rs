@@ -57,8 +57,8 @@ impl ShimSecrets {
     /// Reads the secrets from standard input. There are none if it is not a file, as when a user
     /// starts a shim by hand.
     pub(super) fn from_input() -> io::Result<Self> {
-        let (mut input, mut bytes) =
-            (File::from(io::stdin().as_fd().try_clone_to_owned()?), Vec::new());
+        let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let mut bytes = Vec::new();
         if !input.metadata()?.is_file() {
             return Ok(Self::default());
         }

@@ -291,7 +291,8 @@ impl ShimSpec {
                     || !plain(&bind.destination)
                     || bind.destination == Path::new("/")
                 {
-                    let (from, to) = (bind.source.display(), bind.destination.display());
+                    let from = bind.source.display();
+                    let to = bind.destination.display();
                     return invalid(format!(
                         "cannot bind {from} to {to}: both must be absolute, without `..`, and not `/`"
                     ));

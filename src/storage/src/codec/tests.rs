@@ -164,8 +164,8 @@ fn former_values_are_read_and_written_the_same() {
             panic!("not three words: {line}")
         };
         let table = *Table::ALL.iter().find(|known| known.name() == table).unwrap();
-        let (key, value) =
-            (hex::decode(key.trim_matches('-')).unwrap(), hex::decode(value).unwrap());
+        let key = hex::decode(key.trim_matches('-')).unwrap();
+        let value = hex::decode(value).unwrap();
         let again = of_table!(table, again(&value));
         assert_eq!(
             (hex::encode(again.0), hex::encode(again.1)),
@@ -213,7 +213,8 @@ fn print_golden() {
     world.report(0, None, Progress::Fetching, false);
     let live = world.request(2);
     world.ok(BuildAction::Assign { build: live, runner: name("r1") });
-    let (inputs, of_cache) = (artifact(9).digest, cache::CacheKey::default());
+    let inputs = artifact(9).digest;
+    let of_cache = cache::CacheKey::default();
     world.ok(cache::CacheAction::Offer {
         build: live,
         attempt: 1,
@@ -335,7 +336,8 @@ fn print_golden() {
         why: None,
     });
     world.put(&Deployment { stable: Some(name("shop@1")), ..world.deployment() });
-    let (environment, pipeline) = (name("production"), name("shop"));
+    let environment = name("production");
+    let pipeline = name("shop");
     let (task, service, timeout, target, input) = Default::default();
     world.ok(TaskAction::Request {
         environment,

@@ -195,7 +195,8 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
         output: "out of luck".into(),
         output_blob: None,
     });
-    let (pipeline, assigned_by) = (name("shop"), world.assigned_by(target));
+    let pipeline = name("shop");
+    let assigned_by = world.assigned_by(target);
     Report {
         pipeline,
         environment: "production".parse().unwrap(),
@@ -278,14 +279,14 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("offer of caches", |world, _| offer(running(world)).into()),
     ("new cache", |world, _| {
-        let (build, cache) =
-            (running(world), NewCache { key: Default::default(), index: Digest::default() });
+        let build = running(world);
+        let cache = NewCache { key: Default::default(), index: Digest::default() };
         world.ok(offer(build));
         CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 }.into()
     }),
     ("eviction of caches", |world, _| {
-        let (build, cache) =
-            (running(world), NewCache { key: Default::default(), index: Digest::default() });
+        let build = running(world);
+        let cache = NewCache { key: Default::default(), index: Digest::default() };
         world.ok(offer(build));
         world.ok(CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 });
         world.ok(ArtifactAction::RecordLevel { level: Level::Low });
@@ -527,7 +528,8 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let (rollout, target) = changed(world, file);
         let healthy = report_of(world, rollout, target, Progress::Healthy);
         world.ok(healthy);
-        let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
+        let gate = Gate::Convergence;
+        let verdict = Verdict::Pass;
         RolloutAction::RecordVerdict {
             rollout,
             wave: 0,
@@ -590,7 +592,8 @@ const COMMANDS: &[(&str, Prepare)] = &[
             world.wave_targets(rollout).iter().map(|target| (target, healthy.clone())).collect(),
         );
         world.ok(reports);
-        let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
+        let gate = Gate::Convergence;
+        let verdict = Verdict::Pass;
         RolloutAction::RecordVerdict {
             rollout,
             wave: 0,
@@ -666,7 +669,8 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
     let costs = [1, 50].map(|scale| {
         let (mut world, _) = world(scale);
         let id = whole_fleet(&mut world);
-        let (rollout, targets) = (world.rollout(id), world.wave_targets(id));
+        let rollout = world.rollout(id);
+        let targets = world.wave_targets(id);
         let tables = CountingTables::new(world.tables);
         let seen = Conditions::from_state(&tables, &rollout, Millis(0)).unwrap();
         let step = next(&tables, &rollout, &seen).unwrap().action;
@@ -718,7 +722,8 @@ fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
     }
     let [alone, beside] = [alone, beside].map(|(mut world, file)| {
         let id = rolling(&mut world, &file);
-        let (rollout, tables) = (world.rollout(id), CountingTables::new(world.tables));
+        let rollout = world.rollout(id);
+        let tables = CountingTables::new(world.tables);
         Conditions::from_state(&tables, &rollout, Millis(0)).unwrap();
         tables.counts()
     });

@@ -182,7 +182,8 @@ impl EventStore {
             rocks::families(&options, [BY_SEQ, BY_SUBJECT, AUDITED, META]),
         );
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
-        let (gaps, visible) = (Mutex::default(), Mutex::default());
+        let gaps = Mutex::default();
+        let visible = Mutex::default();
         let shared = Shared {
             db: OpenDatabase::new(db),
             path: path.to_owned(),
@@ -215,8 +216,9 @@ impl EventStore {
         events: impl IntoIterator<Item = &'e Event>,
     ) -> Result<(), StorageError> {
         let shared = &*self.shared;
-        let (by_seq, by_subject, audited) =
-            (shared.family(BY_SEQ)?, shared.family(BY_SUBJECT)?, shared.family(AUDITED)?);
+        let by_seq = shared.family(BY_SEQ)?;
+        let by_subject = shared.family(BY_SUBJECT)?;
+        let audited = shared.family(AUDITED)?;
         let events = events.into_iter();
         let mut batch = WriteBatch::with_capacity_bytes(EVENT_BYTES_USUAL * events.size_hint().0);
         for event in events {
@@ -334,7 +336,8 @@ impl EventStore {
         if first >= end {
             return Ok(Vec::new());
         }
-        let (first, end) = (subject_key(subject, first), subject_key(subject, end));
+        let first = subject_key(subject, first);
+        let end = subject_key(subject, end);
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(first.clone());
         options.set_iterate_upper_bound(end.clone());
@@ -390,7 +393,8 @@ impl EventStore {
     pub fn end_at(&self, at: Timestamp) -> Result<EventSeq, StorageError> {
         let start_of = |index| EventSeq { index, ordinal: 0 };
         let newest = self.newest(next(self.last()), false, 1)?.first().map(|event| event.at);
-        let (mut low, mut high) = (0, self.last().index + 1);
+        let mut low = 0;
+        let mut high = self.last().index + 1;
         while low < high {
             let middle = high - (high - low) / 2;
             let is_later = self
@@ -551,8 +555,9 @@ impl EventStore {
     /// # Errors
     /// When the events cannot be read or removed.
     pub fn discard_after(&self, last: EventSeq) -> Result<(), StorageError> {
-        let (shared, from, mut batch) =
-            (&*self.shared, key_of_seq(next(last)), WriteBatch::default());
+        let shared = &*self.shared;
+        let from = key_of_seq(next(last));
+        let mut batch = WriteBatch::default();
         for item in shared
             .db
             .iterator_cf(shared.family(BY_SEQ)?, IteratorMode::From(&from, Direction::Forward))

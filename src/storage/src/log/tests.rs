@@ -42,7 +42,8 @@ async fn writer_has_the_priority_of_consensus() {
         return eprintln!("SKIPPED: this test needs the right to raise a priority");
     }
     let dir = TempDir::new().unwrap();
-    let (log, (done, of_writer)) = (RaftLog::open(dir.path()).unwrap(), oneshot::channel());
+    let log = RaftLog::open(dir.path()).unwrap();
+    let (done, of_writer) = oneshot::channel();
     log.append(entries(0..1), Box::new(move |_| done.send(niceness()).unwrap())).await.unwrap();
     assert_eq!(of_writer.await.unwrap(), "-10");
 }
@@ -143,8 +144,8 @@ async fn flipped_byte_in_the_log_is_refused_by_file_name() {
         fs::write(&path, bad).unwrap();
         let error = RaftLog::open(dir.path()).err().unwrap();
         assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
-        let (folder, file) =
-            (dir.path().to_str().unwrap(), path.file_name().unwrap().to_str().unwrap());
+        let folder = dir.path().to_str().unwrap();
+        let file = path.file_name().unwrap().to_str().unwrap();
         assert!(error.to_string().contains(folder) && error.to_string().contains(file), "{error}");
         fs::write(&path, &good).unwrap();
     }

@@ -58,7 +58,8 @@ pub(super) fn write(shared: &Shared, failed: &mut Option<StorageError>, group: V
 }
 
 fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
-    let (entries, meta) = (shared.family(ENTRIES)?, shared.family(META)?);
+    let entries = shared.family(ENTRIES)?;
+    let meta = shared.family(META)?;
     let mut batch = WriteBatch::default();
     for request in group {
         match &request.change {

@@ -127,8 +127,8 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
             Err(RuleError::Tables(error)) => panic!("{command:?}: {error}"),
         }
     };
-    let (shop, commit): (PipelineName, CommitId) =
-        ("shop".parse().unwrap(), "1".repeat(40).parse().unwrap());
+    let shop: PipelineName = "shop".parse().unwrap();
+    let commit: CommitId = "1".repeat(40).parse().unwrap();
     for text in ["main", "", "a\0b", "\0", "a\u{1}", "ä\u{ff}", &"x".repeat(100_000)] {
         let text = || text.to_owned();
         let actions: Vec<Action> = vec![
@@ -189,7 +189,8 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
 #[test]
 fn installed_snapshot_replaces_state_while_readers_keep_the_old_one() {
     let dir = TempDir::new().unwrap();
-    let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
+    let ours = dir.path().join("ours");
+    let theirs = dir.path().join("theirs");
     let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
     let source = StateStore::open(&theirs).unwrap();
     put(&source, 9, "theirs");
@@ -369,8 +370,8 @@ fn scans() -> Vec<Scan> {
 fn assert_same(memory: &MemoryTables, rocks: &impl ReadTables) -> Result<(), TestCaseError> {
     for scan in scans() {
         for limit in [0, 1, 3, 100] {
-            let (a, b): (Vec<IdempotencyKeyByTime>, Vec<IdempotencyKeyByTime>) =
-                (memory.scan(&scan, limit).unwrap(), rocks.scan(&scan, limit).unwrap());
+            let a: Vec<IdempotencyKeyByTime> = memory.scan(&scan, limit).unwrap();
+            let b: Vec<IdempotencyKeyByTime> = rocks.scan(&scan, limit).unwrap();
             prop_assert_eq!(a, b, "{:?} {}", scan, limit);
         }
     }

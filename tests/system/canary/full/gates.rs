@@ -19,11 +19,9 @@ struct Prometheus(Child);
 
 impl Prometheus {
     fn start(client: &Client, listen: SocketAddr) -> Self {
-        let (folder, api, token) = (
-            client.folder.path(),
-            client.api,
-            client.create_token(&["prometheus", "--role", "viewer"]),
-        );
+        let folder = client.folder.path();
+        let api = client.api;
+        let token = client.create_token(&["prometheus", "--role", "viewer"]);
         let config = format!(
             "
 scrape_configs:
@@ -88,10 +86,10 @@ fn http_and_prometheus_gates_fail_and_pass_a_release_without_users() {
         format!("waves = [\"100%\"]\nbake = \"{bake}\"\ngates = [{gates}]")
     };
     let query = r#"prometheus = 'max(queue_depth{release="${release}"})'"#;
-    let (http, bound) =
-        (r#"{ http = "/deep", success = "99%" }"#, format!("{{ {query}, below = 100 }}"));
-    let (compare, backlog) =
-        (format!("{{ {query}, compare = \"not-higher\" }}"), Behavior { queue: 500, ..GOOD });
+    let http = r#"{ http = "/deep", success = "99%" }"#;
+    let bound = format!("{{ {query}, below = 100 }}");
+    let compare = format!("{{ {query}, compare = \"not-higher\" }}");
+    let backlog = Behavior { queue: 500, ..GOOD };
 
     let rollout = shop.deploy(&client, FAILS_HALF, &with_gates("1h", http));
     assert_eq!(

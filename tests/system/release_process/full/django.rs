@@ -82,8 +82,8 @@ fn migration(after: &str, sql: &str) -> String {
 
 /// Starts a fake chat webhook. Returns its port and the messages that it receives.
 fn chat() -> (u16, mpsc::Receiver<String>) {
-    let (listener, (sender, messages)) =
-        (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (sender, messages) = mpsc::channel();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         listener.incoming().flatten().try_for_each(|mut stream| {
@@ -129,8 +129,8 @@ fn project(client: &Client, database: u16) -> Repo {
             .status
             .success()
     );
-    let (written, example) =
-        (read("swell.toml"), fs::read_to_string(example("django").join("swell.toml")).unwrap());
+    let written = read("swell.toml");
+    let example = fs::read_to_string(example("django").join("swell.toml")).unwrap();
     let build = written.split("[service.").next().unwrap();
     let service = example.split("[service.web]").nth(1).unwrap().split("[deploy.").next().unwrap();
     let file = format!(
@@ -205,7 +205,8 @@ fn django_goes_through_staging_an_approval_one_migration_and_a_canary() {
     if !isolation_is_here() {
         return;
     }
-    let (postgres, (chat_port, messages)) = (Postgres::start(), chat());
+    let postgres = Postgres::start();
+    let (chat_port, messages) = chat();
     let webhook = format!(
         "name = 'chat'\nurl = 'http://127.0.0.1:{chat_port}/'\nformat = 'chat'\ndashboard_url = 'https://swell.test'"
     );

@@ -34,7 +34,8 @@ impl Authority {
         }});
         fs::write(shop.client.folder.path().join("pebble.json"), config.to_string()).unwrap();
         let start = |line: String| {
-            let (mut command, log) = (Command::new("env"), shop.client.open_log("pebble"));
+            let mut command = Command::new("env");
+            let log = shop.client.open_log("pebble");
             command
                 .args(line.split(' '))
                 .current_dir(shop.client.folder.path())
@@ -116,7 +117,8 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
         return;
     }
     let (servers, shop) = serving_shop(Setup::default());
-    let (client, [http, https]) = (&shop.client, [(); 2].map(|()| free_port().port()));
+    let client = &shop.client;
+    let [http, https] = [(); 2].map(|()| free_port().port());
     let at = |gateway: u8, port: u16| SocketAddr::from(([127, 0, 0, gateway], port));
     client.ok(&["env", "create", "staging"]);
     // The third gateway does not serve the host, and the fourth belongs to another environment.
@@ -201,11 +203,9 @@ fn gateway_restarts_behind_its_socket_without_a_failed_request() {
     }
     let (servers, _shop) = serving_shop(Setup { servers: 1, ..Setup::default() });
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, descriptor, token) = (
-        socket.local_addr().unwrap(),
-        socket.as_raw_fd(),
-        servers.join_token(&["--role=gateway", "--all-envs"]),
-    );
+    let address = socket.local_addr().unwrap();
+    let descriptor = socket.as_raw_fd();
+    let token = servers.join_token(&["--role=gateway", "--all-envs"]);
     let mut command = servers.command(
         "edge",
         &["gateway", "--config=/dev/null", "--all-envs", "--admin=127.0.0.1:0", "--join", &token],

@@ -51,8 +51,8 @@ impl RemoteLogs {
     /// failure, and the client requests the rest. Returns `None` if there are already
     /// [`READERS_MAX`] readers.
     pub fn follow(&self, server: u64, attempt: AttemptKey, start: u64) -> Option<Log> {
-        let (peers, place) =
-            (self.peers.clone(), Arc::clone(&self.readers).try_acquire_owned().ok()?);
+        let peers = self.peers.clone();
+        let place = Arc::clone(&self.readers).try_acquire_owned().ok()?;
         let opening = async move {
             let opened = peers.stream(server, &FOLLOW, &(attempt, start), no_bytes()).await;
             let opened = opened.inspect_err(

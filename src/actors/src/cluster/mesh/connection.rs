@@ -22,7 +22,8 @@ pub fn carry(
     stream: impl AsyncRead + AsyncWrite,
 ) -> (DuplexStream, impl Future<Output = io::Result<Infallible>>) {
     let (end, session) = duplex(BUFFER_BYTES);
-    let ((from_peer, to_peer), (from_session, to_session)) = (split(stream), split(session));
+    let (from_peer, to_peer) = split(stream);
+    let (from_session, to_session) = split(session);
     let carrying = async {
         tokio::select! {
             failed = copy(from_peer, to_session, IDLE_MAX) => failed,
@@ -54,7 +55,8 @@ mod tests {
 
     #[tokio::test]
     async fn connection_ends_when_the_other_side_is_silent_or_does_not_read() {
-        let (idle_max, (mut stream, _other_side)) = (Duration::from_millis(20), duplex(8));
+        let idle_max = Duration::from_millis(20);
+        let (mut stream, _other_side) = duplex(8);
         let Err(silent) = copy(&mut stream, tokio::io::sink(), idle_max).await;
         let Err(stalled) = copy(tokio::io::repeat(1), &mut stream, idle_max).await;
         assert_eq!([silent.kind(), stalled.kind()], [io::ErrorKind::TimedOut; 2]);

@@ -193,8 +193,11 @@ impl AppliedRoutes {
         let (unconfirmed_since, is_excluded) = unconfirmed
             .map_or((None, false), |before| (before.unconfirmed_since, before.is_excluded));
         self.next_session += 1;
-        let (id, name, alive_beside) = (id.clone(), name.to_owned(), self.next_session);
-        let (is_confirmed, is_copy) = (false, false);
+        let id = id.clone();
+        let name = name.to_owned();
+        let alive_beside = self.next_session;
+        let is_confirmed = false;
+        let is_copy = false;
         let gateway = Gateway {
             id,
             name,

@@ -43,7 +43,9 @@ struct OfGateway {
 impl Measured {
     /// Begins to keep the reports of a session.
     pub fn open(&mut self, session: u64, hello: &GatewayHello) {
-        let (id, name, region) = (hello.gateway.clone(), hello.name.clone(), hello.region.clone());
+        let id = hello.gateway.clone();
+        let name = hello.name.clone();
+        let region = hello.region.clone();
         self.0.insert(
             session,
             OfGateway { id, name, region, trials: BTreeMap::new(), recent: BTreeMap::new() },
@@ -141,8 +143,8 @@ mod tests {
     }
 
     fn report(service: &str, round: u32) -> TrialReport {
-        let (service, rollout) =
-            (format!("shop/production/{service}").parse().unwrap(), key().rollout);
+        let service = format!("shop/production/{service}").parse().unwrap();
+        let rollout = key().rollout;
         TrialReport {
             service,
             rollout,
@@ -167,7 +169,8 @@ mod tests {
 
     #[test]
     fn gateway_counts_as_reporting_only_with_a_fresh_report_on_the_present_round() {
-        let (mut measured, now) = (with_session(), Duration::from_secs(100));
+        let mut measured = with_session();
+        let now = Duration::from_secs(100);
         let reporting = |measured: &Measured, now| measured.trial(&key(), now).gateways.len();
         measured.record_trials(1, vec![report("web", 1)], now);
         assert_eq!(reporting(&measured, now), 0);
@@ -180,7 +183,8 @@ mod tests {
 
     #[test]
     fn gateway_cannot_make_a_server_keep_reports_without_end() {
-        let (mut measured, now) = (with_session(), Duration::from_secs(100));
+        let mut measured = with_session();
+        let now = Duration::from_secs(100);
         measured.record_trials(
             1,
             (0..2 * TRIALS_MAX).map(|number| report(&format!("web-{number}"), 2)).collect(),

@@ -26,8 +26,10 @@ struct Gateway {
 
 impl Gateway {
     fn connect(sessions: &GatewaySessions, node: &Node, hello: GatewayHello) -> Self {
-        let ((sending, incoming), (outgoing, receiving)) = (mpsc::channel(8), mpsc::channel(8));
-        let (sessions, node) = (sessions.clone(), node.clone());
+        let (sending, incoming) = mpsc::channel(8);
+        let (outgoing, receiving) = mpsc::channel(8);
+        let sessions = sessions.clone();
+        let node = node.clone();
         let mut link = Link {
             incoming: incoming.boxed(),
             outgoing: Box::pin(outgoing.sink_map_err(|_| LinkClosed)),

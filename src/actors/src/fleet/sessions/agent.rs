@@ -120,7 +120,8 @@ async fn begin<'s>(
         tracing::warn!("session did not begin with a hello, closing it");
         return None;
     };
-    let (name, incarnation) = (hello.info.name.clone(), hello.incarnation);
+    let name = hello.info.name.clone();
+    let incarnation = hello.incarnation;
     let (session, returning) = match open(shared, hello, link).await {
         Ok(opened) => opened,
         Err(answer) => {
@@ -184,7 +185,8 @@ async fn open<'s>(
     {
         return Err(ServerToAgent::Refused(refusal));
     }
-    let (name, address) = (info.name.clone(), info.address);
+    let name = info.name.clone();
+    let address = info.address;
     let target = Box::pin(join(shared, info, &agent)).await?;
     let recorded = machine_versions::record(&shared.node, Machine::Target(target), version);
     Box::pin(recorded).await.map_err(|_| busy.clone())?;

@@ -255,7 +255,8 @@ impl Watcher {
     }
 
     fn record(&self, status: Option<ServerStatus>) {
-        let (servers, server) = (&self.servers, self.server);
+        let servers = &self.servers;
+        let server = self.server;
         match status {
             Some(_) if servers.answering().insert(server) => {
                 tracing::info!(server, "server joined the mesh")

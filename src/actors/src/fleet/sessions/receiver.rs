@@ -142,7 +142,8 @@ impl<'s> Receiver<'s> {
             return Some(Vec::new());
         }
         let permit = Arc::clone(&self.shared.reading).acquire_owned().await.ok()?;
-        let (view, agent) = (self.shared.node.view(), self.agent.clone());
+        let view = self.shared.node.view();
+        let agent = self.agent.clone();
         let read = move || {
             // The thread holds the permit, because it keeps running if the session ends.
             let _permit = permit;

@@ -64,7 +64,8 @@ pub(super) async fn record_changes(
 ) -> Result<(), PresenceError> {
     let view = node.view();
     let Some(recorded) = blocking(move || connected_to(&view, server)).await else { return Ok(()) };
-    let (recorded, connected) = (recorded?, sessions.connected());
+    let recorded = recorded?;
+    let connected = sessions.connected();
     if recorded != connected {
         let (connected, disconnected) = (&connected - &recorded, &recorded - &connected);
         let action = FleetAction::RecordPresence { server, connected, disconnected };

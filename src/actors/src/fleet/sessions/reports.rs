@@ -75,7 +75,8 @@ impl PendingAck {
 
     fn refuse(mut self, rejection: &Rejection) {
         self.is_given = true;
-        let (code, reason) = (rejection.code().to_owned(), rejection.to_string());
+        let code = rejection.code().to_owned();
+        let reason = rejection.to_string();
         self.outbox.end(End::Refused(Refusal::Rejected { code, reason }));
     }
 }
@@ -236,7 +237,8 @@ impl Reports {
     /// Proposes batches until the server stops.
     pub async fn run(self) -> Result<(), Infallible> {
         let inbox = Arc::clone(&self.inbox).lock_owned().await;
-        let (content, sessions) = (Arc::clone(&self.content), Arc::clone(&self.sessions));
+        let content = Arc::clone(&self.content);
+        let sessions = Arc::clone(&self.sessions);
         let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches = futures::stream::unfold(gatherer, Gatherer::next);
         // Results are handled in order, because an acknowledgement implies that all earlier
@@ -451,7 +453,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let content =
             Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
-        let (outbox, targets) = (Arc::new(Outbox::new(0)), 2 * BATCH_REPORTS_MAX);
+        let outbox = Arc::new(Outbox::new(0));
+        let targets = 2 * BATCH_REPORTS_MAX;
         let (sender, receiver) = mpsc::channel(2 * targets);
         for (sequence, progress) in [(1, Progress::Starting), (2, Progress::Healthy)] {
             (0..targets as u32).for_each(|target| {
@@ -459,10 +462,8 @@ mod tests {
             });
         }
         drop(sender);
-        let (inbox, sessions) = (
-            Arc::new(Mutex::new(Waiting::new(receiver))).lock_owned().await,
-            Arc::new(SessionTable::new()),
-        );
+        let inbox = Arc::new(Mutex::new(Waiting::new(receiver))).lock_owned().await;
+        let sessions = Arc::new(SessionTable::new());
         let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches: Vec<Batch> = futures::stream::unfold(gatherer, Gatherer::next).collect().await;
         let reports = batches
@@ -491,7 +492,8 @@ mod tests {
             Box::pin(async move {
                 let (answer, answered) = oneshot::channel();
                 self.0.send(answer).await.unwrap();
-                let (index, last_event) = (answered.await.unwrap(), EventSeq::default());
+                let index = answered.await.unwrap();
+                let last_event = EventSeq::default();
                 Ok(Outcome {
                     subject: Subject::Cluster,
                     created: Vec::new(),

@@ -30,7 +30,8 @@ pub struct RunningSeries(Mutex<BTreeMap<RolloutId, Weak<Mutex<Points>>>>);
 impl RunningSeries {
     /// Begins the series for the current step of `rollout`, replacing any earlier series.
     pub fn begin(&self, rollout: RolloutId) -> BakeSeries {
-        let (points, mut running) = (Arc::default(), lock(&self.0));
+        let points = Arc::default();
+        let mut running = lock(&self.0);
         running.retain(|_, points| points.strong_count() > 0);
         running.insert(rollout, Arc::downgrade(&points));
         BakeSeries(points)

@@ -339,7 +339,8 @@ mod tests {
     #[tokio::test]
     async fn wheel_sends_a_heartbeat_a_turn_and_ends_sessions_that_are_silent() {
         let table = SessionTable::new();
-        let (silent, held_back) = (Arc::new(Outbox::new(0)), Arc::new(Outbox::new(0)));
+        let silent = Arc::new(Outbox::new(0));
+        let held_back = Arc::new(Outbox::new(0));
         table.open(1, agent("a"), address(1), Arc::clone(&silent)).unwrap();
         table.open(2, agent("b"), address(2), Arc::clone(&held_back)).unwrap();
         held_back.hold_back(true);

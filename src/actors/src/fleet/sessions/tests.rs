@@ -66,7 +66,8 @@ impl Server {
 
     /// A session that begins with `hello`.
     fn connect(&self, hello: AgentHello) -> Agent {
-        let ((mut sending, incoming), (outgoing, receiving)) = (mpsc::channel(8), mpsc::channel(8));
+        let (mut sending, incoming) = mpsc::channel(8);
+        let (outgoing, receiving) = mpsc::channel(8);
         sending.try_send(AgentToServer::Hello(hello)).unwrap();
         let sessions = self.sessions.clone();
         let served =
@@ -76,7 +77,8 @@ impl Server {
 
     /// A gateway's session.
     fn connect_gateway(&self, hello: GatewayHello) -> Gateway {
-        let ((sending, incoming), (outgoing, receiving)) = (mpsc::channel(8), mpsc::channel(8));
+        let (sending, incoming) = mpsc::channel(8);
+        let (outgoing, receiving) = mpsc::channel(8);
         let sessions = self.sessions.clone();
         let served =
             tokio::spawn(
@@ -400,7 +402,8 @@ async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
     let server = Server::start().await;
-    let ((mut sending, incoming), (outgoing, mut receiving)) = (mpsc::channel(8), mpsc::channel(8));
+    let (mut sending, incoming) = mpsc::channel(8);
+    let (outgoing, mut receiving) = mpsc::channel(8);
     sending.try_send(AgentToServer::Hello(hello("a", 1))).unwrap();
     let mut link = link(incoming, outgoing);
     // In one task with the agent, so that the session does not run between two changes of its
@@ -530,7 +533,8 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
     let mut agent = server.connect(hello("a", 1));
     agent.welcome().await;
     agent.desired().await;
-    let (mut last, mut routed) = (0, None);
+    let mut last = 0;
+    let mut routed = None;
     let until_released = async {
         while routed.is_none() {
             last += 1;

@@ -33,8 +33,8 @@ pub(super) struct Projections {
 
 impl Projections {
     fn from_view(view: &View) -> Result<Self, TablesError> {
-        let (targets, assignments) =
-            (Targets::from_tables(view)?, Assignments::from_tables(view, view.applied())?);
+        let targets = Targets::from_tables(view)?;
+        let assignments = Assignments::from_tables(view, view.applied())?;
         let presence = Presence::from_tables(view)?;
         let fleet =
             Fleet { targets: &targets, assignments: &assignments, connected: presence.connected() };
@@ -130,7 +130,8 @@ impl FleetView {
             } = &mut *projections;
             targets.update(batch);
             observations.update(batch);
-            let (moved, state) = (presence.update(batch), node.view());
+            let moved = presence.update(batch);
+            let state = node.view();
             let assigned = assignments.update(batch, &state)?;
             let fleet = Fleet { targets, assignments, connected: presence.connected() };
             (

@@ -245,7 +245,8 @@ async fn segments_are_merged_and_the_sweep_keeps_what_state_names_through_lists(
         server.cancel_builds(round, 2).await;
         server.archive().await;
     }
-    let (builds, events) = (server.roots(ArchiveKind::Builds), server.roots(ArchiveKind::Events));
+    let builds = server.roots(ArchiveKind::Builds);
+    let events = server.roots(ArchiveKind::Events);
     assert!(
         builds.len() < 32 && builds.iter().all(|segment| !segment.is_index),
         "{}",

@@ -127,7 +127,8 @@ impl Checks {
         let last = SeriesPoint { watched_ms: evidence.watched.0, assessment: evidence.assessment };
         let earlier = points.iter().filter(|point| point.watched_ms < last.watched_ms);
         let json = serde_json::to_vec(&Vec::from_iter(earlier.chain([&last]))).ok()?;
-        let (digest, content) = (Digest::of(&json), Arc::clone(&context.content));
+        let digest = Digest::of(&json);
+        let content = Arc::clone(&context.content);
         tokio::spawn(async move {
             if let Err(error) = content.put_unsynced(stream_of(json)).await {
                 tracing::warn!(%error, "failed to store the series of a verdict");

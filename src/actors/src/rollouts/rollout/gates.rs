@@ -46,17 +46,20 @@ impl GateTasks {
         head: &RolloutHead,
         elapsed: Millis,
     ) -> Result<Self, TablesError> {
-        let (view, mut tasks) = (context.node.view(), Self::default());
+        let view = context.node.view();
+        let mut tasks = Self::default();
         let places: Vec<u8> = head.pending.iter().filter_map(|gate| gate.place()).collect();
         let release: Option<Release> =
             if places.is_empty() { None } else { view.get(&release_key(&head.release))? };
         let Some(release) = release else { return Ok(tasks) };
-        let (rollout, duration) = (Rollout::with_head(&view, head.clone())?, head.step_duration());
+        let rollout = Rollout::with_head(&view, head.clone())?;
+        let duration = head.step_duration();
         for (place, gate) in (0..)
             .zip(release.file.deploy_to(&head.environment).gates)
             .filter(|(place, _)| places.contains(place))
         {
-            let (client, (latest, reading)) = (Arc::clone(&context.gates), watch::channel(None));
+            let client = Arc::clone(&context.gates);
+            let (latest, reading) = watch::channel(None);
             let query = gate.query(&head.release, &head.environment);
             let task = match (
                 &gate.http,
@@ -124,7 +127,8 @@ async fn check(
     (host, path): (String, String),
     latest: Latest,
 ) {
-    let (mut reading, mut turn) = (HttpReading::default(), 0);
+    let mut reading = HttpReading::default();
+    let mut turn = 0;
     loop {
         let chosen = (turn..turn + HTTP_REQUESTS_PER_SECOND as usize)
             .filter_map(|turn| turn.checked_rem(instances.len()));

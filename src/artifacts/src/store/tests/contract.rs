@@ -13,10 +13,8 @@ pub(super) fn options() -> EmbeddedOptions {
 }
 
 pub(super) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let (deadline, mut looks) = (
-        std::time::Instant::now() + Duration::from_secs(90),
-        tokio::time::interval(Duration::from_millis(20)),
-    );
+    let deadline = std::time::Instant::now() + Duration::from_secs(90);
+    let mut looks = tokio::time::interval(Duration::from_millis(20));
     while !condition().await {
         assert!(std::time::Instant::now() < deadline, "waited in vain until {what}");
         looks.tick().await;
@@ -71,7 +69,8 @@ pub(super) async fn check(one: &dyn ContentStore, two: &dyn ContentStore) {
         all.push(stored);
     }
 
-    let (upload, digest) = ("u".parse::<UploadId>().unwrap(), Digest::of(b"resumed"));
+    let upload = "u".parse::<UploadId>().unwrap();
+    let digest = Digest::of(b"resumed");
     one.put_resumable(upload.clone(), 0, broken_after(b"res".to_vec()), digest).await.unwrap_err();
     assert_eq!(two.upload_offset(upload.clone()).await.unwrap(), 3);
     assert!(matches!(

@@ -23,11 +23,9 @@ struct Cluster {
 impl Cluster {
     /// Creates `count` voters, of which only those in `running` answer. Repair is not started.
     async fn new(count: u64, running: &[u64]) -> Self {
-        let (dir, network, voters) = (
-            tempfile::tempdir().unwrap(),
-            Network::new(count),
-            Arc::new(Mutex::new((1..=count).collect())),
-        );
+        let dir = tempfile::tempdir().unwrap();
+        let network = Network::new(count);
+        let voters = Arc::new(Mutex::new((1..=count).collect()));
         let mut cluster = Self {
             dir,
             network,
@@ -44,7 +42,8 @@ impl Cluster {
 
     async fn start(&mut self, id: u64, options: EmbeddedOptions) {
         let disk = Embedded::open(self.dir.path().join(id.to_string()), options).await.unwrap();
-        let (peers, voters) = (self.network.start(id), Arc::clone(&self.voters));
+        let peers = self.network.start(id);
+        let voters = Arc::clone(&self.voters);
         self.stores.insert(
             id,
             Replicated::new(disk, peers.clone(), Box::new(move || voters.lock().unwrap().clone())),
@@ -138,7 +137,8 @@ async fn server_that_never_answers_is_not_waited_for() {
 #[tokio::test]
 async fn minority_neither_acknowledges_nor_deletes_nor_says_not_found() {
     let cluster = Cluster::new(3, &[1]).await;
-    let (store, digest) = (cluster.at(1), Digest::of(b"elsewhere"));
+    let store = cluster.at(1);
+    let digest = Digest::of(b"elsewhere");
     let (put, stat, got, lease, delete) = tokio::join!(
         store.put(stream_of("new"), None),
         store.stat(digest),
@@ -205,7 +205,8 @@ async fn missing_replicas_are_not_zero_from_the_moment_that_a_server_is_seen_to_
 #[tokio::test]
 async fn lease_on_one_server_keeps_all_copies_and_garbage_that_returns_goes_again() {
     let mut cluster = Cluster::new(3, &[1, 2, 3]).await;
-    let (digest, hour) = (cluster.put(1, "artifact").await, Millis::from_secs(3600));
+    let digest = cluster.put(1, "artifact").await;
+    let hour = Millis::from_secs(3600);
     cluster.until_whole(digest).await;
     [1, 2].into_iter().for_each(|id| age(&cluster.file(id, digest), 2 * HOUR));
     assert!(matches!(

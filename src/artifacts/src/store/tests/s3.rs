@@ -71,7 +71,8 @@ impl World {
             S3ServiceBuilder::new(s3s_fs::FileSystem::new(dir.path().join("s3")).unwrap());
         builder.set_auth(SimpleAuth::from_single("key", "hush"));
         let none: Faults = Box::new(|_| None);
-        let (service, faults) = (builder.build(), Arc::new(Mutex::new(none)));
+        let service = builder.build();
+        let faults = Arc::new(Mutex::new(none));
         let chosen = Arc::clone(&faults);
         let server = testing::Server::start(move |request| {
             assert!(
@@ -141,7 +142,8 @@ async fn bucket_keeps_the_contract() {
 
 #[tokio::test]
 async fn bucket_that_fails_half_way_keeps_the_contract() {
-    let (world, mut number) = (World::new(2).await, 0);
+    let world = World::new(2).await;
+    let mut number = 0;
     world.inject(move |request| {
         number += 1;
         match number % 16 {
@@ -156,8 +158,10 @@ async fn bucket_that_fails_half_way_keeps_the_contract() {
 
 #[tokio::test]
 async fn upload_and_download_go_on_where_they_failed() {
-    let (world, content) = (World::new(1).await, testing::noise(9 << 20));
-    let (store, digest) = (world.start(1, options()).await, Digest::of(&content));
+    let world = World::new(1).await;
+    let content = testing::noise(9 << 20);
+    let store = world.start(1, options()).await;
+    let digest = Digest::of(&content);
     world.inject(|request| request.contains("partNumber=2").then_some(Fault::Refuse));
     assert!(store.put(stream_of(content.clone()), None).await.unwrap_err().retryable());
     assert!(!world.file("objects", digest).exists());
@@ -194,7 +198,8 @@ async fn lease_during_a_deletion_wins_also_when_the_deleter_is_cut_off() {
     };
     for is_cut_off in [false, true] {
         make_old();
-        let (lease, mut has_deleted) = (world.file("leases", digest), false);
+        let lease = world.file("leases", digest);
+        let mut has_deleted = false;
         world.inject(move |request| {
             let fault = (has_deleted && is_cut_off).then_some(Fault::Refuse);
             if request.starts_with("DELETE") {
@@ -225,8 +230,8 @@ async fn lease_during_a_deletion_wins_also_when_the_deleter_is_cut_off() {
 #[tokio::test]
 async fn cluster_deletes_nothing_until_another_one_has_left_its_prefix_for_a_day() {
     let world = World::new(2).await;
-    let (production, trial) =
-        (world.start(1, options()).await, world.start_in(Digest::of(b"trial"), 2, options()).await);
+    let production = world.start(1, options()).await;
+    let trial = world.start_in(Digest::of(b"trial"), 2, options()).await;
     let digest = production.put(stream_of("artifact"), None).await.unwrap().digest;
     production.purge().await.unwrap();
     trial.purge().await.unwrap();
@@ -245,7 +250,8 @@ async fn cluster_deletes_nothing_until_another_one_has_left_its_prefix_for_a_day
 async fn majority_moves_its_disks_to_the_bucket_and_the_server_without_it_stores_nothing() {
     let world = World::new(3).await;
     let earlier = world.disk(1, options()).await.put(stream_of("earlier"), None).await.unwrap();
-    let (one, two) = (world.start(1, options()).await, world.start(2, options()).await);
+    let one = world.start(1, options()).await;
+    let two = world.start(2, options()).await;
     let three =
         Replicated::new(world.disk(3, options()).await, world.network.start(3), world.voters());
     tokio::spawn(one.clone().maintain());

@@ -131,10 +131,8 @@ impl Project<'_> {
     }
 
     fn python(&self) -> Guess {
-        let (mut guess, listed) = (
-            Guess { package: COPY_ALL.to_owned(), ..Guess::default() },
-            self.read("requirements.txt") + &self.read("pyproject.toml"),
-        );
+        let mut guess = Guess { package: COPY_ALL.to_owned(), ..Guess::default() };
+        let listed = self.read("requirements.txt") + &self.read("pyproject.toml");
         let find = |call: &str| {
             self.files("", ".py", 2).into_iter().find_map(|path| {
                 let source = self.read(&path);
@@ -297,8 +295,8 @@ impl Project<'_> {
 
     fn node(&self) -> Guess {
         let file: Value = serde_json::from_str(&self.read("package.json")).unwrap_or_default();
-        let (script, is_locked) =
-            (|name: &str| file["scripts"][name].as_str(), self.has("package-lock.json"));
+        let script = |name: &str| file["scripts"][name].as_str();
+        let is_locked = self.has("package-lock.json");
         let build = script("build").map_or("", |_| " && npm run build");
         let mut guess = Guess {
             kind: "Node.js",
@@ -360,10 +358,9 @@ impl Project<'_> {
             .into_iter()
             .find(|path| self.read(path).contains("\nfunc main()"))
             .unwrap_or_default();
-        let (folder, source) = (
-            main.rsplit_once('/').map_or(".".to_owned(), |(folder, _)| format!("./{folder}")),
-            self.sources(".go"),
-        );
+        let folder =
+            main.rsplit_once('/').map_or(".".to_owned(), |(folder, _)| format!("./{folder}"));
+        let source = self.sources(".go");
         let mut guess = Guess {
             test: Some("go test ./...".to_owned()),
             cache_key: Some("go.mod"),
@@ -391,8 +388,8 @@ impl Project<'_> {
             .and_then(|programs| programs.get(0))
             .or(file.get("package"))
             .and_then(|table| table.get("name")?.as_str());
-        let (source, built) =
-            (self.sources(".rs"), format!("target/release/{}", name.unwrap_or("app")));
+        let source = self.sources(".rs");
+        let built = format!("target/release/{}", name.unwrap_or("app"));
         let mut guess = Guess {
             test: Some("cargo test --release".to_owned()),
             cache_key: Some(if self.has("Cargo.lock") { "Cargo.lock" } else { "Cargo.toml" }),

@@ -58,8 +58,8 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
     let Some(round) = at.round else { return report };
     let mut baseline = Totals::default();
     (0..load.per_second * 10).for_each(|_| baseline.record(GOOD));
-    let (mut recorder, mut to_new) =
-        (Recorder::new(at.shares, round.limits, round.warm_up.0, baseline, 0), 0);
+    let mut recorder = Recorder::new(at.shares, round.limits, round.warm_up.0, baseline, 0);
+    let mut to_new = 0;
     for request in 0..load.per_second * seconds {
         // Users are spread evenly over the split, and come in a scattered order.
         let user = User(request * 7919 % load.users * (1_000_000 / load.users));
@@ -77,8 +77,8 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
 
 /// The leader's readings after `seconds`, if `report` from the gateway `edge` is its only report.
 fn readings(deploy: &SecondDeploy, report: &TrialReport, seconds: u64) -> Readings {
-    let (key, mut traffic) =
-        (TrialKey::of(&deploy.world.deployment()).unwrap(), TrialTraffic::default());
+    let key = TrialKey::of(&deploy.world.deployment()).unwrap();
+    let mut traffic = TrialTraffic::default();
     traffic.add(&key, (&GatewayId("edge".into()), "edge"), report);
     let mut silence = GatewaySilence::default();
     let mut read = |now| {
@@ -210,7 +210,8 @@ fn release_that_plainly_fails_its_few_users_does_not_pass_unjudged() {
 
 #[test]
 fn bake_goes_on_while_enough_requests_may_still_come() {
-    let (deploy, load) = (baking(""), Load { per_second: 40, ..FINE });
+    let deploy = baking("");
+    let load = Load { per_second: 40, ..FINE };
     assert_eq!(
         [10, 30].map(|seconds| judged(&deploy, load, seconds)),
         [None, Some((Verdict::Pass, Finding::Fine))]
@@ -352,7 +353,8 @@ fn advice_after(world: &mut World, recent: &RecentTotals) -> Option<Advice> {
 
 /// A minute in which `release` failed `errors` of 1,000 requests.
 fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
-    let (mut recent, mut totals) = (RecentTotals::default(), Totals::default());
+    let mut recent = RecentTotals::default();
+    let mut totals = Totals::default();
     (0..1000).for_each(|request| totals.record(if request < errors { FAILED } else { GOOD }));
     recent.add(&RecentTraffic {
         service: "shop/production/web".parse().unwrap(),
@@ -446,7 +448,8 @@ fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() 
 #[test]
 fn completed_rollback_ends_the_failing_of_the_release_that_it_replaced() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (good, bad) = (world.deployed(1, &file), world.deployed(2, &file));
+    let good = world.deployed(1, &file);
+    let bad = world.deployed(2, &file);
     world.ok(failing_change(&world.deployment(), &minute(&bad, 500)).unwrap());
     let rollback = world.start(&good, crate::rollout::Purpose::Rollback).unwrap();
     world.complete(rollback);

@@ -142,8 +142,8 @@ fn refusal_to_archive_names_the_record_or_the_kind_of_the_segment() {
     let mut refusal = |due_at| {
         let entry =
             ArchiveEntry { due_at: Timestamp(due_at), what: Archivable::Rollout(RolloutId(7)) };
-        let (entries, segment) =
-            (vec![SealedEntry { entry, revision: 0 }], segment(ArchiveKind::Builds, 1));
+        let entries = vec![SealedEntry { entry, revision: 0 }];
+        let segment = segment(ArchiveKind::Builds, 1);
         world.try_apply(ArchiveAction::ArchiveRecords { entries, segment }).unwrap_err().to_string()
     };
     assert_eq!(refusal(u64::MAX), "r7 is not due for the archive yet");

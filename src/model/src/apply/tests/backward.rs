@@ -165,8 +165,10 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([0, 1]), left_out: set([]) });
     world.report(1, Some(&bad), Progress::Healthy, true);
-    let (pipeline, release) = (name("shop"), Some(good));
-    let (progress, instances) = (Progress::Healthy, Vec::new());
+    let pipeline = name("shop");
+    let release = Some(good);
+    let progress = Progress::Healthy;
+    let instances = Vec::new();
     let recovered = Report {
         pipeline,
         environment: "production".parse().unwrap(),
@@ -200,7 +202,8 @@ fn first_deploy_in_place_stops_at_once_when_aborted() {
 #[test]
 fn aborted_rollback_waits_for_a_connected_target_that_its_plan_left_out() {
     let (mut world, file) = World::with_fleet(6, FILE);
-    let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
+    let first = world.deployed(1, &file);
+    let second = world.deployed(2, &file);
     let third = world.release(3, &file);
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(forward);
@@ -316,9 +319,11 @@ fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
     let both =
         RolloutAction::AssignTargets { rollout: back, targets: set([0, 1]), left_out: set([]) };
     world.clone().ok(both.clone());
-    let (pipeline, release, assigned_by) =
-        (name("shop"), Some(bad), Some(AssignedBy::Change(forward)));
-    let (progress, instances) = (Progress::Healthy, Vec::new());
+    let pipeline = name("shop");
+    let release = Some(bad);
+    let assigned_by = Some(AssignedBy::Change(forward));
+    let progress = Progress::Healthy;
+    let instances = Vec::new();
     let late = Report {
         pipeline,
         environment: "production".parse().unwrap(),
@@ -402,7 +407,8 @@ fn preempted_release_is_quarantined_only_if_a_target_got_it() {
 
 #[test]
 fn release_is_tried_again_for_a_new_step_but_not_for_a_takeover() {
-    let (change, takeover) = (AssignedBy::Change(RolloutId(2)), AssignedBy::TakeOver(RolloutId(2)));
+    let change = AssignedBy::Change(RolloutId(2));
+    let takeover = AssignedBy::TakeOver(RolloutId(2));
     assert_eq!(
         [None, Some(takeover), Some(change)].map(|before| change.is_new_attempt(before)),
         [true, true, false]
@@ -416,9 +422,11 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
     world.ok(revert(aborted, [0, 2]));
     let back = world.start(&good, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 2]));
-    let (pipeline, release, assigned_by) =
-        (name("shop"), Some(good), Some(AssignedBy::Revert(aborted)));
-    let (progress, instances) = (Progress::Healthy, Vec::new());
+    let pipeline = name("shop");
+    let release = Some(good);
+    let assigned_by = Some(AssignedBy::Revert(aborted));
+    let progress = Progress::Healthy;
+    let instances = Vec::new();
     let report = Report {
         pipeline,
         environment: "production".parse().unwrap(),
@@ -462,8 +470,10 @@ fn report_from_before_a_step_does_not_answer_it() {
         world.rollout(id).sets.restored.is_empty(),
         "it may have begun to change since it said that it is healthy"
     );
-    let (pipeline, release) = (name("shop"), Some(good.clone()));
-    let (progress, instances) = (Progress::Healthy, Vec::new());
+    let pipeline = name("shop");
+    let release = Some(good.clone());
+    let progress = Progress::Healthy;
+    let instances = Vec::new();
     let before = Report {
         pipeline,
         environment: "production".parse().unwrap(),

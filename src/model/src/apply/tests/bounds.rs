@@ -126,7 +126,9 @@ fn pipelines_that_skip_a_push_at_once_are_bounded() {
 
 #[test]
 fn batch_holds_at_most_ten_thousand_reports() {
-    let (pipeline, progress, instances) = (name("shop"), Progress::Stopped, Vec::new());
+    let pipeline = name("shop");
+    let progress = Progress::Stopped;
+    let instances = Vec::new();
     let report = Report {
         pipeline,
         environment: "production".parse().unwrap(),

@@ -46,7 +46,8 @@ fn unprotect(branch: &str) -> RepositoryAction {
 }
 
 fn request(branch: &str, number: u8) -> BuildAction {
-    let (git_ref, resources) = (format!("refs/heads/{branch}"), Resources::default());
+    let git_ref = format!("refs/heads/{branch}");
+    let resources = Resources::default();
     BuildAction::Request {
         pipeline: name("shop"),
         commit: commit(number),
@@ -58,8 +59,10 @@ fn request(branch: &str, number: u8) -> BuildAction {
 }
 
 fn build_for(world: &mut World, git_ref: &str, number: u8, cause: Cause) -> BuildId {
-    let (pipeline, commit, again, resources) =
-        (name("shop"), commit(number), cause != Cause::Push, Resources::default());
+    let pipeline = name("shop");
+    let commit = commit(number);
+    let again = cause != Cause::Push;
+    let resources = Resources::default();
     let applied = world.ok(BuildAction::Request {
         pipeline,
         commit,
@@ -203,8 +206,11 @@ fn default_release_is_forgotten_when_another_branch_becomes_the_default() {
 #[test]
 fn import_is_the_default_release_unless_it_names_another_branch() {
     for (git_ref, expected) in [("HEAD", Some(1)), (MAIN, Some(1)), (TOPIC, None)] {
-        let (mut world, file) = (world(), Box::new(PipelineFile::parse(FILE).unwrap()));
-        let (pipeline, commit, artifact) = (name("shop"), commit(1), artifact(1));
+        let mut world = world();
+        let file = Box::new(PipelineFile::parse(FILE).unwrap());
+        let pipeline = name("shop");
+        let commit = commit(1);
+        let artifact = artifact(1);
         world.ok(BuildAction::ImportArtifact {
             pipeline,
             commit,
@@ -228,7 +234,8 @@ fn build_by_hand_is_the_default_release_only_if_it_names_the_default_branch_even
 
 #[test]
 fn default_release_of_the_head_is_replaced_by_a_later_build_of_the_head() {
-    let (mut world, file) = (world(), PipelineFile::parse(FILE).unwrap());
+    let mut world = world();
+    let file = PipelineFile::parse(FILE).unwrap();
     world.release(1, &file);
     let repeated = build_for(&mut world, MAIN, 1, Cause::Manual);
     world.built(repeated, 1, &file);
@@ -237,7 +244,8 @@ fn default_release_of_the_head_is_replaced_by_a_later_build_of_the_head() {
 
 #[test]
 fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_was_taken_back() {
-    let (mut world, file) = (world(), PipelineFile::parse(FILE).unwrap());
+    let mut world = world();
+    let file = PipelineFile::parse(FILE).unwrap();
     world.release(1, &file);
     world.put(&Pipeline { supersede: false, ..world.get(key("shop")) });
     let taken_back = build_for(&mut world, MAIN, 2, Cause::Push);
@@ -246,7 +254,8 @@ fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_w
     build_for(&mut world, MAIN, 1, Cause::Manual);
     world.built(taken_back, 2, &file);
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
-    let (git_ref, file) = (MAIN.into(), Box::new(file));
+    let git_ref = MAIN.into();
+    let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit: commit(3),

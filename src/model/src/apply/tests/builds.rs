@@ -86,10 +86,11 @@ fn unacknowledged_attempt_counts_when_it_is_lost() {
 #[test]
 fn assignment_is_refused_beyond_the_concurrency_and_beside_a_live_attempt() {
     let mut world = world();
-    let (first, second) = (world.request(1), {
+    let first = world.request(1);
+    let second = {
         world.ok(request(1));
         other_branch(&mut world, 2)
-    });
+    };
     assert_eq!(
         world.refused(BuildAction::Assign { build: first, runner: name("nobody") }),
         "not_found"
@@ -290,7 +291,9 @@ fn drained_runner_is_published_for_the_scheduler() {
 #[test]
 fn imported_artifact_is_a_release_at_once() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (pipeline, git_ref, file) = (name("shop"), "refs/heads/main".to_owned(), Box::new(file));
+    let pipeline = name("shop");
+    let git_ref = "refs/heads/main".to_owned();
+    let file = Box::new(file);
     let applied = world.ok(BuildAction::ImportArtifact {
         pipeline,
         commit: commit(1),
@@ -488,7 +491,8 @@ fn successful_build_reads_the_same_number_of_records_whatever_branches_there_are
     let reads = |branches: u8| {
         let (mut world, file) = World::with_fleet(1, FILE);
         for number in 0..branches {
-            let (git_ref, commit) = (format!("refs/heads/b{number}"), Some(commit(number)));
+            let git_ref = format!("refs/heads/b{number}");
+            let commit = Some(commit(number));
             let pipelines = BTreeMap::from([(name("shop"), SkipReason::NoPipelineFile)]);
             world.ok(PipelineAction::SkipPush { git_ref, commit, pipelines });
         }

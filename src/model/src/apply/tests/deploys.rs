@@ -65,7 +65,9 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
 fn default_release_is_not_replaced_by_an_earlier_build_that_ends_later() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let earlier = push(&mut world, "main", 1);
-    let (pipeline, git_ref, imported) = (name("shop"), "HEAD".to_owned(), Box::new(file.clone()));
+    let pipeline = name("shop");
+    let git_ref = "HEAD".to_owned();
+    let imported = Box::new(file.clone());
     world.ok(BuildAction::ImportArtifact {
         pipeline,
         commit: commit(2),
@@ -94,7 +96,8 @@ fn merge_does_not_deploy_a_commit_that_was_rolled_back_from_another_branch() {
     let bad = world.built(of_topic, 2, &file);
     let rollout = world.start(&bad, Purpose::Deploy).unwrap();
     let by = Principal::new(Role::Developer, "ada");
-    let (reason, at) = (RollbackReason::Requested { by, why: None }, world.now);
+    let reason = RollbackReason::Requested { by, why: None };
+    let at = world.now;
     let quarantined = vec![Quarantined { release: bad, rollout, reason, at }];
     world.put(&Deployment { quarantined, ..world.deployment() });
     world.release(2, &file);
@@ -254,8 +257,9 @@ fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() 
 #[test]
 fn reason_for_a_rollout_stands_in_the_event_of_its_requester() {
     let (mut world, file) = World::with_fleet(1, FILE);
-    let (environment, release, why) =
-        (name("production"), world.release(1, &file), Some("ticket 7".to_owned()));
+    let environment = name("production");
+    let release = world.release(1, &file);
+    let why = Some("ticket 7".to_owned());
     let applied = world.ok(RolloutAction::Create {
         environment,
         release,
@@ -281,7 +285,8 @@ fn with_variable(
 }
 
 fn reconfigure(release: &ReleaseId, file: &PipelineFile) -> RolloutAction {
-    let (release, file) = (release.clone(), Box::new(file.clone()));
+    let release = release.clone();
+    let file = Box::new(file.clone());
     RolloutAction::Reconfigure {
         environment: name("production"),
         release,

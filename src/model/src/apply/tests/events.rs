@@ -140,7 +140,8 @@ fn refused_rollouts_are_recorded_with_the_typed_rejection() {
     assert_eq!((skipped.rejection.as_deref(), &skipped.why), (Some(&nobody()), &None));
 
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (environment, release) = (name("production"), world.release(1, &file));
+    let environment = name("production");
+    let release = world.release(1, &file);
     let create = RolloutAction::Create {
         environment,
         release,
@@ -178,8 +179,9 @@ fn progress_of_a_rollback_counts_the_restored_targets() {
 #[test]
 fn aborted_rollback_records_a_cleared_quarantine_only_where_it_had_left_the_stable_release() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (older, stable, newer) =
-        (world.deployed(1, &file), world.deployed(2, &file), world.release(3, &file));
+    let older = world.deployed(1, &file);
+    let stable = world.deployed(2, &file);
+    let newer = world.release(3, &file);
     world.start(&newer, Purpose::Deploy).unwrap();
     let cleared = [older, stable].map(|goal| {
         let mut world = world.clone();

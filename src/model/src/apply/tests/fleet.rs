@@ -107,7 +107,8 @@ fn cordoned_target_keeps_its_release_until_it_is_uncordoned() {
     let (mut world, file) = World::with_fleet(3, FILE);
     let first = world.deployed(1, &file);
     world.ok(FleetAction::Cordon { name: name("web-1"), why: "disk".into() });
-    let (second, third) = (world.deployed(2, &file), world.deployed(3, &file));
+    let second = world.deployed(2, &file);
+    let third = world.deployed(3, &file);
     assert_eq!((world.assigned(0), world.assigned(1)), (Some(third.clone()), Some(first.clone())));
     assert_ne!(second, third);
     world.ok(FleetAction::Uncordon { name: name("web-1") });
@@ -233,7 +234,8 @@ fn leases_follow_the_port_range_of_their_target() {
 fn fixed_port_within_the_range_of_a_target_is_refused() {
     let (mut world, _) = World::with_fleet(2, FILE);
     let of = |port: u32| PipelineFile::parse(&FILE.replace("\"auto\"", &port.to_string())).unwrap();
-    let (within, outside) = (world.release(1, &of(20_000)), world.release(2, &of(8080)));
+    let within = world.release(1, &of(20_000));
+    let outside = world.release(2, &of(8080));
     let refused = world.start(&within, Purpose::Deploy).unwrap_err().to_string();
     assert!(refused.contains("20000, of the range 20000-20099 that target web-"), "{refused}");
     world.start(&outside, Purpose::Deploy).unwrap();
@@ -267,7 +269,8 @@ fn fixed_port_counts_only_against_targets_whose_range_has_it() {
 fn ports_that_no_release_needs_are_released() {
     let with =
         |ports: &str| PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", ports)).unwrap();
-    let (one, two) = (with("{ http = \"auto\" }"), with("{ http = \"auto\", admin = \"auto\" }"));
+    let one = with("{ http = \"auto\" }");
+    let two = with("{ http = \"auto\", admin = \"auto\" }");
     let (mut world, _) = World::with_fleet(3, FILE);
     let leases = |world: &World| {
         let all: Vec<PortLeases> = world.tables.scan(&Scan::all(), 99).unwrap();
@@ -394,8 +397,8 @@ fn gateway_that_registers_is_published_so_that_every_server_waits_for_it() {
 fn target_that_joins_two_environments_of_a_pipeline_gets_ports_for_both() {
     let (mut world, file) = selected(2);
     let release = world.deployed(1, &file);
-    let (selector, policy) =
-        (BTreeMap::from([("tier".into(), "test".into())]), PolicyLimits::default());
+    let selector = BTreeMap::from([("tier".into(), "test".into())]);
+    let policy = PolicyLimits::default();
     world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy });
     let join = |number, role: &str| {
         let labels = BTreeMap::from([("role".into(), role.into()), ("tier".into(), "test".into())]);
@@ -403,7 +406,8 @@ fn target_that_joins_two_environments_of_a_pipeline_gets_ports_for_both() {
     };
     world.ok(join(5, "none"));
     world.clone().ok(join(6, "web"));
-    let (environment, purpose) = (name("staging"), Purpose::Deploy);
+    let environment = name("staging");
+    let purpose = Purpose::Deploy;
     let start = RolloutAction::Create {
         environment,
         release,
@@ -456,7 +460,8 @@ fn new_version_of_an_agent_reads_the_same_number_of_records_whatever_environment
     let reads = |environments: u32| {
         let (mut world, _) = World::with_fleet(1, FILE);
         for number in 0..environments {
-            let (selector, policy) = (BTreeMap::new(), PolicyLimits::default());
+            let selector = BTreeMap::new();
+            let policy = PolicyLimits::default();
             world.ok(EnvironmentAction::Create {
                 name: name(&format!("e{number}")),
                 selector,
@@ -483,7 +488,9 @@ fn join_reads_the_leases_of_its_chunk_once_however_many_releases_run_there() {
                 supersede: true,
                 retention: Retention::default(),
             });
-            let (commit, git_ref, file) = (commit(number), "HEAD".into(), Box::new(file.clone()));
+            let commit = commit(number);
+            let git_ref = "HEAD".into();
+            let file = Box::new(file.clone());
             let import = BuildAction::ImportArtifact {
                 pipeline: pipeline.clone(),
                 commit,
@@ -599,8 +606,9 @@ fn new_selector_reads_the_leases_of_a_chunk_once_for_all_pipelines() {
                 });
             }
             for number in 0..foreign {
-                let (pipeline, service, port) =
-                    (name(&format!("foreign-{number}")), name("web"), name("http"));
+                let pipeline = name(&format!("foreign-{number}"));
+                let service = name("web");
+                let port = name("http");
                 world.put(&PortLeases {
                     chunk: 0,
                     pipeline,

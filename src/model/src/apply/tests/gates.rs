@@ -47,7 +47,8 @@ fn requests(count: u64, failed: u64) -> GateReading {
 }
 
 fn answers(deploy: &SecondDeploy, answers: &[Result<f64, QueryError>]) -> GateReading {
-    let (mut reading, gate) = (QueryReading::default(), first_gate(deploy));
+    let mut reading = QueryReading::default();
+    let gate = first_gate(deploy);
     answers.iter().for_each(|answer| reading.record(&gate, answer.clone()));
     GateReading::Query(reading)
 }
@@ -139,7 +140,8 @@ fn three_values_in_a_row_out_of_bounds_fail_and_fewer_hold_up_the_pass() {
 
 #[test]
 fn query_without_a_number_never_passes() {
-    let (bound, compare) = (with_gates(BOUND), with_gates(COMPARE));
+    let bound = with_gates(BOUND);
+    let compare = with_gates(COMPARE);
     let mut cases = vec![
         (&bound, answers(&bound, &[])),
         (&compare, GateReading::Series(Ok((vec![1.0; 4], vec![1.0; 10])))),

@@ -40,7 +40,8 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         output: String::new(),
         output_blob: None,
     });
-    let (pipeline, release) = (name("shop"), Some(release.clone()));
+    let pipeline = name("shop");
+    let release = Some(release.clone());
     Report {
         pipeline,
         environment: "production".parse().unwrap(),

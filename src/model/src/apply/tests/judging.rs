@@ -35,7 +35,8 @@ fn step(world: &mut World, id: RolloutId, elapsed_secs: u64) {
 
 #[test]
 fn max_failures_share_is_of_attempted_targets_and_never_a_whole_wave() {
-    let (all, none) = (set(0..200), set([]));
+    let all = set(0..200);
+    let none = set([]);
     for (waves, may_fail, failing) in
         [("1", "\"2%\"", 1), ("10", "\"2%\"", 1), ("1", "3", 1), ("3", "3", 3)]
     {
@@ -82,7 +83,8 @@ fn max_failures_share_is_of_attempted_targets_and_never_a_whole_wave() {
 #[test]
 fn target_that_left_takes_nothing_of_the_unavailability_budget() {
     let (mut world, id, release) = rollout(4, "strategy = \"rolling\"\nmax_unavailable = 1\n");
-    let (all, none) = (set(0..4), set([]));
+    let all = set(0..4);
+    let none = set([]);
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.changed, set([0]));
     world.report(0, Some(&release), Progress::Healthy, true);
@@ -124,7 +126,9 @@ fn wave_does_not_pass_on_reports_of_targets_that_are_lost() {
 fn target_missed_by_its_wave_is_changed_and_judged_with_a_later_one() {
     let (mut world, id, release) = rollout(6, "waves = [3, \"100%\"]\n");
     let first: Vec<u32> = world.wave_targets(id).iter().collect();
-    let (off, all, none) = (set([first[0]]), set(0..6), set([]));
+    let off = set([first[0]]);
+    let all = set(0..6);
+    let none = set([]);
     world.ok(decide(&world, id, &(&all - &off), &off, 0).action.unwrap());
     for target in &first[1..] {
         world.report(*target, Some(&release), Progress::Healthy, true);
@@ -152,10 +156,8 @@ fn target_missed_by_its_wave_is_changed_and_judged_with_a_later_one() {
 #[test]
 fn irreversible_release_is_promoted_past_a_target_that_failed() {
     let (mut world, id, release) = rollout(6, "waves = [1, \"100%\"]\nirreversible = true\n");
-    let (promote, all) = (
-        RolloutAction::Promote { rollout: id, force: true, why: Some("we know".into()) },
-        set(0..6),
-    );
+    let promote = RolloutAction::Promote { rollout: id, force: true, why: Some("we know".into()) };
+    let all = set(0..6);
     let next = |world: &World| decide(world, id, &all, &set([]), 0);
     world.change_wave(id);
     let canary = world.wave_targets(id).min().unwrap();
@@ -252,10 +254,8 @@ fn rollback_deadline_is_that_of_the_slower_release() {
             &format!("http = \"/healthz\", start_timeout = \"{timeout}\" }}"),
         )
     };
-    let (slow, fast) = (
-        PipelineFile::parse(&health("10m")).unwrap(),
-        PipelineFile::parse(&health("10s")).unwrap(),
-    );
+    let slow = PipelineFile::parse(&health("10m")).unwrap();
+    let fast = PipelineFile::parse(&health("10s")).unwrap();
     let (mut world, _) = World::with_fleet(4, FILE);
     world.deployed(1, &slow);
     let release = world.release(2, &fast);

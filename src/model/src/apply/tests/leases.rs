@@ -49,7 +49,9 @@ fn join_with_one_pair(target: u32, role: &str) -> FleetAction {
 /// Leases all ports of `target` except its first pair to another pipeline.
 pub(super) fn use_up_ports(world: &mut World, target: u32) {
     for number in 1..50_u16 {
-        let (pipeline, service, port) = (name("blog"), name("web"), name(&format!("p{number}")));
+        let pipeline = name("blog");
+        let service = name("web");
+        let port = name(&format!("p{number}"));
         let mut first_ports = ChunkValues::default();
         first_ports.set(TargetChunk::of(&set([target]), 0), Some(20_000 + 2 * number));
         world.put(&PortLeases {

@@ -40,7 +40,8 @@ fn undeploy() -> EnvironmentAction {
 }
 
 fn create(pipeline: &str, source: Source) -> PipelineAction {
-    let (file, retention) = ("swell.toml".into(), Retention::default());
+    let file = "swell.toml".into();
+    let retention = Retention::default();
     PipelineAction::Create {
         name: name(pipeline),
         source,
@@ -56,7 +57,8 @@ fn remote() -> Source {
 }
 
 fn deploy(release: &str, environment: &str) -> RolloutAction {
-    let (environment, release) = (name(environment), name(release));
+    let environment = name(environment);
+    let release = name(release);
     RolloutAction::Create {
         environment,
         release,
@@ -263,8 +265,8 @@ fn edit_of_a_policy_leaves_the_rest_and_waits_for_no_rollout() {
     let release = world.release(1, &file);
     world.start(&release, Purpose::Deploy).unwrap();
     let mut edited = |min_bake: Option<u64>, wave: Option<&str>| {
-        let (min_bake, max_first_wave) =
-            (min_bake.map(Millis), wave.map(|wave| wave.parse().unwrap()));
+        let min_bake = min_bake.map(Millis);
+        let max_first_wave = wave.map(|wave| wave.parse().unwrap());
         let edit = EnvironmentEdit { min_bake, max_first_wave, ..EnvironmentEdit::default() };
         world.ok(EnvironmentAction::Edit { name: name("production"), edit });
         world.get::<Environment>(key("production")).policy
@@ -427,7 +429,8 @@ fn changes_of_a_pipeline_announce_new_builds_lost_history_and_data_that_stays() 
     world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
     let edit =
         PipelineEdit { source: Some(Source::Hosted(name("code"))), ..PipelineEdit::default() };
-    let (mut moved, host) = (world.clone(), PipelineAction::Edit { name: name("shop"), edit });
+    let mut moved = world.clone();
+    let host = PipelineAction::Edit { name: name("shop"), edit };
     assert_eq!(change(&mut moved, host.clone()), [Consequence::BranchesBuilt(name("shop"))]);
     assert_eq!(change(&mut moved, host), [], "it has that source already");
 
@@ -498,7 +501,8 @@ fn names_that_are_given_up_together_each_wait_for_their_cleanup() {
     let (mut world, file) = World::with_fleet(0, FILE);
     world.release(1, &file);
     world.ok(create("blog", remote()));
-    let (git_ref, file) = ("HEAD".into(), Box::new(file));
+    let git_ref = "HEAD".into();
+    let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("blog"),
         commit: commit(2),
@@ -522,7 +526,8 @@ fn artifact_that_another_pipeline_has_outlasts_a_removal() {
     let (mut world, file) = World::with_fleet(0, FILE);
     world.release(1, &file);
     world.ok(create("blog", remote()));
-    let (git_ref, file) = ("HEAD".into(), Box::new(file));
+    let git_ref = "HEAD".into();
+    let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("blog"),
         commit: commit(1),
@@ -613,8 +618,9 @@ fn renamed_pipeline_keeps_its_considered_refs_and_inherits_no_release_of_its_new
 fn renamed_pipeline_knows_the_newest_build_of_each_commit_that_is_no_repetition() {
     let (mut world, _) = World::with_fleet(0, FILE);
     let canceled = |world: &mut World, pipeline: &str, number: u8, cause: Cause| {
-        let (pipeline, git_ref, resources) =
-            (name(pipeline), "refs/heads/main".into(), Resources::default());
+        let pipeline = name(pipeline);
+        let git_ref = "refs/heads/main".into();
+        let resources = Resources::default();
         let request = BuildAction::Request {
             pipeline,
             commit: commit(number),

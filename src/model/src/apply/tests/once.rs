@@ -88,7 +88,8 @@ fn runner_for_one_build_is_revoked_and_removed_however_its_attempt_ends() {
         hint: String::new(),
         output: String::new(),
     };
-    let (failed, timed_out) = (AttemptEnd::Failed(failure.clone()), AttemptEnd::TimedOut(failure));
+    let failed = AttemptEnd::Failed(failure.clone());
+    let timed_out = AttemptEnd::TimedOut(failure);
     for end in [AttemptEnd::Succeeded, failed, timed_out, lost(), AttemptEnd::Canceled] {
         let (mut world, file, [build, _]) = joined();
         world.ok(assign(build, "vm"));

@@ -46,7 +46,8 @@ fn start(
     purpose: Purpose,
     if_plan: Option<Digest>,
 ) -> RolloutId {
-    let (environment, release) = (name(PRODUCTION), release.clone());
+    let environment = name(PRODUCTION);
+    let release = release.clone();
     let applied = world.ok(RolloutAction::Create {
         environment,
         release,
@@ -169,7 +170,8 @@ fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
 #[test]
 fn another_release_has_other_waves() {
     let (mut world, file) = World::with_fleet(20, FILE);
-    let (first, second) = (world.release(1, &file), world.release(2, &file));
+    let first = world.release(1, &file);
+    let second = world.release(2, &file);
     assert_ne!(plan_of(&world, &first), plan_of(&world, &second));
 }
 
@@ -195,7 +197,8 @@ fn guarded() -> PipelineFile {
 #[test]
 fn only_a_deploy_whose_file_asks_for_it_goes_region_by_region() {
     let (mut world, file) = World::with_fleet(1, FILE);
-    let (by_region, plain) = (world.deployed(1, &guarded()), world.deployed(2, &file));
+    let by_region = world.deployed(1, &guarded());
+    let plain = world.deployed(2, &file);
     let region = |release, purpose| {
         planned(&world.tables, &name(PRODUCTION), release, purpose)
             .unwrap()
@@ -213,7 +216,8 @@ fn only_a_deploy_whose_file_asks_for_it_goes_region_by_region() {
 
 #[test]
 fn rollout_is_in_place_if_its_release_or_the_stable_one_starts_so() {
-    let (beside, in_place) = (PipelineFile::parse(FILE).unwrap(), guarded());
+    let beside = PipelineFile::parse(FILE).unwrap();
+    let in_place = guarded();
     for (stable, next, expected) in
         [(&beside, &beside, false), (&beside, &in_place, true), (&in_place, &beside, true)]
     {
@@ -257,7 +261,8 @@ fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
 fn rollouts_of_two_environments_start_on_the_same_targets() {
     let (mut world, file) = selected(2);
     let release = world.release(1, &file);
-    let (staging, selector) = (name("staging"), [("role".into(), "web".into())].into());
+    let staging = name("staging");
+    let selector = [("role".into(), "web".into())].into();
     world.ok(EnvironmentAction::Create {
         name: name("staging"),
         selector,
@@ -410,9 +415,11 @@ fn rollout_that_cannot_be_planned_ends_with_the_reason() {
 fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
     let (mut world, file) = World::with_fleet(6, FILE);
     let stable = world.deployed(1, &file);
-    let (second, third) = (world.release(2, &file), world.release(3, &file));
+    let second = world.release(2, &file);
+    let third = world.release(3, &file);
     let forward = world.start(&second, Purpose::Deploy).unwrap();
-    let (all, none) = (set(0..6), set([]));
+    let all = set(0..6);
+    let none = set([]);
     let change = decide(&world, forward, &all, &none, 0).action.unwrap();
     let canceled = start(&mut world, &stable, Purpose::Rollback, None);
     let waits = decide(&world, forward, &all, &none, 0);
@@ -450,7 +457,9 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     .unwrap();
     let second = world.release(2, &wider);
     let id = world.start(&second, Purpose::Deploy).unwrap();
-    let (canary, all, none) = (world.wave_targets(id).min().unwrap(), set(0..2), set([]));
+    let canary = world.wave_targets(id).min().unwrap();
+    let all = set(0..2);
+    let none = set([]);
     let other = 1 - canary;
     use_up_ports(&mut world, canary);
     let change = |target| RolloutAction::AssignTargets {

@@ -166,7 +166,8 @@ fn deploy_waits_for_the_batch_of_a_restart_and_rollback_takes_it_over() {
     let mut world = running(1);
     world.ok(restart(None));
     step(&mut world, 0);
-    let (mut other, former) = (world.clone(), name("shop@1"));
+    let mut other = world.clone();
+    let former = name("shop@1");
     let deploy = world.start(&former, Purpose::Deploy).unwrap();
     assert_eq!(
         (step(&mut world, 0), world.rollout(deploy).head.blocked),

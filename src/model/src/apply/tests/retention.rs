@@ -63,8 +63,8 @@ fn backup_holds_the_artifacts_to_go_back_to_and_a_restore_abandons_the_others() 
     let (mut world, file) = World::with_fleet(2, FILE);
     world.retain(Retention { age: Millis::from_secs(1 << 20), ..SHORT });
     let releases: Vec<_> = (1..=6).map(|number| world.deployed(number, &file)).collect();
-    let (kept, left_out) =
-        (essential_content(&world.tables).unwrap(), left_out_artifacts(&world.tables).unwrap());
+    let kept = essential_content(&world.tables).unwrap();
+    let left_out = left_out_artifacts(&world.tables).unwrap();
     assert!(releases[2..].iter().all(|release| kept.contains(&digest(&world, release))));
     assert_eq!(world.refused(delete(left_out.clone())), "needed");
     assert_eq!(
@@ -100,7 +100,8 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
     // Quarantined releases are no rollback candidates, and do not displace the releases that are.
     let mut deployment = world.deployment();
     for release in &releases[3..] {
-        let (release, rollout) = (release.clone(), id);
+        let release = release.clone();
+        let rollout = id;
         let reason = RollbackReason::Requested { by: Principal::system("test"), why: None };
         let quarantined =
             crate::rollout::Quarantined { release, rollout, reason, at: Timestamp(0) };
@@ -237,7 +238,8 @@ fn artifact_expires_once_no_release_needs_it_and_no_retention_keeps_it() {
         "the newest stays, however old it is"
     );
     // The same artifact is imported again, so the newer release keeps it from expiring.
-    let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
+    let git_ref = "refs/heads/main".to_owned();
+    let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
         commit: commit(9),
@@ -263,7 +265,8 @@ fn artifact_of_two_pipelines_is_kept_for_the_longest_retention() {
         supersede: true,
         retention: SHORT,
     });
-    let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
+    let git_ref = "refs/heads/main".to_owned();
+    let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("blog"),
         commit: commit(1),
@@ -293,7 +296,8 @@ fn rebuild_of_the_same_bytes_leaves_the_manifest_of_what_runs() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let release = world.deployed(1, &file);
     let first: Artifact = world.get(key(digest(&world, &release).hex().as_str()));
-    let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
+    let git_ref = "refs/heads/main".to_owned();
+    let file = Box::new(file);
     let artifact = StoredArtifact { manifest: Digest::of(b"another manifest"), ..artifact(1) };
     world.ok(BuildAction::ImportArtifact {
         pipeline: name("shop"),
@@ -317,7 +321,8 @@ fn rebuild_of_the_same_bytes_replaces_a_manifest_that_is_lost() {
     let release = world.deployed(1, &file);
     let first: Artifact = world.get(key(digest(&world, &release).hex().as_str()));
     let mut rebuild = |manifest: &[u8], lost_manifest| {
-        let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file.clone()));
+        let git_ref = "refs/heads/main".to_owned();
+        let file = Box::new(file.clone());
         let artifact = StoredArtifact {
             manifest: Digest::of(manifest),
             lost_manifest: Some(lost_manifest),
@@ -372,7 +377,8 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
         has_data: false,
     };
     let say = |world: &mut World, target, instances| {
-        let (pipeline, release) = (name("shop"), Some(new.clone()));
+        let pipeline = name("shop");
+        let release = Some(new.clone());
         let report = Report {
             pipeline,
             environment: "production".parse().unwrap(),
@@ -470,7 +476,8 @@ fn with_age_raised(age: Millis) -> (World, Artifact) {
 #[test]
 fn longer_age_holds_for_what_was_built_before() {
     let (mut world, oldest) = with_age_raised(Millis(1_000_000));
-    let (digest, until) = (oldest.digest, oldest.created_at.plus(Millis(1_000_000)));
+    let digest = oldest.digest;
+    let until = oldest.created_at.plus(Millis(1_000_000));
     // Each command comes a second later.
     let mut at_its_end = world.clone();
     at_its_end.now = Timestamp(until.0 - 1000);

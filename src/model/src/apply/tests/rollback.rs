@@ -45,7 +45,8 @@ fn finish(id: RolloutId, unreachable: &[u32]) -> RolloutAction {
 #[test]
 fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     let (mut world, file) = World::with_fleet(4, FILE);
-    let (good, bad) = (world.deployed(1, &file), world.release(2, &file));
+    let good = world.deployed(1, &file);
+    let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     world.change_wave(id);
     let moved = world.wave_targets(id).min().unwrap();
@@ -214,7 +215,8 @@ fn irreversible_release_pauses_on_a_failing_verdict() {
 #[test]
 fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
     let (mut world, file) = World::with_fleet(6, FILE);
-    let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
+    let first = world.deployed(1, &file);
+    let second = world.deployed(2, &file);
     let third = world.release(3, &file);
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     let waits = world.start(&third, Purpose::Deploy).unwrap();
@@ -268,8 +270,9 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
 #[test]
 fn second_request_to_roll_back_is_answered_with_the_rollback_in_flight() {
     let (mut world, file) = World::with_fleet(4, FILE);
-    let (_, second, third) =
-        (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
+    let _ = world.deployed(1, &file);
+    let second = world.deployed(2, &file);
+    let third = world.deployed(3, &file);
     let goal = |world: &World| default_goal(&world.tables, &world.deployment()).unwrap();
     assert_eq!(goal(&world), Some(second.clone()));
     let back = world.start(&second, Purpose::Rollback).unwrap();
@@ -290,7 +293,8 @@ fn second_request_to_roll_back_is_answered_with_the_rollback_in_flight() {
 #[test]
 fn release_that_stays_after_an_aborted_rollback_is_one_to_go_back_to() {
     let (mut world, file) = World::with_fleet(4, FILE);
-    let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
+    let first = world.deployed(1, &file);
+    let second = world.deployed(2, &file);
     let back = world.start(&first, Purpose::Rollback).unwrap();
     assert_eq!(world.deployment().quarantined.len(), 1);
     world.ok(abort(back));
@@ -324,7 +328,8 @@ fn rollback_to_the_stable_release_undoes_a_rollout() {
 #[test]
 fn rollback_is_refused_to_a_newer_release_that_was_never_deployed() {
     let (mut world, file) = World::with_fleet(3, FILE);
-    let (old, first) = (world.release(1, &file), world.release(2, &file));
+    let old = world.release(1, &file);
+    let first = world.release(2, &file);
     assert_eq!(world.start(&first, Purpose::Rollback).unwrap_err().code(), "no_former_release");
     let id = world.start(&first, Purpose::Deploy).unwrap();
     world.complete(id);
@@ -348,7 +353,8 @@ fn rollback_is_refused_to_a_newer_release_that_was_never_deployed() {
 #[test]
 fn rollback_leads_to_a_newer_release_that_was_deployed_before() {
     let (mut world, file) = World::with_fleet(3, FILE);
-    let (old, new) = (world.release(1, &file), world.deployed(2, &file));
+    let old = world.release(1, &file);
+    let new = world.deployed(2, &file);
     let id = world.start(&old, Purpose::Deploy).unwrap();
     world.complete(id);
     let back = world.start(&new, Purpose::Rollback).unwrap();
@@ -358,7 +364,8 @@ fn rollback_leads_to_a_newer_release_that_was_deployed_before() {
 #[test]
 fn failed_rollback_stays_and_aborted_rollback_goes_back() {
     let (mut world, file) = World::with_fleet(3, FILE);
-    let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
+    let first = world.deployed(1, &file);
+    let second = world.deployed(2, &file);
     let mut other = world.clone();
     let back = world.start(&first, Purpose::Rollback).unwrap();
     world.change_wave(back);
@@ -389,7 +396,8 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
 #[test]
 fn failed_rollback_retains_no_target_that_left() {
     let (mut world, file) = World::with_fleet(3, FILE);
-    let (first, _) = (world.deployed(1, &file), world.deployed(2, &file));
+    let first = world.deployed(1, &file);
+    let _ = world.deployed(2, &file);
     let back = world.start(&first, Purpose::Rollback).unwrap();
     world.change_wave(back);
     world.leave(0);
@@ -400,9 +408,11 @@ fn failed_rollback_retains_no_target_that_left() {
 #[test]
 fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
     let (mut world, file) = World::with_fleet(10, FILE);
-    let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
+    let first = world.deployed(1, &file);
+    let second = world.deployed(2, &file);
     let back = world.start(&first, Purpose::Rollback).unwrap();
-    let (moved, others) = ((0..5).collect::<RoaringBitmap>(), 5..10);
+    let moved = (0..5).collect::<RoaringBitmap>();
+    let others = 5..10;
     world.ok(RolloutAction::AssignTargets {
         rollout: back,
         targets: moved.clone(),
@@ -424,8 +434,9 @@ fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
 #[test]
 fn rollback_knows_a_canary_through_every_further_rollback() {
     let (mut world, file) = World::with_fleet(6, FILE);
-    let (oldest, first, second) =
-        (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
+    let oldest = world.deployed(1, &file);
+    let first = world.deployed(2, &file);
+    let second = world.deployed(3, &file);
     let third = world.release(4, &file);
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(forward);

@@ -155,7 +155,8 @@ fn targets_are_not_changed_while_the_wave_bakes_or_goes_back() {
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let wave = world.wave_targets(id);
-    let (first, late) = (wave.min().unwrap(), RoaringBitmap::from([wave.max().unwrap()]));
+    let first = wave.min().unwrap();
+    let late = RoaringBitmap::from([wave.max().unwrap()]);
     let change = |targets: RoaringBitmap, unreachable| RolloutAction::AssignTargets {
         rollout: id,
         targets,
@@ -179,8 +180,8 @@ fn rolling_rollout_expands_with_its_second_batch_and_each_batch_has_its_own_dead
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut change = |targets: &[u32], unreachable: &[u32]| {
-        let (targets, unreachable) =
-            (targets.iter().copied().collect(), unreachable.iter().copied().collect());
+        let targets = targets.iter().copied().collect();
+        let unreachable = unreachable.iter().copied().collect();
         world.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: unreachable });
         let rollout = world.rollout(id);
         world.ok(rollout.watched_for(Millis(5000)));
@@ -275,7 +276,8 @@ fn chunk_in_which_only_former_assignments_change_is_written_once() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
-    let (mut rollout, chunk) = (world.rollout(id), key(id.0).then(1_u32));
+    let mut rollout = world.rollout(id);
+    let chunk = key(id.0).then(1_u32);
     rollout.before = vec![(Some(release), RoaringBitmap::from([CHUNK_TARGETS]))];
     world.store(rollout.clone());
     assert!(world.get::<RolloutTargets>(chunk.clone()).is_touched(CHUNK_TARGETS));
@@ -343,7 +345,8 @@ fn second_rollout_waits_and_a_third_replaces_it() {
 #[test]
 fn a_freeze_blocks_and_what_waited_is_not_followed_by_something_older() {
     let (mut world, file) = World::with_fleet(3, FILE);
-    let (old, new) = (world.release(1, &file), world.release(2, &file));
+    let old = world.release(1, &file);
+    let new = world.release(2, &file);
     assert_eq!(world.refused(freeze(" ")), "invalid");
     world.ok(freeze("holiday"));
     let waits = world.start(&old, Purpose::Deploy).unwrap();
@@ -397,7 +400,8 @@ fn each_wave_waits_is_active_passes_or_fails() {
         .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     (0..2).for_each(|_| drop(world.judge(id, Verdict::Pass).unwrap()));
     assert_eq!(waves(&world), [Passed, Active, Waiting]);
-    let (mut failed, mut aborted) = (world.clone(), world.clone());
+    let mut failed = world.clone();
+    let mut aborted = world.clone();
     failed.judge(id, Verdict::Fail).unwrap();
     assert_eq!(waves(&failed), [Passed, Failed, Waiting]);
     aborted.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
@@ -416,7 +420,8 @@ fn wave_of_an_irreversible_release_is_failed_only_until_a_person_goes_on() {
     world.change_wave(id);
     world.judge(id, Verdict::Fail).unwrap();
     assert_eq!(first(&world), Failed);
-    let (mut resumed, mut aborted) = (world.clone(), world.clone());
+    let mut resumed = world.clone();
+    let mut aborted = world.clone();
     aborted.ok(RolloutAction::Abort { rollout: id, why: None });
     assert_eq!(first(&aborted), Failed);
     resumed.ok(RolloutAction::Resume { rollout: id });

@@ -53,7 +53,9 @@ fn scheduled_time_starts_one_build_whoever_asks_and_deploys_nothing() {
     file.deploy.entry(name("production")).or_default().auto = vec!["main".into()];
     let after = |world: &World, millis| Cause::Schedule(Some(world.now.plus(Millis(millis))));
     world.ok(cron("@daily"));
-    let (due, missed, far) = (after(&world, 1), after(&world, 2), after(&world, 86_400_000));
+    let due = after(&world, 1);
+    let missed = after(&world, 2);
+    let far = after(&world, 86_400_000);
     let build = repeat(&mut world, due.clone()).unwrap();
     let next = after(&world, 1);
     assert_eq!(repeat(&mut world, next), Some(build), "scheduled builds do not pile up");

@@ -99,7 +99,8 @@ impl SecondDeploy {
 
     /// Asks for a rollback to `release`, which then waits for its plan.
     pub fn ask_rollback(&mut self, release: ReleaseId) -> RolloutId {
-        let (environment, purpose) = (name("production"), Purpose::Rollback);
+        let environment = name("production");
+        let purpose = Purpose::Rollback;
         self.world.ok(RolloutAction::Create {
             environment,
             release,
@@ -234,7 +235,8 @@ fn failing_verdict_and_abort_take_the_traffic_in_their_own_command_before_any_ta
 #[test]
 fn failed_release_stays_without_traffic_until_the_next_deploy() {
     let mut deploy = baking("");
-    let (id, canaries) = (deploy.id, deploy.world.wave_targets(deploy.id));
+    let id = deploy.id;
+    let canaries = deploy.world.wave_targets(deploy.id);
     deploy.verdict(Gate::Analysis, Verdict::Fail).unwrap();
     deploy.world.ok(RolloutAction::RevertTargets { rollout: id, targets: canaries.clone() });
     deploy.world.ok(RolloutAction::FinishRollback { rollout: id, unreachable: canaries });

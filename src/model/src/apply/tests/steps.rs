@@ -40,8 +40,8 @@ fn waves_within(max_first_wave: Option<Amount>, count: u32, deploy: &str) -> Vec
         edit: EnvironmentEdit { max_first_wave, ..Default::default() },
     });
     let settings = planned(&world.tables, &production, &release, Purpose::Deploy).unwrap().settings;
-    let (deploy, environment) =
-        (file.deploy_to(&production), world.get::<Environment>(key("production")));
+    let deploy = file.deploy_to(&production);
+    let environment = world.get::<Environment>(key("production"));
     let target = |index: u32| {
         let region = ["eu", "us"][index as usize % 2].into();
         PlanTarget { index, region, zone: "a".into(), serves_healthy: true, connected: true }

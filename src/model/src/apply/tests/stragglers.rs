@@ -391,7 +391,8 @@ fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() 
     world.connect(1, &set([2, 3]));
     world.ok(FleetAction::DeclareLost { targets: set([0, 1]) });
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
-    let (connected, lost) = (set([2, 3]), set([0, 1]));
+    let connected = set([2, 3]);
+    let lost = set([0, 1]);
     let back = decide(&world, id, &connected, &lost, 0).action.unwrap();
     assert_eq!(back, RolloutAction::RevertTargets { rollout: id, targets: set([2]) });
     world.ok(back);
@@ -467,7 +468,9 @@ fn uncordoned_target_does_not_follow_the_release_that_a_rollback_is_leaving() {
     world.ok(FleetAction::Cordon { name: name("web-2"), why: "maintenance".into() });
     let new = world.deployed(2, &file);
     let mut unplanned = world.clone();
-    let (environment, release, purpose) = (name("production"), old.clone(), Purpose::Rollback);
+    let environment = name("production");
+    let release = old.clone();
+    let purpose = Purpose::Rollback;
     unplanned.ok(RolloutAction::Create {
         environment,
         release,

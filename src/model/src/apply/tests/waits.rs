@@ -29,8 +29,9 @@ pub(super) fn decide(
     elapsed_secs: u64,
 ) -> Next {
     let blocked = Some(BlockReason::Rollout(RolloutId(77)));
-    let (connected, lost, elapsed) =
-        (connected.clone(), lost.clone(), Millis::from_secs(elapsed_secs));
+    let connected = connected.clone();
+    let lost = lost.clone();
+    let elapsed = Millis::from_secs(elapsed_secs);
     next(&world.tables, &world.rollout(id), &Conditions { connected, lost, elapsed, blocked })
         .unwrap()
 }
@@ -81,14 +82,16 @@ pub(super) fn begun() -> (World, RolloutId, u32, crate::ids::ReleaseId) {
 
 /// Records that the last step of a rollout is [`LATE`].
 pub(super) fn miss_deadline(world: &mut World, id: RolloutId) {
-    let (rollout, elapsed) = (world.rollout(id), Millis::from_secs(LATE));
+    let rollout = world.rollout(id);
+    let elapsed = Millis::from_secs(LATE);
     world.ok(rollout.watched_for(elapsed));
 }
 
 #[test]
 fn wave_is_changed_then_waited_for_by_name() {
     let (mut world, id, canary, release) = begun();
-    let (all, none) = (set(0..6), set([]));
+    let all = set(0..6);
+    let none = set([]);
     let first = decide(&world, id, &all, &none, 0);
     assert_eq!(
         first.action,
@@ -122,7 +125,8 @@ fn wave_is_changed_then_waited_for_by_name() {
 #[test]
 fn disconnected_target_is_waited_for_until_it_is_lost() {
     let (mut world, id, canary, release) = begun();
-    let (others, none) = (set(0..6) - set([canary]), set([]));
+    let others = set(0..6) - set([canary]);
+    let none = set([]);
     world.change_wave(id);
     let away = decide(&world, id, &others, &none, LATE);
     assert_eq!(*waits(&away), WaitReason::Reconnection { targets: sample([canary]) });
@@ -212,7 +216,8 @@ fn wave_fails_when_failed_targets_exhaust_the_unavailability_budget() {
     world.deployed(1, &file);
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
-    let (all, none) = (set(0..4), set([]));
+    let all = set(0..4);
+    let none = set([]);
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.changed, set([0]));
     world.report(0, Some(&release), Progress::Failed, true);
@@ -238,7 +243,8 @@ fn target_that_left_the_environment_is_not_waited_for() {
 #[test]
 fn blocked_and_paused_rollouts_say_what_they_wait_for() {
     let (mut world, id, _, release) = begun();
-    let (all, none) = (set(0..6), set([]));
+    let all = set(0..6);
+    let none = set([]);
     let waiting = world.start(&release, Purpose::Deploy).unwrap();
     let blocked = WaitReason::Blocked(BlockReason::Rollout(RolloutId(77)));
     assert_eq!(*waits(&decide(&world, waiting, &all, &none, 0)), blocked);
@@ -272,7 +278,8 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     let touched: Vec<u32> = world.wave_targets(id).iter().collect();
     world.report(touched[0], Some(&bad), Progress::Unhealthy, false);
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
-    let (all, none) = (set(0..5), set([]));
+    let all = set(0..5);
+    let none = set([]);
     // The broken target is reverted first. While it is down, no serving target is reverted.
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.reverted, set([touched[0]]));
@@ -280,7 +287,9 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");
     // The reverted targets never recover. The others are still reverted, one deadline apart.
     for _ in 0..3 {
-        let (wave, step, elapsed) = (0, world.rollout(id).step, Millis::from_secs(LATE));
+        let wave = 0;
+        let step = world.rollout(id).step;
+        let elapsed = Millis::from_secs(LATE);
         let targets = world.rollout(id).targets_assigned();
         assert_eq!(
             decide(&world, id, &all, &none, LATE).action,

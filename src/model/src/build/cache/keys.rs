@@ -26,8 +26,9 @@ pub(super) fn digest_of<P: AsRef<[u8]>>(parts: impl IntoIterator<Item = P>) -> D
 /// A variable that differs between builds of the same tree is included only if `text`, the pipeline
 /// file, mentions it.
 pub fn inputs(build: &Build, tree: &str, system: &str, text: &str) -> Digest {
-    let (id, commit, git_ref) =
-        (build.id.to_string(), build.commit.as_str(), build.git_ref.as_str());
+    let id = build.id.to_string();
+    let commit = build.commit.as_str();
+    let git_ref = build.git_ref.as_str();
     let variables = [
         ("SWELL_BUILD", id.as_str()),
         ("SWELL_COMMIT", commit),
@@ -57,8 +58,8 @@ pub fn cache_key(
         .collect();
     // A branch that may not use a secret must not find files that were fetched with that secret.
     let secrets = secrets_of(file);
-    let (setting, has_secrets) =
-        (digest_of([system].into_iter().chain(secrets.iter().copied())), !secrets.is_empty());
+    let setting = digest_of([system].into_iter().chain(secrets.iter().copied()));
+    let has_secrets = !secrets.is_empty();
     let family = digest_of([setting.0, digest_of(&cache.key).0, digest_of(&cache.paths).0]);
     (
         CacheKey {

@@ -35,8 +35,10 @@ fn world() -> World {
 }
 
 fn request(world: &mut World, git_ref: &str, number: u8, cause: Cause) -> BuildId {
-    let (pipeline, commit, again, resources) =
-        (name("shop"), commit(number), cause != Cause::Push, Resources::default());
+    let pipeline = name("shop");
+    let commit = commit(number);
+    let again = cause != Cause::Push;
+    let resources = Resources::default();
     let applied = world.ok(BuildAction::Request {
         pipeline,
         commit,
@@ -292,7 +294,8 @@ fn fast_forward_takes_no_build_that_had_the_cache_of_its_branch() {
 
 #[test]
 fn new_branch_takes_no_build_that_had_the_cache_of_somebody_who_claimed_its_name() {
-    let (world, release) = (&mut world(), "refs/heads/release");
+    let world = &mut world();
+    let release = "refs/heads/release";
     let poisoning = request(world, release, 1, Cause::Manual);
     start(world, poisoning, 1, 1);
     world.ok(save(poisoning, 1, 10));

@@ -23,7 +23,8 @@ fn cpus(count: u32) -> Resources {
 /// the pipeline `gpu` asks for. Builds are numbered from 0, and each is given as its pipeline,
 /// branch, CPUs and minutes in the queue.
 fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -> SchedulerInput {
-    let ((world, _), at) = (World::with_fleet(0, FILE), Timestamp(1000 * MINUTE));
+    let (world, _) = World::with_fleet(0, FILE);
+    let at = Timestamp(1000 * MINUTE);
     let labels =
         |has_gpu: bool| BTreeMap::from_iter(has_gpu.then(|| ("gpu".to_owned(), "yes".to_owned())));
     let usage = PIPELINES.map(|called| {
@@ -34,7 +35,8 @@ fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -
         (pipeline.name.clone(), PipelineUsage { pipeline: Arc::new(pipeline), running: 0 })
     });
     let runners = runners.iter().enumerate().map(|(number, count)| {
-        let (resources, labels) = (cpus(*count), labels(number == 2));
+        let resources = cpus(*count);
+        let labels = labels(number == 2);
         let runner = Runner {
             name: name(&format!("r{number}")),
             resources,

@@ -58,7 +58,8 @@ pub(crate) fn catch_up<T: Tables>(
     }
     let at_risk = &(&pace.at_risk - given_up) | &stopping;
     if !stopping.is_empty() && is_enforced(Check::Availability) {
-        let (unavailable, max) = (at_risk.len(), u64::from(pace.max_unavailable));
+        let unavailable = at_risk.len();
+        let max = u64::from(pace.max_unavailable);
         let zones = pace.zones(context.tables, &at_risk)?.len() as u64;
         let bound = match (unavailable > max, zones > 1) {
             (true, _) => Some(AvailabilityViolation::Targets { unavailable, max }),

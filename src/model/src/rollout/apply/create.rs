@@ -322,7 +322,9 @@ fn create_automatic<T: Tables>(
         None => check_commit(context, release).and_then(|()| {
             restore::rules::check_automatic(context.tables, &deployment, release)?;
             hold::check(&deployment)?;
-            let (release, purpose, by) = (&release.id, Purpose::Deploy, by.clone());
+            let release = &release.id;
+            let purpose = Purpose::Deploy;
+            let by = by.clone();
             create(
                 context,
                 Request {

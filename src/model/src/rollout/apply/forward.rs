@@ -342,8 +342,8 @@ pub(crate) fn promote<T: Tables>(
         // Do not advise the person to use force if force would be rejected too.
         check_passable(&rollout, &members, &RoaringBitmap::new(), Verdict::Overridden)?;
         let tally = WaveTally::new(&rollout, &members);
-        let (healthy, changed) =
-            (tally.changed.intersection_len(&tally.healthy), tally.changed.len());
+        let healthy = tally.changed.intersection_len(&tally.healthy);
+        let changed = tally.changed.len();
         return Err(Rejection::NeedsForce { rollout: id, healthy, changed }.into());
     }
     rollout.paused = None;

@@ -91,6 +91,7 @@ fn clear<'c, T: Tables>(
 /// Refuses an automatic deploy while the hold is set.
 pub(super) fn check(deployment: &Deployment) -> Result<(), Rejection> {
     let Some(hold) = &deployment.hold else { return Ok(()) };
-    let (environment, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
+    let environment = deployment.environment.clone();
+    let pipeline = deployment.pipeline.clone();
     Err(ProtectionRejection::OnHold { environment, pipeline, by: hold.by.name.clone() }.into())
 }

@@ -40,7 +40,9 @@ pub(crate) fn apply<T: Tables>(
 ) -> Result<Subject, RuleError> {
     match action {
         RolloutAction::Create { environment, release, purpose, why, if_plan, force, options } => {
-            let (purpose, if_plan, by) = (*purpose, *if_plan, context.principal.clone());
+            let purpose = *purpose;
+            let if_plan = *if_plan;
+            let by = context.principal.clone();
             restore::rules::admit_deploy(
                 context,
                 environment,

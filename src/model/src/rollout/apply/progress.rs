@@ -149,7 +149,8 @@ impl AtWork {
         chunk.is_changed |= counted.is_changed;
         self.is_counted |= counted.is_changed;
         if let Some(failure) = observation.report.failure.clone().filter(|_| counted.is_failed) {
-            let (target, reverting) = (observation.target, counted.is_reverting);
+            let target = observation.target;
+            let reverting = counted.is_reverting;
             self.is_counted |=
                 self.add_failure(tables, FailedTarget { target, reverting, failure, at })?;
         }
@@ -245,7 +246,9 @@ fn count(
     observation: &Observation,
     is_recovered: bool,
 ) -> Counted {
-    let (target, report, sets) = (observation.target, &observation.report, &mut targets.sets);
+    let target = observation.target;
+    let report = &observation.report;
+    let sets = &mut targets.sets;
     let mut is_changed = false;
     let mut set = |chunk: &mut TargetChunk, is_member: bool| {
         let is_other = chunk.set(target, is_member);

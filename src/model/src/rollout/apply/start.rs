@@ -46,8 +46,8 @@ pub(super) fn start<T: Tables>(
     if rollout.state != RolloutState::Blocked {
         return Err(illegal(&rollout, RefusedStep::Start));
     }
-    let (environment, release) =
-        (context.environment(&rollout.environment)?, context.release(&rollout.release)?);
+    let environment = context.environment(&rollout.environment)?;
+    let release = context.release(&rollout.release)?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     let place = Subject::Environment(rollout.environment.clone());
     match blocked(&environment, Some(&deployment), &rollout, context.at) {

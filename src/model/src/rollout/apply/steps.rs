@@ -88,7 +88,8 @@ pub(super) fn open_batch<T: Tables>(
 }
 
 pub(super) fn illegal(rollout: &RolloutHead, step: RefusedStep) -> RuleError {
-    let (subject, state) = (Subject::Rollout(rollout.id), rollout.state.to_string());
+    let subject = Subject::Rollout(rollout.id);
+    let state = rollout.state.to_string();
     Rejection::Illegal { subject, state, step }.into()
 }
 
@@ -103,7 +104,8 @@ pub(crate) fn move_to<T: Tables>(
     if !rollout.state.may_become(next) {
         return Err(illegal(rollout, RefusedStep::Become(next.to_string())));
     }
-    let (at, from) = (context.at, rollout.state);
+    let at = context.at;
+    let from = rollout.state;
     rollout.state = next;
     rollout.ended_at = next.is_end().then_some(at);
     let event = named_event(context, rollout, EventKind::of_rollout_state(next)).moved(from, next);
@@ -140,8 +142,8 @@ pub(super) fn end<T: Tables>(
     end: RolloutState,
     reason: Option<EndReason>,
 ) -> Result<Subject, RuleError> {
-    let (was_forward, was_back) =
-        (rollout.state.is_forward(), rollout.state == RolloutState::RollingBack);
+    let was_forward = rollout.state.is_forward();
+    let was_back = rollout.state == RolloutState::RollingBack;
     move_to(context, &mut rollout, end, reason.as_ref().map(|reason| reason as &dyn EventReason))?;
     rollout.paused = None;
     rollout.pending.clear();

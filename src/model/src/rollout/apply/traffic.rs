@@ -200,8 +200,8 @@ pub(crate) fn record_failing_requests<T: Tables>(
     pipeline: &PipelineName,
     failing: Option<FailingRequests>,
 ) -> Result<Subject, RuleError> {
-    let (mut deployment, subject) =
-        (context.deployment(name, pipeline)?, Subject::Environment(name.clone()));
+    let mut deployment = context.deployment(name, pipeline)?;
+    let subject = Subject::Environment(name.clone());
     if !deployment.is_in_use() && failing.is_some() || deployment.failing == failing {
         return Ok(subject);
     }
@@ -246,8 +246,11 @@ impl Trial {
     /// The new release gets all traffic in regions that have passed, and none in later regions. No
     /// weight exceeds the share of targets that are healthy on the new release.
     pub(crate) fn of(rollout: &Rollout, present: &RoaringBitmap) -> Self {
-        let (mut trial, mut first_wave) = (Self::default(), 0);
-        let (mut weighted, mut all_healthy, mut all) = (0, 0, 0);
+        let mut trial = Self::default();
+        let mut first_wave = 0;
+        let mut weighted = 0;
+        let mut all_healthy = 0;
+        let mut all = 0;
         for waves in rollout.plan.waves.chunk_by(|one, next| one.region == next.region) {
             let planned = match rollout.wave as usize {
                 wave if wave < first_wave => Weight::ZERO,

@@ -105,7 +105,8 @@ pub(super) fn conclude(
     reading: &GateReading,
 ) -> Option<Conclusion> {
     let duration = rollout.step_duration();
-    let (is_over, is_late) = (elapsed >= duration, elapsed.0 >= duration.0 + OVERTIME.0);
+    let is_over = elapsed >= duration;
+    let is_late = elapsed.0 >= duration.0 + OVERTIME.0;
     let failure =
         if gate.on_failure() == OnFailure::Pause { Verdict::Suspect } else { Verdict::Fail };
     let of_query = |verdict, result| {
@@ -137,8 +138,8 @@ pub(super) fn conclude(
                 () if is_late => Verdict::Inconclusive,
                 () => return None,
             };
-            let (path, last_failure) =
-                (gate.http.clone().unwrap_or_default(), last_failure.clone());
+            let path = gate.http.clone().unwrap_or_default();
+            let last_failure = last_failure.clone();
             Some((
                 verdict,
                 Evidence::Http {
@@ -179,7 +180,8 @@ pub(super) fn conclude(
                 Comparison::Worse => failure,
             };
             let mean = |values: &[f64]| number(values.iter().sum::<f64>() / values.len() as f64);
-            let (is_worse, points) = (verdict != Verdict::Pass, new.len() as u32);
+            let is_worse = verdict != Verdict::Pass;
+            let points = new.len() as u32;
             Some(of_query(
                 verdict,
                 QueryResult::Compared {

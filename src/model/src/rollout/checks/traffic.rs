@@ -53,14 +53,16 @@ impl GatewaySilence {
         (key, traffic): (TrialKey, TrialTraffic),
         now: Millis,
     ) -> Result<TrafficReading, TablesError> {
-        let (pipeline, environment) = (&key.pipeline, &key.environment);
+        let pipeline = &key.pipeline;
+        let environment = &key.environment;
         let service = |service| ServiceKey {
             pipeline: pipeline.clone(),
             environment: environment.clone(),
             service,
         };
         let services: Vec<ServiceKey> = split.services.iter().cloned().map(service).collect();
-        let (before, mut silent) = (std::mem::take(&mut self.0), Vec::new());
+        let before = std::mem::take(&mut self.0);
+        let mut silent = Vec::new();
         tables.for_each(Scan::all(), |gateway: RegisteredGateway| {
             if !gateway.is_lost
                 && !traffic.gateways.contains(&gateway.id)
@@ -88,7 +90,8 @@ pub fn assess(
     };
     let regions: Vec<Option<&String>> =
         round.region.as_ref().map(Some).into_iter().chain([None]).collect();
-    let (analysis, nothing) = (&rollout.settings.analysis, Report::default());
+    let analysis = &rollout.settings.analysis;
+    let nothing = Report::default();
     let mut results = Vec::new();
     for (service, region) in split
         .services
@@ -143,7 +146,8 @@ pub(super) fn conclude(
     if !rollout.pending.contains(&Gate::Analysis) {
         return None;
     }
-    let (analysis, bake) = (&rollout.settings.analysis, rollout.settings.bake);
+    let analysis = &rollout.settings.analysis;
+    let bake = rollout.settings.bake;
     let results = assess(rollout, split, &reading.traffic);
     let first = results.first()?;
     let enforced =
@@ -195,7 +199,8 @@ fn needs_overtime(
     watched: Millis,
     end: Millis,
 ) -> bool {
-    let (new, old) = (result.assessment.new.requests, result.assessment.old.requests);
+    let new = result.assessment.new.requests;
+    let old = result.assessment.old.requests;
     match result.assessment.finding {
         _ if watched < BURSTS_CLEAR_AFTER && looks_worse(&result.assessment, analysis) => true,
         Finding::Suspect(_) | Finding::Leaning => analysis.judge == Judge::Sequential,

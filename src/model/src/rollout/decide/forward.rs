@@ -197,7 +197,8 @@ fn missing_data<T: ReadTables>(
     if rollout.purpose == Purpose::Rollback {
         return Ok(None);
     }
-    let (number, tally) = (rollout.wave, &wave.tally);
+    let number = rollout.wave;
+    let tally = &wave.tally;
     if is_vacuous(tables, rollout)? {
         return Ok(Some(Next::wait(WaitReason::NoTargetsLeft { wave: number })));
     }
@@ -288,7 +289,8 @@ fn too_many_failures<T: ReadTables>(
     wave: &Wave,
 ) -> Result<Next, TablesError> {
     let failed = TargetSample::of(tables, &wave.tally.counted)?;
-    let (max_failures, cause) = (wave.tally.max_failures, cause(rollout, wave));
+    let max_failures = wave.tally.max_failures;
+    let cause = cause(rollout, wave);
     Ok(verdict(rollout, Verdict::Fail, Evidence::TooManyFailures { failed, max_failures, cause }))
 }
 

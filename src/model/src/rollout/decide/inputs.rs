@@ -26,7 +26,8 @@ pub struct RolloutInputs {
 impl RolloutInputs {
     /// The inputs of a rollout that has no plan yet.
     pub fn new(rollout: &RolloutHead) -> Self {
-        let (pipeline, environment) = (rollout.pipeline.clone(), rollout.environment.clone());
+        let pipeline = rollout.pipeline.clone();
+        let environment = rollout.environment.clone();
         Self { pipeline, environment, targets: RoaringBitmap::new() }
     }
 

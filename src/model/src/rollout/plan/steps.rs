@@ -22,7 +22,8 @@ impl Plan {
     /// with one or two hosts. Such a wave becomes an additional bake of the previous wave. The
     /// `before` and `after` tasks of a deploy are the first and the last step.
     pub fn set_steps(&mut self, input: &PlanInput, deploy: &Deploy, settings: &Settings) {
-        let (is_split, bakes) = (settings.unsplit.is_none(), settings.bake > Millis(0));
+        let is_split = settings.unsplit.is_none();
+        let bakes = settings.bake > Millis(0);
         let checks = checks(deploy, settings);
         let idle_checks: Vec<Gate> = checks
             .iter()
@@ -33,7 +34,8 @@ impl Plan {
         for waves in self.waves.chunk_by_mut(|one, next| one.region == next.region) {
             let count: u32 = waves.iter().map(|wave| wave.targets.len() as u32).sum();
             let mut of_waves: Vec<Vec<Step>> = Vec::new();
-            let (mut changed, mut weight) = (0, Weight::ZERO);
+            let mut changed = 0;
+            let mut weight = Weight::ZERO;
             for (place, bound) in bounds(input, count).into_iter().enumerate() {
                 let adds_targets = bound > changed;
                 if adds_targets {

@@ -191,8 +191,8 @@ fn more_targets_than_the_most_are_refused() {
 
 #[test]
 fn plan_without_targets_or_with_other_waves_or_regions_is_not_allowed() {
-    let (input, members) =
-        (canary((0..6).map(|index| target(index, "east", "a")).collect()), bitmap(0..6));
+    let input = canary((0..6).map(|index| target(index, "east", "a")).collect());
+    let members = bitmap(0..6);
     assert!(!is_allowed(&Plan { max_unavailable: 1, ..Plan::default() }, &input, &members));
     for other in [
         PlanInput { strategy: Strategy::Rolling, ..input.clone() },
@@ -293,7 +293,9 @@ fn in_place(bake: Millis, batch_deadline: Millis) -> Settings {
 
 #[test]
 fn settings_of_a_rollout_replace_the_timing_of_its_file() {
-    let (of_file, bake, batch_deadline) = (timing_of("canary"), Millis(7), Millis(8));
+    let of_file = timing_of("canary");
+    let bake = Millis(7);
+    let batch_deadline = Millis(8);
     let settings = in_place(bake, batch_deadline);
     let expected = Timing { bake, in_place: true, batched: true, batch_deadline, ..of_file };
     assert_eq!(of_file.within(&settings, Some(&"a@1".parse().unwrap())), expected);
@@ -335,7 +337,8 @@ fn the_budget_is_kept_and_repairing_is_free() {
 #[test]
 fn target_at_risk_is_changed_at_once_and_counts_all_the_same() {
     let at_risk = bitmap([4, 5]);
-    let (left, none) = (bitmap(0..10), RoaringBitmap::new());
+    let left = bitmap(0..10);
+    let none = RoaringBitmap::new();
     let state = BatchInput {
         left: &left,
         down: &none,

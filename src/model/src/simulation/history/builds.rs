@@ -48,8 +48,8 @@ impl History {
             "refs/heads/next"
         };
         let cause = if self.random.chance(90) { Cause::Push } else { Cause::Manual };
-        let (pipeline, resources) =
-            (self.random.pick(&self.pipelines).unwrap().clone(), Resources::default());
+        let pipeline = self.random.pick(&self.pipelines).unwrap().clone();
+        let resources = Resources::default();
         let commit = commit(number);
         if self.random.chance(15) {
             self.note("artifact imported");

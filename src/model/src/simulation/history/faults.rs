@@ -27,7 +27,8 @@ impl History {
             }
         }
         // Moves another agent, preferably one with a message in flight.
-        let (agent, server) = (self.draw_agent(), self.random.below(self.servers.len()));
+        let agent = self.draw_agent();
+        let server = self.random.below(self.servers.len());
         if self.agents[agent].session.is_some_and(|session| session.server != server)
             && self.servers[server].is_up
         {

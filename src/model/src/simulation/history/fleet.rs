@@ -66,7 +66,8 @@ impl History {
             self.note("older desired state refused");
             return;
         }
-        let (agent, desired) = (&mut self.agents[agent], view.assignments(target));
+        let agent = &mut self.agents[agent];
+        let desired = view.assignments(target);
         if desired.iter().any(|(deployment, desired)| agent.is_news(deployment, desired)) {
             agent.following = view.index;
             desired

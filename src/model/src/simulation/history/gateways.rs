@@ -60,7 +60,8 @@ impl History {
             return Ok(());
         }
         let view = &self.servers[server].view;
-        let (table, index) = (view.routes(), view.index);
+        let table = view.routes();
+        let index = view.index;
         if index == self.world.index && index != self.routes_checked {
             self.checks.route_table(self, table)?;
             self.routes_checked = index;
@@ -123,7 +124,8 @@ impl History {
     /// Stops waiting for a gateway that has been disconnected for too long, unless all servers are
     /// down.
     fn forget_gateway(&mut self, place: usize) {
-        let (now, has_servers) = (self.world.now, self.servers.iter().any(|server| server.is_up));
+        let now = self.world.now;
+        let has_servers = self.servers.iter().any(|server| server.is_up);
         let gateway = &mut self.gateways[place];
         let is_gone = gateway.away_since.is_some_and(|since| now.since(since) > GATEWAY_GRACE);
         if has_servers && is_gone && !gateway.is_forgotten {
@@ -183,8 +185,8 @@ impl History {
                 let port = agent.and_then(|agent| agent.ports.get(&instance.address.port()));
                 if port == Some(&PortState::Stopped) {
                     let instance = (&instance.target, instance.address);
-                    let (state_version, applied_routes) =
-                        (table.state_version, self.gateways[place].applied_routes);
+                    let state_version = table.state_version;
+                    let applied_routes = self.gateways[place].applied_routes;
                     return Err(format!(
                         "12: gateway {place} routes {key} to {instance:?}, which was stopped: by {state_version}, obeying {applied_routes:?}"
                     ));

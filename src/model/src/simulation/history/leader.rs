@@ -193,7 +193,8 @@ impl History {
         self.asleep.clear();
         self.step_clocks.clear();
         self.gone_since.clear();
-        let (epoch, server) = (Epoch(self.epoch), self.servers[leader].id);
+        let epoch = Epoch(self.epoch);
+        let server = self.servers[leader].id;
         let command = self.command(ClusterAction::BeginEpoch { epoch, server });
         self.propose(command).map(drop)
     }

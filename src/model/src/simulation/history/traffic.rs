@@ -246,8 +246,8 @@ fn traffic_reading(
     let region = split.trial().and_then(|trial| trial.round.as_ref()?.region.as_deref());
     let at = split.at_gateway(region.unwrap_or_default());
     let recorder = at.round.filter(|_| measured != Measured::Nothing).map(|round| {
-        let (good, mut baseline) =
-            (Outcome { failed: false, latency_us: Some(20_000) }, Totals::default());
+        let good = Outcome { failed: false, latency_us: Some(20_000) };
+        let mut baseline = Totals::default();
         (0..USERS).for_each(|_| baseline.record(good));
         let mut recorder = Recorder::new(at.shares, round.limits, 0, baseline, 0);
         for number in 0..USERS {

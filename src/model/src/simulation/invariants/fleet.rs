@@ -199,7 +199,8 @@ impl Checks {
     }
 
     fn routes(&self, history: &History, deployment: &Deployment, table: &RouteTable) -> Check {
-        let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
+        let pipeline = deployment.pipeline.clone();
+        let environment = deployment.environment.clone();
         let served = |target: u32| {
             let instances =
                 self.said(&deployment.id(), target).into_iter().flat_map(|said| &said.instances);
@@ -216,7 +217,8 @@ impl Checks {
             .into_iter()
             .filter(|target| served(*target) > 0)
             .collect();
-        let (reachable, lost) = (&serving - &self.lost, &serving & &self.lost);
+        let reachable = &serving - &self.lost;
+        let lost = &serving & &self.lost;
         let are_most_lost =
             lost.iter().map(served).sum::<usize>() > reachable.iter().map(served).sum::<usize>();
         let key = ServiceKey { pipeline, environment, service: crate::apply::testing::name("web") };

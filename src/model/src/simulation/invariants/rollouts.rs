@@ -231,7 +231,8 @@ impl Checks {
 
     /// Checks what must hold when a rollout enters the state `to`.
     fn arrived(&mut self, history: &History, rollout: &Rollout, to: &str) -> Check {
-        let (id, release) = (rollout.id, &rollout.release);
+        let id = rollout.id;
+        let release = &rollout.release;
         // Unless the rollout has changed a target, nothing needs reverting: stragglers that were at
         // risk when it began have been assigned the stable release all along.
         let has_moved = self.changed.get(&id).is_some_and(|changed| !changed.is_empty())
@@ -443,7 +444,8 @@ fn assigned_by_waves(history: &History) -> Check {
 /// Checks that the rollout's head agrees with its target sets. Batches and reports read only some
 /// chunks, and rely on the head for the others.
 fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
-    let (id, counts) = (rollout.id, RolloutCounts::of(&rollout.sets));
+    let id = rollout.id;
+    let counts = RolloutCounts::of(&rollout.sets);
     if rollout.counts != counts {
         return Err(format!(
             "head: {id} counts {:?}, and its sets have {counts:?}",

@@ -65,7 +65,8 @@ impl Checks {
             let (began_at, began) = *self
                 .began
                 .get_or_insert((now, true_time(command.monotonic).min(history.world.now)));
-            let (adopted, passed) = (now.since(began_at), history.world.now.since(began));
+            let adopted = now.since(began_at);
+            let passed = history.world.now.since(began);
             if adopted.0 > 6 * passed.0 + self.runs * CLOCK_STEP_MAX.0 {
                 return Err(format!("time: {adopted} passed in {passed} at {}", event.seq));
             }

@@ -30,10 +30,8 @@ impl Checks {
         }
         for (id, to) in &self.moved {
             let rollout = history.rollout(*id);
-            let (place, has_split) = (
-                place_of(&rollout),
-                rollout.settings.unsplit.is_none() && rollout.started_at.is_some(),
-            );
+            let place = place_of(&rollout);
+            let has_split = rollout.settings.unsplit.is_none() && rollout.started_at.is_some();
             let is_wanted = rollout.purpose == Purpose::Deploy
                 || self.withdrawn.get(&place) == Some(&rollout.release);
             match to.as_str() {

@@ -123,8 +123,9 @@ fn events_of_gitlab_are_understood() {
 
 #[test]
 fn events_of_both_bitbuckets_are_understood() {
-    let (cloud, center, both) =
-        (Provider::BitbucketCloud, Provider::BitbucketDc, "refs/tags/a 1, refs/heads/a deleted");
+    let cloud = Provider::BitbucketCloud;
+    let center = Provider::BitbucketDc;
+    let both = "refs/tags/a 1, refs/heads/a deleted";
     let at = |kind: &str| json!({ "type": kind, "name": "a", "target": { "hash": id(1) } });
     let changes =
         json!([{ "old": null, "new": at("annotated_tag") }, { "old": at("branch"), "new": null }]);

@@ -14,13 +14,13 @@ fn gateways() -> AppliedRoutes {
 
 #[test]
 fn lost_gateway_counts_until_its_grace_is_over_or_it_is_back() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
-    let (slow, fast) = (GatewayId("slow".into()), GatewayId("fast".into()));
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
+    let slow = GatewayId("slow".into());
+    let fast = GatewayId("fast".into());
     assert_eq!(gateways.lowest(start), None);
-    let (first, second) = (
-        gateways.connect(&slow, "edge", Some(at(5))),
-        gateways.connect(&fast, "edge", Some(at(9))),
-    );
+    let first = gateways.connect(&slow, "edge", Some(at(5)));
+    let second = gateways.connect(&fast, "edge", Some(at(9)));
     gateways.confirmed(second, at(10));
     assert_eq!(gateways.lowest(start), Some(at(5)));
 
@@ -34,7 +34,8 @@ fn lost_gateway_counts_until_its_grace_is_over_or_it_is_back() {
 
 #[test]
 fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
     let id = GatewayId("edge".into());
     let mut now = start;
     while now < start + 3 * GATEWAY_GRACE {
@@ -59,7 +60,8 @@ fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
 
 #[test]
 fn connected_gateway_that_never_confirms_counts_for_its_grace() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     for second in 0..60 {
         // The gateway keeps requesting the whole table.
@@ -71,7 +73,8 @@ fn connected_gateway_that_never_confirms_counts_for_its_grace() {
 
 #[test]
 fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
     // This server has restarted and sends nothing, because the gateway already uses the newest
     // table.
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
@@ -90,7 +93,8 @@ fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
 
 #[test]
 fn gateway_applies_later_states_until_routes_change() {
-    let (now, mut gateways) = (Duration::ZERO, gateways());
+    let now = Duration::ZERO;
+    let mut gateways = gateways();
     gateways.published(at(5), true);
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     gateways.published(at(6), false);
@@ -116,7 +120,8 @@ fn gateway_applies_later_states_until_routes_change() {
 
 #[test]
 fn slow_gateway_that_confirms_always_counts() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(1)));
     let mut now = start;
     for index in 1..100 {
@@ -129,7 +134,8 @@ fn slow_gateway_that_confirms_always_counts() {
 
 #[test]
 fn gateway_that_shows_a_newer_table_when_it_reconnects_begins_a_new_grace() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
     let id = GatewayId("edge".into());
     let first = gateways.connect(&id, "edge", Some(at(5)));
     gateways.sent(first, at(5), start);
@@ -142,7 +148,8 @@ fn gateway_that_shows_a_newer_table_when_it_reconnects_begins_a_new_grace() {
 
 #[test]
 fn gateway_that_a_former_server_knew_counts_until_it_is_back_or_its_grace_is_over() {
-    let (start, mut before) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut before = gateways();
     let id = GatewayId("edge".into());
     before.connect(&id, "edge", Some(at(5)));
     let mut gateways = gateways();
@@ -161,7 +168,8 @@ fn gateway_that_a_former_server_knew_counts_until_it_is_back_or_its_grace_is_ove
 
 #[test]
 fn gateway_without_a_table_counts_from_its_first_one() {
-    let (now, mut gateways) = (Duration::ZERO, gateways());
+    let now = Duration::ZERO;
+    let mut gateways = gateways();
     let session = gateways.connect(&GatewayId("new".into()), "edge", None);
     assert_eq!(gateways.lowest(now), None, "it routes nothing");
     gateways.sent(session, at(7), now);
@@ -170,10 +178,11 @@ fn gateway_without_a_table_counts_from_its_first_one() {
 
 #[test]
 fn gateway_with_a_newer_session_is_not_lost() {
-    let (now, mut gateways) = (Duration::ZERO, gateways());
+    let now = Duration::ZERO;
+    let mut gateways = gateways();
     let id = GatewayId("edge".into());
-    let (old, _new) =
-        (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
+    let old = gateways.connect(&id, "edge", Some(at(5)));
+    let _new = gateways.connect(&id, "edge", Some(at(9)));
     gateways.disconnect(old, now);
     assert_eq!(gateways.lowest(now), Some(at(9)));
     assert_eq!(gateways.connected(), 1);
@@ -181,10 +190,11 @@ fn gateway_with_a_newer_session_is_not_lost() {
 
 #[test]
 fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
-    let (start, mut gateways) = (Duration::ZERO, gateways());
+    let start = Duration::ZERO;
+    let mut gateways = gateways();
     let id = GatewayId("copied".into());
-    let (first, copy) =
-        (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
+    let first = gateways.connect(&id, "edge", Some(at(5)));
+    let copy = gateways.connect(&id, "edge", Some(at(9)));
     gateways.note_alive(first);
     gateways.disconnect(first, start);
     assert_eq!(gateways.lowest(start), Some(at(5)));
@@ -200,7 +210,8 @@ fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
 
 #[test]
 fn lost_gateways_are_bounded() {
-    let (now, mut gateways) = (Duration::ZERO, gateways());
+    let now = Duration::ZERO;
+    let mut gateways = gateways();
     for number in 0..2 * LOST_MAX as u64 {
         let session = gateways.connect(&GatewayId(number.to_string()), "edge", Some(at(number)));
         gateways.disconnect(session, now);
@@ -214,7 +225,9 @@ fn lost_gateways_are_bounded() {
 /// Returns a server with the session of a registered gateway that has applied index 5, that
 /// session's number, and a second server that mirrors the first as server 1.
 fn two_servers(now: Duration) -> (AppliedRoutes, u64, AppliedRoutes) {
-    let (id, mut first, mut second) = (GatewayId("edge".into()), gateways(), gateways());
+    let id = GatewayId("edge".into());
+    let mut first = gateways();
+    let mut second = gateways();
     let session = first.connect(&id, "edge", Some(at(5)));
     first.confirmed(session, at(5));
     second.published(at(9), true);
@@ -261,7 +274,8 @@ fn gateway_of_a_silent_server_counts_for_its_grace_which_waits_for_a_majority() 
 #[test]
 fn gateway_that_moves_is_not_waited_for_at_its_former_server_whichever_news_comes_first() {
     for order in [[1, 3], [3, 1]] {
-        let (now, mut third) = (Duration::ZERO, gateways());
+        let now = Duration::ZERO;
+        let mut third = gateways();
         let (_, _, mut second) = two_servers(now);
         let session = third.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
         third.confirmed(session, at(9));

@@ -6,7 +6,8 @@ use crate::fleet::{session_bounds::REPORTED_DEPLOYMENTS_MAX, sessions::outbox::O
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
-    let (server, long) = (Server::start().await, "a".repeat(100_000));
+    let server = Server::start().await;
+    let long = "a".repeat(100_000);
     let answer = server.connect(hello(&long, 1)).receive().await;
     assert!(matches!(answer, Some(ServerToAgent::Refused(Refusal::Rejected { .. }))), "{answer:?}");
 

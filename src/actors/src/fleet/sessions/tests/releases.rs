@@ -14,7 +14,8 @@ use swell_model::{
 
 /// The hello of agent `a`, which follows `desired`.
 fn hello_again(desired: &DesiredTarget) -> AgentHello {
-    let (following, desired_hash) = (desired.state_version, Some(desired.hash()));
+    let following = desired.state_version;
+    let desired_hash = Some(desired.hash());
     AgentHello {
         following,
         desired_hash,
@@ -44,10 +45,13 @@ impl Server {
             retention: Retention::default(),
         };
         self.apply(create).await.unwrap();
-        let (name, selector, policy) = (name("production"), Default::default(), Default::default());
+        let name = name("production");
+        let selector = Default::default();
+        let policy = Default::default();
         self.apply(EnvironmentAction::Create { name, selector, policy }).await.unwrap();
-        let (commit, git_ref, file) =
-            (commit(1), "HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
+        let commit = commit(1);
+        let git_ref = "HEAD".into();
+        let file = Box::new(PipelineFile::parse(FILE).unwrap());
         self.apply(BuildAction::ImportArtifact {
             pipeline: shop(),
             commit,
@@ -62,8 +66,9 @@ impl Server {
 
     /// Lets the rollout `number`, the next one, change target 0 to `release`.
     async fn assign(&self, release: &ReleaseId, number: u64) -> AssignedBy {
-        let (environment, release, purpose) =
-            (name("production"), release.clone(), Purpose::Deploy);
+        let environment = name("production");
+        let release = release.clone();
+        let purpose = Purpose::Deploy;
         self.apply(RolloutAction::Create {
             environment,
             release,
@@ -94,7 +99,9 @@ impl Server {
 
     /// Passes the only wave of the rollout `number`.
     async fn pass(&self, number: u64) {
-        let (rollout, gate, verdict) = (RolloutId(number), Gate::Convergence, Verdict::Pass);
+        let rollout = RolloutId(number);
+        let gate = Gate::Convergence;
+        let verdict = Verdict::Pass;
         let verdict = RolloutAction::RecordVerdict {
             rollout,
             wave: 0,
