@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         // reports.
         volume::keep_mounts_to_this_process().ok();
     }
+
     let ended = match command {
         Command::Dev(args) => roles::options::dev(args)
             .map_err(roles::misconfigured)
@@ -57,6 +58,7 @@ fn main() -> ExitCode {
             }),
         command => return client(&globals, command),
     };
+
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -94,6 +96,7 @@ fn client(globals: &swell_cli::Globals, command: Command) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let exit = runtime.block_on(swell_cli::run(globals, command, hooks));
     runtime.shutdown_background();
     exit.into()

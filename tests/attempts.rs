@@ -127,6 +127,7 @@ impl State {
             epoch,
             if_revision,
         };
+
         let outcome = self.apply(&command)?;
         let mut file = fs::OpenOptions::new().create(true).append(true).open(&self.file).unwrap();
         let line = hex::encode(rmp_serde::to_vec_named(&command).unwrap()) + "\n";
@@ -289,6 +290,7 @@ impl Place {
         fs::write(repository.join("Makefile"), MAKEFILE).unwrap();
         git(&repository, &["add", "."]);
         git(&repository, &["commit", "--quiet", "-m", "one"]);
+
         let mut place = Self::open(&root, isolation_level()).await;
         place._owned = Some(owned);
         place
@@ -302,6 +304,7 @@ impl Place {
                 retention: Retention::default(),
             })
             .unwrap();
+
         let resources = Resources { cpu_millis: 8000, memory: ByteSize(8 << 30) };
         place
             .state
@@ -329,6 +332,7 @@ impl Place {
         };
         let mirrors =
             Mirrors::open(root.join("mirrors")).await.unwrap().with_settings(&sources).unwrap();
+
         let options = AttemptsOptions {
             data_dir: root.join("runner"),
             shim: ShimRuntime::with_executable(SWELL),
@@ -338,6 +342,7 @@ impl Place {
             network: Default::default(),
             fetch_timeout,
         };
+
         let attempts =
             Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone())))
                 .await
@@ -422,6 +427,7 @@ impl Place {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
         assert!(!mounts.contains(root), "mounts left: {mounts}");
         assert_eq!(processes_of(root), [] as [String; 0], "processes left");
+
         let attempts = self.root.join("runner/attempts").canonicalize().unwrap();
         let tag = swell_model::digest::Digest::of(attempts.as_os_str().as_encoded_bytes()).hex()
             [..8]
@@ -521,16 +527,19 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
     let place = Place::new(GOOD).await;
     let first = place.build().await;
     assert_eq!(first.state, BuildState::ReadyToDeploy, "{:?}", first.attempts);
+
     let second = place.build().await;
     assert_eq!((second.artifact, second.state), (first.artifact, BuildState::ReadyToDeploy));
     let artifact = place.state.artifact(&first);
     let stored = place.content.stat(artifact.digest).await.unwrap().unwrap();
     assert_eq!(artifact.size, ByteSize(stored.size));
+
     let manifest = place.state.artifact(&second).manifest;
     let size = place.content.stat(manifest).await.unwrap().unwrap().size;
     let chunks = place.content.get_range(manifest, 0..size).await.unwrap();
     let manifest =
         Manifest::from_bytes(&chunks.try_collect::<Vec<_>>().await.unwrap().concat()).unwrap();
+
     // The manifest of the first build is kept, because releases that refer to it may be rolling
     // out.
     assert_eq!(
@@ -538,6 +547,7 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
         (artifact.digest, place.head(), Some(first.id))
     );
     assert!(manifest.host_fingerprint.unwrap().starts_with("sha256:"));
+
     let phases = &first.attempts[0].phases;
     assert_eq!(phases.iter().map(|phase| phase.phase).collect::<Vec<_>>(), Phase::ALL);
     assert!(phases.iter().all(|phase| phase.ended_at.is_some() && !phase.skipped), "{phases:?}");
@@ -547,6 +557,7 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
             && phases[1].cpu_time.is_some(),
         "{phases:?}"
     );
+
     assert_eq!(first.attempts[0].unisolated, None);
     let log = place.log(&first).await;
     let line = |text: &str| {
@@ -609,6 +620,7 @@ async fn a_phase_that_fails_says_which_and_why() {
             "",
         ),
     ];
+
     for (file, state, phase, reason, output) in cases {
         let place = Place::new(&file).await;
         let build = place.build().await;
@@ -635,6 +647,7 @@ async fn phases_that_are_not_given_are_skipped() {
     .await;
     let build = place.build().await;
     assert_eq!(build.state, BuildState::ReadyToDeploy, "{:?}", build.attempts);
+
     let skipped: Vec<_> = build.attempts[0].phases.iter().map(|phase| phase.skipped).collect();
     assert_eq!(skipped, [false, true, true, false, false]);
     let env =
@@ -652,6 +665,7 @@ async fn phases_that_are_not_given_are_skipped() {
     ] {
         assert!(env.lines().any(|line| line == expected), "{expected} is not in {env}");
     }
+
     assert!(
         env.contains(&format!("SWELL_COMMIT={}", place.head()))
             && env.contains(&format!("SWELL_BUILD={}", build.id))
@@ -770,20 +784,24 @@ async fn a_build_is_followed_live_and_canceled() {
         Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
     assert!(place.attempts.follow(build, 1, 0).is_none());
+
     let (stop, stopped) = watch::channel(false);
     let attempts = place.attempts.clone();
     let job = place.job(build);
     let run = tokio::spawn(async move { attempts.run(job, stopped).await });
     eventually("the attempt is on disk", || place.attempts.on_disk() == [(build, 1)]).await;
+
     let mut lines = place.attempts.follow(build, 1, 0).unwrap();
     let mut text = String::new();
     while !text.contains("begun\n") {
         text += &tokio::time::timeout(WAIT_MAX, lines.next()).await.unwrap().unwrap().text;
     }
+
     place.state.say(BuildAction::Cancel { build, why: None }).unwrap();
     stop.send(true).unwrap();
     tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
     assert_eq!(place.state.build(build).state, BuildState::Canceled);
+
     while let Some(chunk) = tokio::time::timeout(WAIT_MAX, lines.next()).await.unwrap() {
         text += &chunk.text;
     }
@@ -800,6 +818,7 @@ async fn an_attempt_that_is_not_live_is_killed_and_removed() {
     let build = place.assign(&place.head());
     let job = place.job(build);
     let end = AttemptEnd::Lost(LossReason::RunnerSilent);
+
     // The attempt is fenced before it begins.
     place
         .state
@@ -807,6 +826,7 @@ async fn an_attempt_that_is_not_live_is_killed_and_removed() {
         .unwrap();
     place.attempts.run(job, watch::channel(false).1).await;
     place.assert_nothing_left();
+
     // The attempt is fenced while it runs, and finds out when it sends its next report.
     place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
     let attempts = place.attempts.clone();
@@ -848,10 +868,12 @@ async fn leftover_that_cannot_be_removed_does_not_keep_runner_from_starting() {
     let mut mounted = Mounted::at(place.root.join("new/busy"));
     fs::rename(place.root.join("new"), &leftover).unwrap();
     mounted.0 = leftover.join("busy");
+
     let next = Place::open(&place.root, Level::Full).await;
     assert_eq!(next.build().await.state, BuildState::ReadyToDeploy);
     assert!(leftover.exists());
     drop(mounted);
+
     let last = Place::open(&place.root, Level::Full).await;
     eventually("the leftover is removed", || !leftover.exists()).await;
     last.close().await;
@@ -917,6 +939,7 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
     let expected = reference.build().await.artifact.unwrap();
     let commit = reference.head();
     reference.close().await;
+
     let points = [
         "acknowledging",
         "begun",
@@ -937,6 +960,7 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
         "end_recorded",
         "end_told",
     ];
+
     for point in points
         .map(|point| format!("attempt::{point}"))
         .into_iter()
@@ -947,10 +971,12 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
         let build = place.assign(&commit);
         let status = child_command(&place, build, Some(&point)).status().unwrap();
         assert_eq!(status.signal(), Some(9), "{point} was not passed");
+
         let after = Place::open(&place.root, Level::Full).await;
         if after.state.build(build).live_attempt().is_some() {
             after.run_to_end(build).await;
         }
+
         let built = after.state.build(build);
         assert_eq!(
             (built.state, built.artifact),
@@ -965,6 +991,7 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
             built.attempts
         );
         assert_eq!(times_built(&after, build), 1, "{point}: a phase was run twice");
+
         let log = after.log_text(&built).await;
         assert!(
             log.matches("compiling\n").count() == 1 && log.matches("café\n").count() == 1,
@@ -991,6 +1018,7 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
             [] as [String; 0],
             "the shim died with its server"
         );
+
         let after = Place::open(&place.root, Level::Full).await;
         assert_eq!(after.attempts.on_disk(), [(build, 1)]);
         if adopt {
@@ -999,6 +1027,7 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
             assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
             assert_eq!(times_built(&after, build), 1);
         }
+
         // If the attempt was not adopted, this discards it like an attempt that was fenced in the
         // meantime.
         after.close().await;
@@ -1021,6 +1050,7 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
         let mut child = child_command(&place, build, None).spawn().unwrap();
         let begun = place.root.join(format!("runner/attempts/{build}-1/disk/workspace/begun"));
         eventually("the phase runs", || begun.exists()).await;
+
         // Simulates a server that asks the phase to stop and dies right afterward.
         child.kill().unwrap();
         child.wait().unwrap();
@@ -1035,14 +1065,17 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
         if why != "disk" {
             fs::remove_file(begun.with_file_name("fat")).unwrap();
         }
+
         let after = Place::open(&place.root, Level::Full).await;
         if why == "canceled" {
             after.state.say(BuildAction::Cancel { build, why: None }).unwrap();
         }
+
         let (_stop, stopped) = watch::channel(why == "canceled");
         tokio::time::timeout(WAIT_MAX, after.attempts.run(after.job(build), stopped))
             .await
             .unwrap();
+
         let ended = after.state.build(build);
         assert_eq!(ended.state, expected, "{why}: {:?}", ended.attempts);
         if why == "disk" {
@@ -1065,10 +1098,12 @@ async fn a_clock_that_steps_while_a_phase_runs_costs_the_build_no_time() {
     let build = place.assign(&place.head());
     let status = child_command(&place, build, Some("attempt::phase_ended")).status().unwrap();
     assert_eq!(status.signal(), Some(9));
+
     let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build"));
     let mut exit = swell_sandbox::shim::read_exit(&shim).unwrap().unwrap();
     exit.ended_at.0 += 86_400_000;
     fs::write(shim.join("exit.json"), serde_json::to_vec(&exit).unwrap()).unwrap();
+
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
     assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
@@ -1086,11 +1121,13 @@ async fn a_killed_shim_loses_the_attempt() {
     let run = tokio::spawn(async move { attempts.run(job, watch::channel(false).1).await });
     let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build/child.pid"));
     eventually("the phase runs", || shim.exists()).await;
+
     let pid: serde_json::Value =
         serde_json::from_slice(&fs::read(shim.with_file_name("shim.pid")).unwrap()).unwrap();
     let pid = nix::unistd::Pid::from_raw(pid["pid"].as_i64().unwrap() as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
     tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
+
     let lost = place.state.build(build);
     assert!(
         matches!(&lost.attempts[0].end, Some(AttemptEnd::Lost(_)))
@@ -1121,6 +1158,7 @@ async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
         max_wait += Duration::from_millis(7);
         assert!(max_wait < WAIT_MAX, "never ended");
     }
+
     let built = place.state.build(build);
     assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
     assert!(drops > 3 && times_built(&place, build) == 1, "{drops}");

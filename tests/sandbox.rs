@@ -194,6 +194,7 @@ async fn a_container_compiles_and_runs_a_program() {
     let place = Place::new();
     let hello = "#include <stdio.h>\nint main(void) { puts(\"hello\"); fputs(\"oops\\n\", stderr); return 3; }\n";
     fs::write(place.workspace().join("hello.c"), hello).unwrap();
+
     let mut spec = place.container("cc -o hello hello.c && ./hello");
     spec.limits = Limits {
         memory_bytes: Some(512 << 20),
@@ -201,6 +202,7 @@ async fn a_container_compiles_and_runs_a_program() {
         pids: Some(100),
         nofile: Some(256),
     };
+
     let record = place.run(&spec).await;
     assert_eq!(record.outcome, Outcome::Exited(3), "{}", place.printed(Stream::Stderr));
     assert_eq!(
@@ -231,6 +233,7 @@ async fn the_sandbox_is_closed() {
     let secret = place.root.path().join("secret");
     fs::write(&secret, "told").unwrap();
     fs::write("/tmp/groundswell-host-file", "x").unwrap();
+
     let script = r#"
         echo interfaces: $(tail -n +3 /proc/net/dev | cut -d: -f1)
         grep -E '^(CapEff|CapPrm|CapBnd|CapInh|CapAmb|NoNewPrivs|Seccomp|Groups|THP_enabled):' /proc/self/status
@@ -251,6 +254,7 @@ async fn the_sandbox_is_closed() {
         echo pid $$ of $(ls -d /proc/[0-9]* | wc -l)
         echo done
     "#;
+
     let mut spec = place.container(script);
     let Isolation::Container(container) = &mut spec.kind else { unreachable!() };
     container.binds.push(Bind {
@@ -259,10 +263,12 @@ async fn the_sandbox_is_closed() {
         read_only: true,
         owned_by_container: true,
     });
+
     let record = place.run(&spec).await;
     fs::remove_file("/tmp/groundswell-host-file").unwrap();
     let printed = place.stdout();
     assert_eq!(record.outcome, Outcome::Exited(0), "{printed}\n{}", place.printed(Stream::Stderr));
+
     let lines = printed.lines().map(str::trim).collect::<Vec<_>>();
     let has = |line: &str| assert!(lines.contains(&line), "no `{line}` in:\n{printed}");
     has("interfaces: lo");
@@ -270,6 +276,7 @@ async fn the_sandbox_is_closed() {
     for set in ["CapEff", "CapPrm", "CapBnd", "CapInh", "CapAmb"] {
         has(&format!("{set}:\t0000000000000000"));
     }
+
     has("NoNewPrivs:\t1");
     has("Seccomp:\t2");
     has("Groups:");
@@ -285,6 +292,7 @@ async fn the_sandbox_is_closed() {
         printed.contains("personality"),
         "randomisation was not refused by the filter: {printed}"
     );
+
     has("told");
     has("done");
     for bad in
@@ -292,6 +300,7 @@ async fn the_sandbox_is_closed() {
     {
         assert!(!printed.contains(bad), "`{bad}` in:\n{printed}");
     }
+
     let devices = lines.iter().find(|line| line.contains("urandom")).unwrap();
     assert!(
         ["sda", "vda", "mem", "kmsg", "kvm", "loop0"].iter().all(|name| !devices.contains(name)),
@@ -323,6 +332,7 @@ async fn calls_that_are_not_listed_fail_and_core_dumps_stay_off() {
             assert(getrlimit(RLIMIT_CORE, &limit) == 0 && limit.rlim_cur == 1);
         }
     "#;
+
     fs::write(place.workspace().join("calls.c"), program).unwrap();
     let record = place.run(&place.container("cc -o calls calls.c && ./calls")).await;
     assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
@@ -334,6 +344,7 @@ async fn root_inside_is_nobody_outside() {
     let place = Place::new();
     fs::write(place.workspace().join("given"), "x").unwrap();
     std::os::unix::fs::symlink("/etc/passwd", place.workspace().join("link")).unwrap();
+
     let record =
         place
             .run(&place.container(
@@ -341,6 +352,7 @@ async fn root_inside_is_nobody_outside() {
             ))
             .await;
     assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
+
     let made =
         std::os::unix::fs::MetadataExt::uid(&fs::metadata(place.workspace().join("made")).unwrap());
     assert_eq!(made, ContainerSpec::ID_BASE);
@@ -403,6 +415,7 @@ async fn the_time_limit_kills_daemonised_children_too() {
             "31{}",
             1_000_000 + place.root.path().as_os_str().len() as u32 * 7 + std::process::id()
         );
+
         // The daemon forks twice, starts its own session and closes its output, so nothing ties it
         // to its parent.
         let script =
@@ -413,6 +426,7 @@ async fn the_time_limit_kills_daemonised_children_too() {
             _ => place.spec(Isolation::Bare, &script),
         };
         spec.time_limit = Some(Millis(3500));
+
         let record = place.start(&spec).await.wait().await.unwrap().unwrap();
         assert_eq!(place.printed(Stream::Stdout), "daemon\n", "{kind}");
         assert!(record.timed_out && !record.stopped, "{kind}: {record:?}");
@@ -458,12 +472,14 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
         assert_eq!(place.stdout(), "up\nbye\n", "{kind}");
         shim.stop().unwrap();
     }
+
     let place = Place::new();
     let mut spec = place.process(None, "trap '' TERM; echo up; while :; do sleep 0.05; done");
     spec.stop.timeout = Millis(300);
     let shim = place.start(&spec).await;
     place.wait_for("up").await;
     shim.stop().unwrap();
+
     let record = shim.wait().await.unwrap().unwrap();
     assert_eq!(
         (record.outcome, record.stopped, record.timed_out),
@@ -510,11 +526,13 @@ async fn a_killed_shim_leaves_nothing_after_reap() {
         let shim = place.start(&spec).await;
         place.wait_for("up").await;
         eventually("the daemon runs", || !processes_with(&mark).is_empty()).await;
+
         let process = read_process(&place.dir(), SHIM_PID_FILE).unwrap().unwrap();
         kill(Pid::from_raw(process.pid), Signal::SIGKILL).unwrap();
         eventually("vanished", || !process.is_alive()).await;
         assert_eq!(runtime::status(&place.dir()).await.unwrap(), ShimStatus::Vanished, "{kind}");
         assert_eq!(runtime::adopt(&place.dir()).await.unwrap(), None, "{kind}");
+
         for _ in 0..2 {
             runtime::clear(&place.dir()).await.unwrap();
             assert_eq!(processes_with(&mark), [] as [i32; 0], "{kind}");
@@ -541,6 +559,7 @@ async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
         "before_cleanup",
         "after_cleanup",
     ];
+
     for kind in ["container", "process", "bare"] {
         for point in points {
             if point == "after_create" && kind != "container" {
@@ -555,6 +574,7 @@ async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
             let dir = place.dir();
             fs::create_dir(&dir).unwrap();
             swell_sandbox::shim::write_spec(&dir, &spec).unwrap();
+
             let mut child = Command::new(SWELL)
                 .args(["shim".as_ref(), dir.as_os_str()])
                 .env("SWELL_CRASH_AT", format!("shim::{point}"))
@@ -567,12 +587,14 @@ async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
                 Some(9),
                 "{kind} {point}"
             );
+
             runtime::clear(&dir).await.unwrap();
             place.assert_nothing_left();
             assert!(
                 fs::read_dir(&dir).unwrap().all(|entry| !entry.unwrap().path().is_dir()),
                 "{kind} {point}"
             );
+
             let status = runtime::status(&dir).await.unwrap();
             let told = match point {
                 "before_pid" => status == ShimStatus::NotStarted,
@@ -592,6 +614,7 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
     let place = Place::new();
     let dir = place.dir();
     fs::create_dir(&dir).unwrap();
+
     let spec =
         place.process(None, "echo up; while [ ! -e /proc/self/nothing ]; do sleep 0.05; done");
     swell_sandbox::shim::write_spec(&dir, &spec).unwrap();
@@ -602,6 +625,7 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
     place.wait_for("up").await;
     nix::sys::signal::killpg(Pid::from_raw(parent.id() as i32), Signal::SIGKILL).unwrap();
     parent.wait().unwrap();
+
     let shim = runtime::adopt(&dir).await.unwrap().unwrap();
     let command = read_process(&dir, CHILD_PID_FILE).unwrap().unwrap();
     assert!(command.is_alive());
@@ -612,6 +636,7 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
             && String::from_utf8_lossy(&second.stdout).contains("another shim runs")
     );
     assert!(command.is_alive());
+
     shim.stop().unwrap();
     let record = shim.wait().await.unwrap().unwrap();
     assert!(record.stopped && record.outcome == Outcome::Signaled(15), "{record:?}");
@@ -640,6 +665,7 @@ async fn how_a_command_ended_is_kept_although_it_filled_the_disk() {
         .status()
         .unwrap();
     assert!(mounted.success());
+
     let disk = SmallDisk(disk);
     let dir = disk.0.join("shim");
     let fill = format!("head -c 10m /dev/zero > '{}'; exit 3", disk.0.join("fill").display());
@@ -667,6 +693,7 @@ async fn an_instance_runs_as_its_user_within_its_limits() {
         pids: Some(20),
         nofile: Some(99),
     };
+
     spec.output = OutputPolicy::Rotate { file_bytes: 64 << 10 };
     let shim = place.start(&spec).await;
     place.wait_for("up").await;
@@ -679,6 +706,7 @@ async fn an_instance_runs_as_its_user_within_its_limits() {
     );
     assert!(lines.contains(&"NoNewPrivs:\t1") && lines.contains(&"/usr"), "{printed}");
     assert!(printed.contains(&place.cgroup), "{printed}");
+
     if Path::new("/sys/fs/cgroup/pids").exists() {
         let pids =
             fs::read_to_string(format!("/sys/fs/cgroup/pids{}/pids.max", place.cgroup)).unwrap();
@@ -687,6 +715,7 @@ async fn an_instance_runs_as_its_user_within_its_limits() {
                 .unwrap();
         assert_eq!((pids.trim(), quota.trim()), ("20", "50000"));
     }
+
     let adopted = runtime::adopt(&place.dir()).await.unwrap().unwrap();
     assert_eq!(adopted, shim);
     adopted.kill().unwrap();
@@ -700,6 +729,7 @@ async fn what_runs_already_is_neither_replaced_nor_harmed() {
     let place = Place::new();
     let shim = place.start(&place.process(None, "echo up; sleep 600")).await;
     place.wait_for("up").await;
+
     let runtime = ShimRuntime::with_executable(SWELL);
     let same_folder = runtime.start(&place.dir(), &place.process(None, "true")).await;
     assert!(matches!(same_folder, Err(runtime::RuntimeError::Used(_))), "{same_folder:?}");
@@ -713,10 +743,12 @@ async fn what_runs_already_is_neither_replaced_nor_harmed() {
         .await
         .unwrap()
         .unwrap();
+
     let Outcome::Failed(failure) = record.outcome else { panic!("{record:?}") };
     assert!(failure.why.contains("in use"), "{failure:?}");
     runtime::clear(&other).await.unwrap();
     assert!(read_process(&place.dir(), CHILD_PID_FILE).unwrap().unwrap().is_alive());
+
     shim.kill().unwrap();
     shim.wait().await.unwrap();
     place.assert_nothing_left();
@@ -751,6 +783,7 @@ async fn what_cannot_start_says_why_and_what_to_do() {
             "/no/such/workspace",
         ),
     ];
+
     for (what, spec, expected) in cases {
         let place = Place::new();
         let record = place.run(&spec(&place)).await;

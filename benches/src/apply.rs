@@ -71,6 +71,7 @@ fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usiz
                     counts.written_bytes
                 )
             });
+
             let factor = match growth {
                 Growth::None => 1,
                 Growth::Environment => world.members / smallest.members,
@@ -85,6 +86,7 @@ fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usiz
                 &note,
             )?;
         }
+
         for (world, action) in worlds.iter_mut().zip(actions) {
             world.apply(action)?;
         }

@@ -49,6 +49,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for number in 0..PIPELINES.min(count + 1) {
         cluster.servers[0].create_pipeline(&pipeline(number)).await?;
     }
+
     create_environments(&cluster.servers[0].api()?, 1).await?;
     let built = Built::default();
     let mut runners = Vec::new();
@@ -56,6 +57,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         let token = server.create_token(Role::Runner, &format!("runner-{place}")).await?;
         runners.push(runner::run(Api { server: server.listen, token }, &built));
     }
+
     tokio::select! {
         ended = try_join_all(runners) => bail!("a runner ended: {:#}", ended.err().context("without a reason")?),
         measured = measure(&cluster, &built, count, &report) => measured?,

@@ -51,6 +51,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     )
     .await?;
     let project = |name| Project::create(&server, &git, folder.path(), name);
+
     // The replay runs first, so that an unsuitable history is noticed at once.
     match history {
         Some(history) => replay(setup, &report, project("history").await?, &history).await?,
@@ -77,6 +78,7 @@ async fn restore(
     };
     let first = large.build("lock", &fill(large_mib)).await?;
     small.build("lock", &fill(small_mib)).await?;
+
     let mut restores = Vec::new();
     let mut builds = Vec::new();
     let mut unchanged = Vec::new();
@@ -94,6 +96,7 @@ async fn restore(
         ensure!(again["unchanged_since"] == ours["id"], "the same tree was built again: {again}");
         unchanged.push(span(&again, "created_at")?);
     }
+
     let case = format!("checkout with {large_mib} MiB of cache");
     let note = format!("beside {small_mib} MiB; both on the runner");
     report.compared(&case, &restores, "ms", Some(Goal::MaxRatio(1.2)), &note)?;
@@ -105,6 +108,7 @@ async fn restore(
         Some(Goal::Max(1000.0)),
         "",
     )?;
+
     report.alone(
         "the build that makes and saves the large cache",
         &[span(&first, "created_at")? / 1000.0],
@@ -113,6 +117,7 @@ async fn restore(
         "",
     )?;
     fs::remove_dir_all(large.server.data().join("runner/caches"))?;
+
     let cold = large.build("lock", "test -s deps/aaaaa").await?;
     report.alone(
         "a build on a runner that must fetch it first",
@@ -133,6 +138,7 @@ async fn replay(
     let commits = if setup.quick { 5 } else { COMMITS };
     let mut results = Vec::new();
     project.git(&["fetch", "--quiet", "--no-tags", &history.to_string_lossy(), "HEAD"]).await?;
+
     let oldest =
         project.git(&["cat-file", "-e", &format!("FETCH_HEAD~{}:{lock}", commits - 1)]).await;
     oldest.with_context(|| {
@@ -141,6 +147,7 @@ async fn replay(
             history.display()
         )
     })?;
+
     let script = format!("mkdir -p deps; cp {lock} deps/lock");
     for back in (0..commits).rev() {
         project.git(&["read-tree", "-u", "--reset", &format!("FETCH_HEAD~{back}")]).await?;
@@ -148,6 +155,7 @@ async fn replay(
         let Some(result) = build["attempts"][0]["caches"][0]["result"].as_str() else { continue };
         results.push(result.to_owned());
     }
+
     let count = |name: &str| results.iter().filter(|result| *result == name).count();
     let note = format!(
         "{commits} commits of {}, keyed by {lock}: {} hits, {} fallbacks, {} misses; each new lock file is a fallback",
@@ -156,6 +164,7 @@ async fn replay(
         count("fallback"),
         count("miss")
     );
+
     let share = |builds: usize| [100.0 * builds as f64 / results.len() as f64];
     report.alone(
         "hit rate over a real history",
@@ -164,6 +173,7 @@ async fn replay(
         Some(Goal::Min(80.0)),
         &note,
     )?;
+
     let note = "on one branch all but the first build, whatever the history";
     report.alone(
         "the same with fallbacks",
@@ -222,6 +232,7 @@ impl<'a> Project<'a> {
         self.git(&["add", "--all"]).await?;
         self.git(&["commit", "--quiet", "--allow-empty", "--message", "next"]).await?;
         self.git(&["push", "--quiet", &self.url, "main"]).await?;
+
         let mut connection = self.server.api()?.connect().await?;
         let deadline = Instant::now() + WAIT_MAX;
         loop {

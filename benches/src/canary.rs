@@ -71,6 +71,7 @@ async fn measure(setup: &Setup, report: &Report, cluster: &mut Cluster) -> Resul
             &format!("each run: {failed:?}"),
         )?;
     }
+
     let users = Users::start(cluster.gateway, 1000);
     let mut times = Vec::new();
     for _ in 0..rounds {
@@ -82,6 +83,7 @@ async fn measure(setup: &Setup, report: &Report, cluster: &mut Cluster) -> Resul
         let last = users.met().last_failure.context("the bad release answered nobody")?;
         times.push(last.saturating_duration_since(asked).as_secs_f64() * 1000.0);
     }
+
     report.alone(
         "from `swell rollback` to the last failed request",
         &times,
@@ -108,6 +110,7 @@ impl Cluster {
         let gateway = free_address()?;
         // Services run as separate users, who must be able to traverse this directory.
         fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+
         let mut command = swell(&setup.swell);
         command
             .args([
@@ -118,10 +121,12 @@ impl Cluster {
                 "--data",
             ])
             .arg(folder.path().join("data"));
+
         command
             .arg(format!("--listen={server}"))
             .arg(format!("--gateway={gateway}"))
             .env("HOME", folder.path());
+
         let mut process = Process::start("swell dev", command, &folder.path().join("dev.log"))?;
         process.listens(gateway).await?;
         let token =
@@ -134,11 +139,13 @@ impl Cluster {
             versions: 0,
             folder,
         };
+
         for line in
             ["env create production", "repo create shop", "pipeline create shop --repo shop"]
         {
             cluster.swell(&Vec::from_iter(line.split(' '))).await?;
         }
+
         cluster
             .wait_for("/v1/targets", |targets| targets["items"][1]["state"] == "connected")
             .await?;
@@ -150,6 +157,7 @@ impl Cluster {
         command
             .env("SWELL_ADDR", format!("http://{}", self.api.server))
             .env("SWELL_TOKEN", &self.api.token);
+
         let output = command
             .env("HOME", self.folder.path())
             .current_dir(self.folder.path())
@@ -184,6 +192,7 @@ impl Cluster {
             {settings}
             "#
         );
+
         fs::create_dir_all(self.folder.path().join("out"))?;
         fs::write(self.folder.path().join("out/shop.py"), SERVICE)?;
         fs::write(self.folder.path().join("swell.toml"), file)?;
@@ -196,6 +205,7 @@ impl Cluster {
             &format!("--commit={version:040x}"),
         ])
         .await?;
+
         self.swell(&[
             "deploy",
             "shop",
@@ -204,6 +214,7 @@ impl Cluster {
             &format!("--release=shop@{version}"),
         ])
         .await?;
+
         let rollouts = self
             .wait_for("/v1/rollouts?limit=1", |rollouts| rollouts["items"][0]["ended"] == true)
             .await?;
@@ -262,6 +273,7 @@ impl Users {
                 };
                 let answer = client.request(request);
                 let met = Arc::clone(&counted);
+
                 requests.spawn(async move {
                     let is_good = match answer.await {
                         Ok(answer) => {

@@ -70,6 +70,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             rounds.push(Paired { ours: ms(ours), peer: ms(peer) });
         }
     }
+
     report.compared(
         "create, start, run true, delete",
         &rounds,
@@ -156,6 +157,7 @@ impl Place {
             .arg(format!("swell-bench-{}-{round}", std::process::id()))
             .env_clear()
             .kill_on_drop(true);
+
         let output = timeout(WAIT_MAX, command.output()).await.context("runc does not end")??;
         ensure!(
             output.status.success(),
@@ -189,11 +191,13 @@ impl Place {
             );
             sleep(Duration::from_millis(20)).await;
         };
+
         let bundle = self.folder.join("runc");
         let rootfs = bundle.join("rootfs");
         fs::create_dir(&bundle)?;
         fs::create_dir(&rootfs)?;
         copy_root(&root, &rootfs)?;
+
         let config = self.for_runc(config, &rootfs)?;
         fs::write(bundle.join("config.json"), config.to_string())?;
         Ok(bundle)
@@ -204,10 +208,12 @@ impl Place {
         config["process"]["args"] = json!(["/bin/true"]);
         config["linux"]["cgroupsPath"] = json!(cgroup("runc"));
         config["linux"]["seccomp"] = seccomp();
+
         let resources = &mut config["linux"]["resources"];
         resources["memory"] = json!({ "limit": MEMORY_BYTES });
         resources["cpu"] = json!({ "quota": CPU_CORES * CPU_PERIOD_US, "period": CPU_PERIOD_US });
         resources["pids"] = json!({ "limit": PIDS });
+
         let mounts = config["mounts"].as_array_mut().context("a configuration without mounts")?;
         // The shim binds most of these directories itself, so the copied configuration lacks them.
         for entry in fs::read_dir(rootfs.join("etc"))? {
@@ -220,6 +226,7 @@ impl Place {
                 mounts.push(json!({ "destination": path, "type": "bind", "source": path, "options": options }));
             }
         }
+
         for mount in mounts {
             let destination =
                 mount["destination"].as_str().context("a mount without a destination")?.to_owned();
@@ -253,11 +260,13 @@ fn seccomp() -> Value {
             json!({ "index": index, "value": mask, "valueTwo": value, "op": "SCMP_CMP_MASKED_EQ" })
         }
     };
+
     let rule = |rule: &Rule| {
         let action = if rule.errno.is_some() { "SCMP_ACT_ERRNO" } else { "SCMP_ACT_ALLOW" };
         let args = Value::from_iter(rule.conditions.iter().map(condition));
         json!({ "names": [rule.name], "action": action, "errnoRet": rule.errno, "args": args })
     };
+
     // All unconditional calls share one entry, as in Docker's profile. runc would be slower with an
     // entry for each.
     let (plain, narrowed): (Vec<_>, Vec<_>) =
@@ -295,6 +304,7 @@ fn copy_root(from: &Path, to: &Path) -> Result<()> {
             fs::create_dir(target)?;
         }
     }
+
     for entry in fs::read_dir(from.join("etc"))? {
         let entry = entry?;
         let kind = entry.file_type()?;
@@ -307,6 +317,7 @@ fn copy_root(from: &Path, to: &Path) -> Result<()> {
             fs::create_dir(target)?;
         }
     }
+
     // The container's root needs to own the directory, to create any missing mount points.
     chown(to, Some(ID_BASE), Some(ID_BASE)).context("failed to hand over the root")?;
     if !to.join("etc").is_dir() {

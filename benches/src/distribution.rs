@@ -50,6 +50,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         Some(Goal::MaxRatio(1.3)),
         note,
     )?;
+
     report.alone(
         "simulated: from the origin to each region",
         &[early.origin_copies],
@@ -64,6 +65,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         Some(Goal::Max(3.0)),
         "",
     )?;
+
     let canary = Scenario { fetching_one_in: 100, is_direct: true, ..fleet }.run();
     let note = format!(
         "the first has it after {:.1} s; unpacking and starting come on top",
@@ -76,6 +78,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         Some(Goal::Max(30.0)),
         &note,
     )?;
+
     let rollback = Scenario { is_direct: true, ..fleet }.run();
     let note = "no target has the artifact";
     report.alone(

@@ -72,6 +72,7 @@ impl Etcd {
             .enumerate()
             .map(|(place, (_, peer))| format!("etcd-{place}=http://{peer}"))
             .collect();
+
         let name = format!("etcd-{place}");
         let ours = swell_raft::Options::new("", 1);
         let mut command = Command::new(&self.program);
@@ -87,6 +88,7 @@ impl Etcd {
             "zap",
             "--pre-vote",
         ]);
+
         command.arg(format!("--heartbeat-interval={}", ours.heartbeat.as_millis()));
         command.arg(format!("--election-timeout={}", ours.election_timeout_min.as_millis()));
         Process::start("etcd", command, &self.folder.join(format!("{name}.log")))
@@ -172,11 +174,13 @@ impl EtcdClient {
             let body = answer.into_body().collect().await?;
             Ok::<_, hyper::Error>((head, body.trailers().cloned()))
         };
+
         let (head, trailers) = timeout(ANSWER_WITHIN, answered)
             .await
             .context("etcd does not answer")?
             .context("a call broke")?;
         let status = |headers: &HeaderMap| headers.get("grpc-status").cloned();
+
         // A call that fails at once has its status in the headers instead of the trailers.
         let status = trailers
             .as_ref()

@@ -50,6 +50,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             eprintln!("{case}, round {round}: swell {ours:.0} ms, etcd {peer:.0} ms");
             rounds.push(Paired { ours, peer });
         }
+
         let (ours, peer): (Vec<f64>, Vec<f64>) =
             rounds.iter().map(|round| (round.ours, round.peer)).unzip();
         let goal = (!is_silent).then_some(Goal::MaxRatio(1.0));
@@ -61,6 +62,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             goal,
             note,
         )?;
+
         let worst = Paired { ours: worst(&ours), peer: worst(&peer) };
         report.compared(
             &format!("{case}, worst of {}", rounds.len()),
@@ -71,6 +73,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         )?;
         report.alone(&format!("{case}, median"), &ours, "ms", Some(Goal::Max(1000.0)), "")?;
     }
+
     etcd.stop().await?;
     transfers(setup, &cluster, &report).await?;
     cluster.stop().await
@@ -130,6 +133,7 @@ async fn next_write(api: &Api, path: &str, body: &Value) -> Result<f64> {
             }
         }
     };
+
     timeout(WAIT_MAX, accepted)
         .await
         .with_context(|| format!("{} accepts no write within {WAIT_MAX:?}", api.server))
@@ -149,6 +153,7 @@ async fn transfers(setup: &Setup, cluster: &Cluster, report: &Report) -> Result<
         requests.push(ms(began.elapsed()));
         pauses.push(ms(load.stop().await.context("a write failed during a transfer")?));
     }
+
     let note = format!("{CLIENTS} clients at each server, none of whose writes failed");
     report.alone(
         "planned transfer, from request to answer",

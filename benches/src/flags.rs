@@ -29,6 +29,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let agents = if setup.quick { 200 } else { AGENTS };
     let fleet = Scale { agents, pipelines: 0, ..Scale::base(setup.quick) }.set_up(&server).await?;
     server.create_pipeline(&pipeline_name(0)).await?;
+
     let api = server.api()?;
     let path = format!("/v1/pipelines/{}/flags/checkout", pipeline_name(0));
     let mut times = Vec::new();
@@ -42,6 +43,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         }
         times.push(began.elapsed().as_secs_f64());
     }
+
     fleet.stop().await;
     server.stop().await?;
     report.alone(

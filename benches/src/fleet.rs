@@ -36,6 +36,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             &format!("{} agents, {GATEWAYS} gateways, {WATCHERS} watchers", base.agents),
         )?;
     }
+
     let large = Scale::large(setup.quick);
     let note = format!(
         "{} agents of {} targets, {} pipelines, {} open rollouts, beside the figure above",
@@ -44,6 +45,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         large.pipelines,
         large.open_rollouts()
     );
+
     for (with, without) in figures(setup, large).await?.iter().zip(&alone) {
         let pair = Paired { ours: with.value, peer: without.value };
         report.compared(
@@ -61,6 +63,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             "by itself",
         )?;
     }
+
     for Figure { case, value, unit, goal } in
         figures(setup, Scale { is_encrypted: true, ..base }).await?
     {

@@ -68,6 +68,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         ("nginx", version(&nginx, &["-v"]).await?),
         ("wrk", version(&wrk, &["-v"]).await?),
     ]);
+
     let folder = folder()?;
     make_certificate(folder.path()).await?;
     let ours = Ours::start(setup, folder.path()).await?;
@@ -76,18 +77,21 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for address in &instances {
         upstreams.push(Upstream::start(*address).await?);
     }
+
     let upstream = *instances.first().context("the gateway has no instance")?;
     let haproxy = start_haproxy(&haproxy, folder.path(), upstream).await?;
     let nginx = start_nginx(&nginx, folder.path(), upstream).await?;
     for address in [ours.address, haproxy.address, nginx.address] {
         serves(address).await?;
     }
+
     let script = folder.path().join("users.lua");
     fs::write(&script, users_script())?;
     if !setup.quick {
         // During the canary's warm-up the gateway records no latencies, and so has less work.
         sleep(round.warm_up.as_duration()).await;
     }
+
     let plain =
         [ours.address, haproxy.address, nginx.address].map(|address| format!("http://{address}/"));
     let secure = [ours.https, haproxy.https, nginx.https]
@@ -109,6 +113,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         ensure!(ours.judged_round().await?.0 == round, "the bake ended during the measurement");
         record(&report, &rounds, over, aim)?;
     }
+
     haproxy.process.stop().await?;
     nginx.process.stop().await?;
     ours.stop().await
@@ -141,6 +146,7 @@ fn record(report: &Report, rounds: &[Proxies], over: &str, aim: f64) -> Result<(
                 .map(|round| Paired { ours: value(round.ours), peer: value(of(round)) })
                 .collect()
         };
+
         report.compared(
             &format!("requests{over}, beside {peer}"),
             &pairs(|load| load.per_second),
@@ -354,6 +360,7 @@ async fn start_haproxy(program: &Path, folder: &Path, upstream: SocketAddr) -> R
          http-request set-header Forwarded 'for=%[src];host=\"%[req.hdr(host)]\";proto=http'\n\
          backend out\n  server upstream {upstream}\n"
     );
+
     fs::write(&config, text)?;
     let mut command = Command::new(program);
     command.arg("-db").arg("-f").arg(&config);
@@ -369,6 +376,7 @@ async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Res
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {home}/{kind};\n"))
         .concat();
+
     let text = format!(
         "{user}daemon off;\npid {home}/nginx.pid;\nerror_log stderr error;\nworker_processes auto;\nevents {{ worker_connections 1024; }}\n\
          http {{\naccess_log off;\nkeepalive_requests 1000000000;\n{temporary}\
@@ -382,6 +390,7 @@ async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Res
          proxy_set_header Forwarded 'for=$remote_addr;host=\"$http_host\";proto=http';\n\
          }} }}\n}}\n"
     );
+
     fs::write(&config, text)?;
     let mut command = Command::new(program);
     command.arg("-c").arg(&config).args(["-e", "stderr"]);
@@ -438,6 +447,7 @@ async fn load(wrk: &Path, script: &Path, url: &str, quick: bool) -> Result<Load>
             "--script",
         ])
         .arg(script);
+
     command.args(["--duration", &format!("{seconds}s"), url]).kill_on_drop(true);
     let output = timeout(Duration::from_secs(seconds + 30), command.output())
         .await

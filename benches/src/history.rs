@@ -57,6 +57,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         "{} days, {} builds, {} events; peer: the first day",
         size.days, size.builds, size.events
     );
+
     for (old, young) in old.iter().zip(&young) {
         let rounds: Vec<Paired> = old
             .values
@@ -90,6 +91,7 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
         unit: "ms",
         goal: Some(Goal::Max(3_000.0)),
     }];
+
     let mut connection = server.api()?.connect().await?;
     for (case, path) in REQUESTS {
         let mut values = Vec::new();
@@ -106,6 +108,7 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
         eprintln!("{case}: {values:.0?}");
         figures.push(Figure { case, values, unit: "ms", goal: Some(Goal::Max(50.0)) });
     }
+
     // Waits until the leader's first round of retention and archiving is over.
     tokio::time::sleep(Duration::from_secs(if setup.quick { 1 } else { 15 })).await;
     let resident = server.usage()?.resident / f64::from(1 << 20);
@@ -115,6 +118,7 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
         unit: "MiB",
         goal: Some(Goal::MaxRatio(1.5)),
     });
+
     server.kill().await?;
     for case in ["first snapshot, which hashes all files", "next snapshot"] {
         let data = server.data();

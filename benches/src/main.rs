@@ -118,10 +118,12 @@ fn run() -> Result<()> {
         let (folder, size) = history::make::Size::parse(rest)?;
         return runtime()?.block_on(history::make::make(&folder, size));
     }
+
     if arguments == [fleet::generator::GENERATE] {
         // A single thread serves the agents in the order in which their frames arrived.
         return one_thread()?.block_on(fleet::generator::generate());
     }
+
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -135,6 +137,7 @@ fn run() -> Result<()> {
             _ => name = Some(argument),
         }
     }
+
     let Some(name) = name else {
         for (name, what) in BENCHES {
             println!("{name:<10} {what}");
@@ -149,6 +152,7 @@ fn run() -> Result<()> {
             .with_context(|| format!("failed to find {}", swell.display()))?,
         quick,
     };
+
     let runtime = if name.starts_with("writes") || name == "fleet" || name == "distribution" {
         one_thread()?
     } else {

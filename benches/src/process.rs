@@ -205,6 +205,7 @@ impl Usage {
                 .find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse().ok());
             kib.map(|kib| kib * 1024.0).with_context(|| format!("no {field} in /proc/{id}/status"))
         };
+
         let stat = read("stat")?;
         // Reads fields 14 and 15 (proc(5)). Counting starts after the process name, which may
         // contain any character.
@@ -215,6 +216,7 @@ impl Usage {
             .take(2)
             .filter_map(|ticks| ticks.parse::<u64>().ok())
             .sum();
+
         Ok(Self {
             resident: bytes("VmRSS:")?,
             anonymous: bytes("RssAnon:")?,

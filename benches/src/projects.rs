@@ -68,6 +68,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             .find(|project| project[0] == name)
             .with_context(|| format!("`{name}` is none of {all}"))
     };
+
     let projects = names.split(',').map(find).collect::<Result<Vec<_>>>()?;
     let recipes = fs::canonicalize("benches/projects")
         .context("run this benchmark in the root of the checkout")?;
@@ -79,6 +80,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         gateway: free_address()?,
         listen: free_address()?,
     };
+
     report.versions(&[]);
     let _index = site.start_index().await?;
     let mut cluster = site.start_cluster(setup)?;
@@ -90,6 +92,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         }
         anyhow::Ok(())
     };
+
     let measured = measured.await;
     // Stops the cluster even after a failure, because services outlive a cluster that is only
     // killed.
@@ -123,6 +126,7 @@ impl Site {
                 "[network]\nallow = ['{INDEX}', '{index}']\nhosts = {{ '{INDEX}' = '127.0.0.1' }}\nca_file = {ca_file:?}"
             ),
         )?;
+
         let mut command = swell(&setup.swell);
         command
             .args(["dev", "--agents=1", "--runner-config"])
@@ -168,6 +172,7 @@ impl Site {
                 ],
             )
             .await?;
+
             let build = ended(&api, "builds", name, before).await?;
             let attempt = &build["attempts"][0];
             ensure!(
@@ -179,6 +184,7 @@ impl Site {
                 attempt["caches"][0]["result"] == cache,
                 "the cache of the {round} is no {cache}: {attempt:#}"
             );
+
             let note = format!("cache {cache}, {:.1} MB from the index", received(attempt)? / 1e6);
             let rollout = ended(&api, "rollouts", name, before).await?;
             ensure!(rollout["state"] == "deployed", "the {round} was not deployed: {rollout:#}");
@@ -195,6 +201,7 @@ impl Site {
                 &url,
             ]))
             .await?;
+
             ensure!(page.contains(text), "the gateway answers without `{text}`: {page}");
             let seconds = |field: &str| build[field].as_f64().unwrap_or_default() / 1000.0;
             report.alone(
@@ -222,6 +229,7 @@ impl Site {
             .arg(self.folder.join("index"));
         output_of(command.env("INDEX_URL", format!("https://{index}")).current_dir(scratch.path()))
             .await?;
+
         let file = fs::read_to_string(self.recipes.join(name).with_extension("toml"))?;
         fs::write(source.join("swell.toml"), file.replace("@INDEX@", &index) + DEPLOY)?;
         Ok(source)
@@ -238,6 +246,7 @@ fn received(attempt: &Value) -> Result<f64> {
             .flatten()
             .filter(|entry| entry["outcome"] == "reached")
     };
+
     let is_contained = attempt["unisolated"].is_null() && ledger["incomplete"] == false;
     ensure!(
         is_contained && reached().all(|entry| entry["host"] == INDEX),

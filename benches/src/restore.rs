@@ -33,6 +33,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     if !setup.quick {
         require_disk(files.path())?;
     }
+
     let mut server = Server::start(setup).await?;
     let address = format!("http://{}", server.listen);
     let token = server.admin_token()?;
@@ -53,10 +54,12 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         );
         anyhow::Ok(began.elapsed().as_secs_f64())
     };
+
     server.kill().await?;
     let records = fill(&data, mebibytes << 20)?;
     server.resume().await?;
     seconds_of("backup keygen key").await?;
+
     let created = seconds_of("backup create backup --to key.pub").await?;
     let note = format!(
         "{mebibytes} MiB in {records} records, a file of {} MiB",
@@ -70,6 +73,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         None,
         &note,
     )?;
+
     let mut restores = Vec::new();
     for _ in 0..setup.rounds(3) {
         server.kill().await?;
@@ -79,6 +83,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         server.resume().await?;
         restores.push(began.elapsed().as_secs_f64());
     }
+
     report.alone(
         "restore, until the server is ready",
         &restores,
@@ -86,6 +91,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         Some(Goal::Max(60.0)),
         &note,
     )?;
+
     let peak = getrusage(UsageWho::RUSAGE_CHILDREN)?.max_rss() as f64 / 1024.0;
     report.alone(
         "peak memory of any of these processes",
@@ -122,6 +128,7 @@ fn fill(data: &Path, bytes: usize) -> Result<u64> {
                 outcome,
             })?;
         }
+
         records += RECORDS_AT_ONCE;
         written += tx.written_bytes();
         tx.commit(&applied)?;

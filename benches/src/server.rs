@@ -113,17 +113,20 @@ impl Server {
         // Arguments override this file.
         let settings = self.folder.path().join("server.toml");
         fs::write(&settings, "token_rate = 0\ntoken_concurrency = 0\n")?;
+
         let mut command = swell(&self.program);
         command.args(["server", "--data"]).arg(self.data());
         command
             .arg(format!("--listen={}", self.listen))
             .arg(format!("--peer-listen={}", self.peer_listen));
         command.arg("--config").arg(settings).args(&self.arguments);
+
         let mut process =
             Process::start("swell server", command, &self.folder.path().join("server.log"))?;
         process.listens(self.listen).await?;
         let process = self.process.insert(process);
         let deadline = Instant::now() + READY_WITHIN;
+
         // The server may not have written its tokens yet, but the readiness check needs no token.
         let api = Api {
             server: (Ipv4Addr::LOCALHOST, self.listen.port()).into(),
@@ -236,6 +239,7 @@ impl Server {
         fs::create_dir(&dir)?;
         fs::write(&toml, file)?;
         fs::write(dir.join("content"), content)?;
+
         // Each release claims a different commit.
         let commit = format!("{:040x}", self.pushes.fetch_add(1, Ordering::Relaxed) + 1);
         let mut command = self.client()?;
@@ -244,12 +248,14 @@ impl Server {
             .arg(&dir)
             .args(["--commit", &commit, "--file"])
             .arg(&toml);
+
         let output = command.output().await.context("failed to run swell artifact push")?;
         ensure!(
             output.status.success(),
             "swell artifact push failed: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         );
+
         let releases =
             self.api()?.get(&format!("/v1/releases?pipeline={pipeline}&limit=500")).await?;
         let items = releases["items"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -54,11 +54,13 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         ("git", version(&git, &["--version"]).await?),
         ("runc", version(&runc, &["--version"]).await?),
     ]);
+
     let folder = folder()?;
     let place = Place::new(setup, folder.path())?;
     let bundle = place.runc_bundle().await.context("laying out a container for runc")?;
     let server = Server::start_with(setup, &["--runner", "--runner-config", "/dev/null"]).await?;
     server.create_pipeline(PIPELINE).await?;
+
     let repository = folder.path().join("repository");
     create_repository(&git, &repository).await?;
     let token = server.create_token(Role::Developer, "bench").await?;
@@ -90,6 +92,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             overheads.push(ours - checkout - container);
         }
     }
+
     let note = format!("git clone of {FILES} files and runc run true");
     report.compared("push accepted to first command", &rounds, "ms", None, &note)?;
     report.alone(
@@ -130,11 +133,13 @@ pub async fn run_git(git: &Path, folder: &Path, arguments: &[&str]) -> Result<()
             "commit.gpgsign=false",
         ])
         .args(arguments);
+
     command
         .current_dir(folder)
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
         .env("GIT_CONFIG_NOSYSTEM", "1")
         .env("GIT_TERMINAL_PROMPT", "0");
+
     let output = command.kill_on_drop(true).output().await.context("failed to run git")?;
     let what = arguments.first().copied().unwrap_or_default();
     ensure!(
@@ -168,11 +173,13 @@ async fn until_first_command(server: &Server, round: usize) -> Result<f64> {
         );
         sleep(POLL_INTERVAL).await;
     };
+
     ensure!(build["failure"] == json!(null), "a build failed: {build}");
     let id = build["id"].as_str().context("a build without an id")?;
     let (status, log) =
         connection.send(Method::GET, &format!("/v1/builds/{id}/log"), Bytes::new()).await?;
     ensure!(status.is_success(), "the log of {id} was refused with {status}");
+
     let began = began(&String::from_utf8_lossy(&log))
         .with_context(|| format!("the command of {id} did not print when it began"))?;
     let asked = build["created_at"].as_u64().context("a build without a time")?;

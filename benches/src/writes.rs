@@ -44,6 +44,7 @@ pub async fn run(setup: &Setup, report: Report, servers: usize) -> Result<()> {
     report.versions(&[("etcd", version(&program, &["--version"]).await?)]);
     let peer_folder = folder()?;
     require_disk(peer_folder.path())?;
+
     let cluster = if servers == 1 {
         Cluster { servers: vec![Server::start(setup).await?] }
     } else {
@@ -52,6 +53,7 @@ pub async fn run(setup: &Setup, report: Report, servers: usize) -> Result<()> {
     let etcd = Etcd::start(&program, peer_folder.path(), servers).await?;
     create_environments(&cluster.servers[0].api()?, CLIENTS.into_iter().max().unwrap_or_default())
         .await?;
+
     for count in CLIENTS {
         let mut samples = Vec::new();
         for round in 0..setup.rounds(ROUNDS) {
@@ -70,6 +72,7 @@ pub async fn run(setup: &Setup, report: Report, servers: usize) -> Result<()> {
             );
             samples.push((ours, json, grpc));
         }
+
         let goal = if count == 1 && servers == 1 { 1.0 } else { 1.5 };
         let clients = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
         for (way, peer) in [
@@ -90,6 +93,7 @@ pub async fn run(setup: &Setup, report: Report, servers: usize) -> Result<()> {
                 Some(Goal::MinRatio(goal)),
                 &note,
             )?;
+
             report.compared(
                 &format!("{clients}, median"),
                 &paired(|sample| sample.p50_ms),
@@ -273,10 +277,12 @@ async fn measure(clients: Vec<impl Client>, quick: bool) -> Result<Sample> {
             }
         });
     }
+
     let mut took = Vec::new();
     while let Some(client) = tasks.join_next().await {
         took.extend(client.context("a client panicked")??);
     }
+
     let per_second = took.len() as f64 / window.as_secs_f64();
     let p50 = percentile(&mut took, 50.0).context("no write ended within the measurement")?;
     let p99 = percentile(&mut took, 99.0).context("no write ended within the measurement")?;

@@ -39,6 +39,7 @@ impl Api {
         let bearer = HeaderValue::try_from(format!("Bearer {}", self.token));
         let mut bearer = bearer.map_err(|error| Error::Request(error.to_string()))?;
         bearer.set_sensitive(true);
+
         let host = HeaderValue::try_from(server.to_string())
             .map_err(|error| Error::Request(error.to_string()))?;
         let stream = open_tcp(server, 0).await?;
@@ -109,6 +110,7 @@ impl Connection {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             }
         }
+
         let request =
             request.body(Full::new(body)).map_err(|error| Error::Request(error.to_string()))?;
         let broken = |source| Error::Http { server, source };
@@ -119,6 +121,7 @@ impl Connection {
             let body = answer.into_body().collect().await.map_err(broken)?.to_bytes();
             Ok((status, body))
         };
+
         let timed_out =
             |_| Error::TimedOut { doing: format!("answering {path}"), limit: ANSWER_WITHIN };
         timeout(ANSWER_WITHIN, answered).await.map_err(timed_out)?

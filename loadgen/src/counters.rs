@@ -223,6 +223,7 @@ impl Counters {
                 changed.await;
             }
         };
+
         let timed_out =
             |_| Error::TimedOut { doing: format!("{doing} ({:?})", self.totals()), limit };
         timeout(limit, holds).await.map_err(timed_out)

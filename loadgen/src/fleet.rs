@@ -169,6 +169,7 @@ impl FleetOptions {
             ports: PortRange::default(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
+
         let mut random = fastrand::Rng::with_seed(
             self.seed ^ u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15),
         );
@@ -249,6 +250,7 @@ impl StoppedFleet {
             counters: Counters::default(),
             started,
         });
+
         let stop = CancellationToken::new();
         let mut agents = JoinSet::new();
         for (number, target) in (0..).zip(targets) {
@@ -277,6 +279,7 @@ async fn keep(
             () = stop.cancelled() => return target,
             () = sleep(wait) => {}
         }
+
         let mut welcomed = false;
         let ended = tokio::select! {
             () = stop.cancelled() => return target,
@@ -287,6 +290,7 @@ async fn keep(
         if welcomed {
             lost_at = Instant::now();
         }
+
         wait = Backoff::AGENT.after_loss(lost_at.elapsed(), random.f64());
         match ended {
             Ok(End::Busy(retry_after))

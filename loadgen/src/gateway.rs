@@ -56,6 +56,7 @@ pub async fn run(
         hash: RoutesHash::default(),
         saved: None,
     };
+
     session.send(&GatewayToServer::Hello(hello)).await?;
     let mut heartbeat_at = Instant::now() + HEARTBEAT_EVERY.as_duration();
     let mut trials = BTreeMap::new();
@@ -74,6 +75,7 @@ pub async fn run(
                 continue;
             }
         };
+
         match session.decode(&frame)? {
             ServerToGateway::Routes(update) => {
                 received.send_modify(|received| received.frames += 1);
@@ -95,6 +97,7 @@ pub async fn run(
                 return Err(Error::Closed { server });
             }
         }
+
         received.send_modify(|received| {
             received.bytes += frame.len() as u64;
             received.state_version = state_version;

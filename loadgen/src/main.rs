@@ -69,6 +69,7 @@ async fn main() -> Result<()> {
         .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
         .with_writer(std::io::stderr)
         .init();
+
     let args = Args::parse();
     let mut options = FleetOptions::new(args.servers[0], args.agents);
     options.servers = args.servers;
@@ -80,6 +81,7 @@ async fn main() -> Result<()> {
     if let Some(seconds) = args.ramp {
         options.ramp = Duration::from_secs(seconds);
     }
+
     let admin = Api { server: options.servers[0], token: args.token.unwrap_or_default() };
     let fleet = Fleet::start(match args.join {
         Some(token) => options.joined(&token.parse()?).await?,
@@ -88,6 +90,7 @@ async fn main() -> Result<()> {
     let mut every = interval(Duration::from_secs(args.every));
     let stop = tokio::signal::ctrl_c();
     tokio::pin!(stop);
+
     loop {
         tokio::select! {
             stopped = &mut stop => {

@@ -27,6 +27,7 @@ pub async fn run(api: &Api, assigned: mpsc::Sender<Assignment>) -> Result<(), Er
     session
         .send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: resources.into() })
         .await?;
+
     let mut status = RunnerStatus { accepts_work: true, ..RunnerStatus::default() };
     loop {
         if let Ok(frame) = timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await {

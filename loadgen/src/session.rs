@@ -73,6 +73,7 @@ pub async fn run(
         ServerToAgent::Busy { retry_after } => return Ok(End::Busy(retry_after)),
         other => return Err(session.unexpected(&other)),
     }
+
     *welcomed = true;
     shared.counters.opened();
     let _open = Open(&shared.counters);
@@ -84,6 +85,7 @@ pub async fn run(
         while let Some(message) = target.take_message() {
             session.report(message).await?;
         }
+
         let due = target.due();
         let message = tokio::select! {
             message = session.receive() => message?,

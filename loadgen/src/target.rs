@@ -206,6 +206,7 @@ impl SimulatedTarget {
         self.following = desired.state_version;
         self.desired_hash = Some(hash);
         self.assigned_by = desired.assigned_by.clone();
+
         let is_gone = |name: &&DeploymentId| {
             !desired.deployments.contains_key(*name) && !unchanged.contains(*name)
         };
@@ -217,6 +218,7 @@ impl SimulatedTarget {
                 self.report(&name);
             }
         }
+
         for (name, release) in &desired.deployments {
             let deployment = self.deployments.entry(name.clone()).or_default();
             if deployment.wanted.as_ref() != Some(&release.release) {
@@ -228,6 +230,7 @@ impl SimulatedTarget {
                 self.report(name);
             }
         }
+
         for name in desired.assigned_by.keys() {
             self.deployments.entry(name.clone()).or_default();
             self.report(name);
@@ -314,11 +317,13 @@ impl SimulatedTarget {
             (Ok(place), None) => drop(self.changing.remove(place)),
             _ => {}
         }
+
         let report =
             Report { assigned_by: self.assigned_by.get(name).copied(), ..deployment.report(name) };
         if deployment.latest.as_ref() == Some(&report) {
             return;
         }
+
         deployment.latest = Some(report);
         if !self.outbox.contains(name) {
             self.outbox.push(name.clone());
@@ -343,6 +348,7 @@ impl Deployment {
                 replaced.map(|instances| Draining { instances, sequence: 0, until: now });
             return;
         }
+
         let behavior = Behavior::of(release);
         let fails = is_chosen(seed, &release.release, behavior.fail_percent);
         let stalls = !fails
@@ -378,6 +384,7 @@ impl Deployment {
             self.failed = true;
             return;
         }
+
         let replaced = self.current.replace(started.instances);
         self.draining = replaced.map(|instances| Draining {
             instances,
@@ -414,6 +421,7 @@ impl Deployment {
                 has_data: false,
             }));
         }
+
         Report {
             pipeline: name.pipeline.clone(),
             environment: name.environment.clone(),

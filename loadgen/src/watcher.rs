@@ -40,6 +40,7 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
         .header(AUTHORIZATION, format!("Bearer {}", api.token))
         .body(Empty::<Bytes>::new())
         .map_err(|error| Error::Request(error.to_string()))?;
+
     let watching = async {
         let answer = sender.send_request(request).await.map_err(broken)?;
         let status = answer.status().as_u16();
@@ -48,6 +49,7 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
             let path = "/v1/events".to_owned();
             return Err(Error::Refused { method, path, status, answer: String::new() });
         }
+
         let mut body = answer.into_body();
         let mut at_line_start = true;
         loop {
@@ -64,6 +66,7 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
             });
         }
     };
+
     // The connection makes progress only while it is polled. It ends after the stream does.
     let connection = async {
         connection.await.map_err(broken)?;

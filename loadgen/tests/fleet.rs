@@ -72,6 +72,7 @@ impl FakeServer {
             break_off: break_off_rx,
             healthy: Arc::clone(&healthy),
         };
+
         let mut accepting = JoinSet::new();
         accepting.spawn(async move {
             let mut sessions = JoinSet::new();
@@ -125,6 +126,7 @@ async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditi
             followed = Some(wanted.hash());
             send(&mut socket, &ServerToAgent::Desired(wanted)).await;
         }
+
         tokio::select! {
             changed = conditions.release.changed() => changed.unwrap(),
             _ = conditions.break_off.changed() => return,
@@ -191,6 +193,7 @@ async fn fleet_follows_releases_and_counts_who_failed() {
     fleet.connected(WAIT_MAX).await.unwrap();
     let good = server.assign(1, "shop@1", 0);
     settled(fleet.counters(), &good).await;
+
     let bad = server.assign(2, "shop@2", 30);
     settled(fleet.counters(), &bad).await;
     let good = fleet.counters().timeline().release(&good);
@@ -211,18 +214,21 @@ async fn agents_that_lose_the_server_come_back_with_what_they_knew() {
     for _ in 0..AGENTS {
         assert_eq!(server.hello().await.desired_hash, None);
     }
+
     let healthy = || server.healthy.load(Ordering::Relaxed);
     let deadline = tokio::time::Instant::now() + WAIT_MAX;
     while healthy() < u64::from(AGENTS) {
         assert!(tokio::time::Instant::now() < deadline, "reports are missing: {}", healthy());
         tokio::task::yield_now().await;
     }
+
     server.break_off.send_modify(|number| *number += 1);
     for _ in 0..AGENTS {
         let hello = server.hello().await;
         assert_eq!(hello.following, StateVersion { cluster: 1, index: 1 });
         assert!(hello.desired_hash.is_some() && hello.reports_hash != Default::default());
     }
+
     fleet.connected(WAIT_MAX).await.unwrap();
     let totals = fleet.counters().totals();
     assert_eq!(
@@ -230,6 +236,7 @@ async fn agents_that_lose_the_server_come_back_with_what_they_knew() {
         (u64::from(AGENTS), u64::from(AGENTS)),
         "{totals:?}"
     );
+
     let stopped = fleet.stop().await;
     let fleet = stopped.start().unwrap();
     assert!(server.hello().await.desired_hash.is_some(), "a stopped agent remembers what it runs");
@@ -251,6 +258,7 @@ async fn refused_agents_stay_away_and_busy_servers_are_tried_again() {
         assert!(matches!(receive(&mut socket).await, Some(AgentToServer::Hello(_))));
         send(&mut socket, &answer).await;
     }
+
     fleet
         .counters()
         .wait("being refused", WAIT_MAX, |totals, _| totals.refused == 1)

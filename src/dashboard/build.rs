@@ -100,6 +100,7 @@ fn run(command: &mut Command) -> io::Result<()> {
         )),
         _ => error,
     })?;
+
     if status.success() {
         Ok(())
     } else {

@@ -23,6 +23,7 @@ pub async fn run(
             error => anyhow::Error::from(error),
         },
     )?;
+
     if drains {
         agent.drain(stop).await?
     } else {

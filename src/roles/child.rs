@@ -39,10 +39,12 @@ impl ChildProcess {
             .env_remove("SWELL_TOKEN_FILE")
             .envs(self.environment.clone())
             .stdin(Stdio::null());
+
         // Use a separate process group. Ctrl-C reaches the terminal's whole group, but children
         // must be stopped in order.
         command.process_group(0);
         let niceness = self.niceness;
+
         // SAFETY: both are plain system calls that take only integers. The second sets the signal
         // that the kernel sends when the parent exits.
         unsafe {

@@ -39,6 +39,7 @@ pub async fn open(
     let disk = Embedded::open(folder, options).await?;
     let peers = node.peers().context("this server has no peer port")?.clone();
     let node = node.clone();
+
     let voters: Voters = Box::new(move || {
         node.local_members()
             .servers
@@ -47,6 +48,7 @@ pub async fn open(
             .map(|(id, _)| *id)
             .collect()
     });
+
     let noted = folder.join(BUCKET_FILE);
     check_same_bucket(&noted, settings.s3.as_ref().map(S3Settings::location))?;
     let Some(s3) = &settings.s3 else {
@@ -54,6 +56,7 @@ pub async fn open(
         tokio::spawn(stop.run_until_cancelled_owned(store.clone().maintain()));
         return Ok(Arc::new(store));
     };
+
     // A restored cluster has the same seal key as the original. Include the generation, so that the
     // two get different ids.
     let cluster = identity

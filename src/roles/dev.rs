@@ -94,6 +94,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         if !dev_servers::is_member(first)? {
             dev_servers::found(&program, first).await?;
         }
+
         for server in &servers {
             let mut environment =
                 options.prometheus.as_ref().map(prometheus_variables).unwrap_or_default();
@@ -106,6 +107,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
                 stop.clone(),
             )));
         }
+
         for server in &servers {
             ready(server).await?;
         }
@@ -121,6 +123,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
                 ChildProcess::agent(&program, &options, &addresses, number, &token(request).await?);
             children.push(tokio::spawn(keep(agent, stop.clone())));
         }
+
         // If no link can be created, the dashboard asks for a token instead.
         let link = dev_tokens::sign_in_link(&options.data, options.listen).await;
         welcome(
@@ -227,6 +230,7 @@ impl ChildProcess {
             "--data",
             &data.to_string_lossy(),
         ];
+
         Self::new(
             &name,
             program,
@@ -298,6 +302,7 @@ fn welcome(options: &Options, servers: usize, tokens: &Path, dashboard: &str) {
             count => format!("{count} targets in two zones"),
         }
     );
+
     println!();
     println!("  export SWELL_ADDR=http://{}", options.listen);
     println!("  export SWELL_TOKEN=$(cat {})", token.display());

@@ -23,6 +23,7 @@ pub fn members(data: &Path, listen: SocketAddr, wanted: u16) -> Result<Vec<Membe
             .context("the port of --listen is too high for so many servers")?;
         anyhow::Ok(SocketAddr::new(listen.ip(), port))
     };
+
     let member = |place: u16| {
         Ok(MemberOptions {
             data: data.join(name(place)),

@@ -50,6 +50,7 @@ async fn kept_or_created(
             return Ok(kept);
         }
     }
+
     let answer = client
         .post(format!("http://{server}/v1/tokens"))
         .bearer_auth(admin_token(data)?)

@@ -47,16 +47,19 @@ pub async fn found(options: &MemberOptions) -> Result<()> {
         misconfigured(anyhow!("{} belongs to a cluster already; {hint}", data.display()))
     };
     private_folder(data)?;
+
     let _lock = lock_folder(data, "server")?;
     Unfinished::check_none(data).map_err(misconfigured)?;
     if ServerIdentity::load(data)?.is_some() {
         return Err(taken());
     }
+
     let raft = swell_raft::Options::new(data, Servers::FOUNDER);
     let info = options.info();
     if !has_log(data) {
         Node::found(&raft, info.peer_address.clone()).await?;
     }
+
     let node = Node::start(raft).await?;
     let recorded = async {
         // A CA in the state means that a server has already run here and has lost its identity.
@@ -67,6 +70,7 @@ pub async fn found(options: &MemberOptions) -> Result<()> {
         let action = ServerAction::Found { server: Servers::FOUNDER, info: info.into() };
         anyhow::Ok(node.propose(Proposal::new(action, Principal::system("init"))).await?)
     };
+
     let recorded = recorded.await;
     node.shutdown().await?;
     recorded?;

@@ -21,6 +21,7 @@ pub async fn run(config: GatewayConfig, machine: Machine, stop: CancellationToke
         ..config
     })
     .await?;
+
     for address in gateway.addresses() {
         tracing::info!(%address, "gateway is ready");
     }

@@ -63,6 +63,7 @@ pub async fn keep(
         let peer_address = &member.info.peer_address;
         tracing::warn!(%file, peer_address, "no token yet, waiting for a leader to reach this server");
     }
+
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
         loop {
             sleep(CHECK_EVERY).await;
@@ -89,6 +90,7 @@ async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
     let why = Some(format!("for tokens/{} in the server's data directory", grant.role));
     let file = path.to_owned();
     let secret = spawn_blocking(move || tokens::read(&file)).await??;
+
     // Use a linearizable read, because lagging state would miss the newest tokens and revocations.
     let view = node.linearizable_view().await?;
     let token =

@@ -34,6 +34,7 @@ impl Machine {
                 "a runner with --once must join anew: give it --join and an empty data directory, and no --token-file"
             )));
         }
+
         fastrand::shuffle(&mut self.servers);
         let identity = if self.token_file.is_some() { None } else { self.identity().await? };
         let servers = match identity {
@@ -81,6 +82,7 @@ impl Machine {
             };
             return if has == needs { Ok(Some(identity)) } else { Err(misconfigured(wrong())) };
         }
+
         let Some(text) = self.join.as_ref().filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
@@ -88,6 +90,7 @@ impl Machine {
         if !self.servers.is_empty() {
             token.servers.clone_from(&self.servers);
         }
+
         let key = MachineKey::open(&self.data).map_err(|error| misconfigured(error.into()))?;
         let joined = swell_session::join(key, &token, self.applicant.clone()).await;
         let identity = joined.map_err(|error| {

@@ -120,6 +120,7 @@ impl Member {
             let hint = "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data directory";
             tracing::warn!(data = %data.display(), hint, "join token ignored, it names another CA");
         }
+
         let id = identity.id;
         let is_new = data.join(JOINING_FILE).exists();
         if !is_new && !has_log(data) {
@@ -131,6 +132,7 @@ impl Member {
                 data.display()
             )));
         }
+
         let authenticator = PeerAuthenticator::new(&identity);
         let peers = Peers::new(id, Arc::<PeerAuthenticator>::clone(&authenticator));
         let node_options =
@@ -144,6 +146,7 @@ impl Member {
             }
             started => started?,
         };
+
         upgrade::announce(&node)?;
         if is_new {
             fs::remove_file(data.join(JOINING_FILE))
@@ -152,6 +155,7 @@ impl Member {
         if let Some(recorded) = Servers::load(&node.view())?.members.remove(&id) {
             info.name = recorded.info.name;
         }
+
         let closing = CancellationToken::new();
         authenticator.attach(&node, &info.api_address, &closing).await?;
         let serving = peers.clone();
@@ -168,6 +172,7 @@ impl Member {
             peer_port,
             _lock: lock,
         };
+
         if let Err(error) = member.prepare().await {
             member.shutdown().await.ok();
             return Err(error);
@@ -275,6 +280,7 @@ async fn join_cluster(
         let hint = "if `swell cluster init` was interrupted, repeat it; else put identity/ back, or join with an empty directory";
         return Err(misconfigured(anyhow!("{folder} has state but no identity; {hint}")));
     }
+
     let Some(token) = token.map(str::trim).filter(|token| !token.is_empty()) else {
         return Err(misconfigured(anyhow!(
             "{folder} belongs to no cluster; if it should, check --data and that its disk is mounted\n  \
@@ -285,6 +291,7 @@ async fn join_cluster(
     let token: JoinToken = token.parse().context("--join").map_err(misconfigured)?;
     let marked = File::create(data.join(JOINING_FILE)).and_then(|_| File::open(data)?.sync_all());
     marked.with_context(|| format!("failed to write in {folder}"))?;
+
     let joined = swell_session::join(
         MachineKey::open(data)?,
         &token,

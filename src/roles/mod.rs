@@ -88,6 +88,7 @@ where
     } else {
         log.with_target(false).init()
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -102,6 +103,7 @@ where
             tracing::info!("stopping");
             stopped.cancel();
         });
+
         let work = role(stop.clone());
         tokio::pin!(work);
         tokio::select! {

@@ -65,6 +65,7 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         .cloned()
         .map(toml::Value::try_into::<ContentSettings>)
         .transpose();
+
     let content = content
         .with_context(|| format!("{}: `[content]` is wrong", args.tuning.file.display()))?
         .unwrap_or_default();
@@ -88,6 +89,7 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         .tls_cert
         .zip(args.tls_key)
         .map(|(chain, key)| swell_http::CertificateFiles { chain, key });
+
     Ok(server::Options {
         member: member(args.member)?,
         join: args.join,
@@ -126,6 +128,7 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
         !args.once || args.scale_hook.is_none(),
         "--once and --scale-hook exclude each other: give the hook to a runner with --launcher"
     );
+
     let all = runner::default_capacity();
     let cpu_millis = args.cpu.map_or(all.cpu_millis, |cpu| (cpu * 1000.0) as u32);
     let resources = Resources { cpu_millis, memory: args.memory.unwrap_or(all.memory) };
@@ -194,6 +197,7 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
         args.upload_rate.is_none_or(|rate| rate.0 >= UPLOAD_RATE_MIN),
         "`upload_rate` must be at least 256KiB; to upload nothing, set `peer_port = 0`"
     );
+
     let cache_label = args.cache.map(|_| (CACHE_LABEL.to_owned(), true.to_string()));
     let info = TargetInfo {
         name,
@@ -205,6 +209,7 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         peer: None,
     };
+
     let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("agent"));
     let TargetInfo { name, region, zone, labels, address, .. } = info.clone();
     let applicant = Applicant::Agent {
@@ -214,6 +219,7 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
         labels,
         address: Some(address),
     };
+
     let machine = machine(&args.upstream, globals, &data, applicant);
     let mut options = AgentOptions::new(info, data);
     options.reserve = args.reserve;
@@ -228,6 +234,7 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
         .cloned()
         .chain(["/etc/swell".into()])
         .collect();
+
     options.policy = policy(args.tuning)?;
     options.allow_unisolated = args.allow_unisolated;
     Ok((options, machine))
@@ -260,6 +267,7 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
             .map(|address| Listener { address, service: None, tls: false })
             .collect();
     }
+
     config.listeners.extend(args.https.into_iter().map(|address| Listener {
         address,
         service: None,
@@ -272,6 +280,7 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     if let Some(service) = args.service {
         config.listeners.iter_mut().for_each(|listener| listener.service = Some(service.clone()));
     }
+
     args.hosts
         .iter()
         .try_for_each(|(host, service)| config.hosts.name(host, service))
@@ -281,6 +290,7 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     config.admin = args.admin.or(config.admin);
     config.region = args.region.unwrap_or(config.region);
     config.zone = args.zone.unwrap_or(config.zone);
+
     let machine =
         machine(&args.upstream, globals, &data, Applicant::Gateway { name: config.name.clone() });
     Ok((config, machine))
@@ -360,6 +370,7 @@ mod tests {
         let default = GatewayConfig::default();
         let default = serde_json::to_value(default).unwrap();
         assert_eq!(serde_json::to_value(read).unwrap(), default);
+
         let bounds: Vec<&String> =
             default["limits"].as_object().map(|bounds| bounds.keys().collect()).unwrap();
         let missing: Vec<_> = bounds

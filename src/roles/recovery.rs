@@ -57,6 +57,7 @@ impl Recovery for LocalRecovery {
         })?;
         let data = folder.path().join("data");
         private_folder(&data)?;
+
         let listen = ([127, 0, 0, 1], 0).into();
         let name = Some("rehearsal".parse()?);
         let nowhere = MemberArgs {
@@ -67,6 +68,7 @@ impl Recovery for LocalRecovery {
             peer_listen: None,
             peer_advertise: None,
         };
+
         let (manifest, begun) =
             restore_into(open(backup)?, &data, &options::member(nowhere)?.info())?;
         let missing = begun.missing_objects;
@@ -152,6 +154,7 @@ fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGenerati
             format!("failed to remove an unfinished restore from {}", data.display())
         })
     };
+
     check_unused(data)?;
     Unfinished::Restore.begin(data)?;
     clear()?;
@@ -173,6 +176,7 @@ fn restore_into(
     let manifest = backup.read(Some(&destination))?;
     destination.compare(&manifest)?;
     destination.folder.apply_log().context("failed to convert the state of version 0.1.0")?;
+
     let left_out = left_out_artifacts(&destination.folder.state().view())?;
     let abandon = left_out
         .chunks(ARTIFACTS_AT_ONCE)
@@ -207,6 +211,7 @@ fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     if !swell_model::upgrade::is_needed(&folder.state().view())? {
         check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
     }
+
     authority_in(&folder)?;
     Unfinished::Recovery.begin(data)?;
     folder.apply_log().context("failed to apply the rest of the log")?;
@@ -245,6 +250,7 @@ fn begin_generation(
     folder
         .make_sole_voter(server, &info.peer_address, after)
         .context("failed to make this server the only one")?;
+
     let begin: [Action; 3] = [
         ClusterAction::BeginGeneration { generation }.into(),
         ServerAction::Found { server, info: Box::new(info.clone()) }.into(),
@@ -274,6 +280,7 @@ async fn apply_alone(
         }
         anyhow::Ok(())
     };
+
     let applied = applied.await;
     let closed = node.shutdown().await;
     applied?;

@@ -57,6 +57,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
             |error| misconfigured(anyhow!("[network]: ca_file {}: {error}", path.display()));
         swell_runner::read_site_ca(path).map_err(wrong)?;
     }
+
     open_files_max();
     private_folder(&data)?;
     lock_until_exit(&data).await?;
@@ -67,6 +68,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         .with_settings(&git)
         .map_err(|error| misconfigured(error.into()))?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
+
     let attempts = AttemptsOptions {
         data_dir: data,
         shim: ShimRuntime::default(),
@@ -76,6 +78,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         caps,
         fetch_timeout: FETCH_TIMEOUT,
     };
+
     let is_once = machine.is_once();
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
         return Ok(());

@@ -108,12 +108,14 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         .transpose()
         .map_err(|error| misconfigured(error.into()))?
         .map(Arc::new);
+
     let gates: Arc<dyn GateClient> = Arc::new(
         Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?,
     );
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);
     Unfinished::check_none(&data).map_err(misconfigured)?;
+
     let listener = bind(options.member.listen, "--listen")?;
     let loopback = loopback_beside(listener.local_addr()?)?;
     let local = loopback.as_ref().unwrap_or(&listener).local_addr()?;
@@ -123,6 +125,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         .map(GivenCertificate::open)
         .transpose()
         .map_err(|error| misconfigured(error.into()))?;
+
     let starting = Member::start(
         &options.member,
         options.join.as_deref(),
@@ -136,11 +139,13 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         }
         Some(started) => started?,
     };
+
     let node = member.node.clone();
     let _announced = running_server::announce(&data, local)
         .with_context(|| format!("failed to write the server's address to {}", data.display()))?;
     local_tokens::keep(&member, &data, Role::Admin, "admin", &stop).await?;
     tokio::spawn(local_tokens::warn_of_expiry(node.clone(), stop.clone()));
+
     let content = super::content::open(
         &folder("content"),
         &options.content,
@@ -149,10 +154,12 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         stop.clone(),
     )
     .await?;
+
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
     if let Some(vault) = vault.clone() {
         tokio::spawn(stop.clone().run_until_cancelled_owned(vault.keep_token()));
     }
+
     let secrets =
         Arc::new(swell_http::Secrets::new(node.clone(), member.identity.seal_key.clone(), vault));
     let push_sink = RaftPushSink {
@@ -166,6 +173,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         stop.clone()
             .run_until_cancelled_owned(remove_stale_caches(repositories.clone(), node.clone())),
     );
+
     let mirrors = Mirrors::open(folder("mirrors"))
         .await?
         .with_secrets(secrets.clone())
@@ -180,6 +188,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         }
         None => None,
     };
+
     tokio::spawn(super::remove_unused_mirrors(mirrors.clone(), stop.clone()));
     let remotes = Arc::new(swell_actors::Remotes::new(
         mirrors.clone(),
@@ -203,11 +212,13 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         archive: ArchiveSettings::default(),
     })
     .await?;
+
     let sessions: Arc<dyn SessionSink> = Arc::new(tree.sessions());
     let backups =
         Backups::new(node.clone(), Arc::clone(&content), member.identity.seal_key.to_hex());
     let scheduled = Schedule::follow(options.backup.clone(), backups.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(scheduled));
+
     let api = Api {
         node: node.clone(),
         proposer,
@@ -230,6 +241,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
             ..swell_http::Options::default()
         },
     };
+
     tracing::info!(address = %listener.local_addr()?, data = %data.display(), agents_max, "server is ready");
     let stop_runner = stop.child_token();
     let runner = runner.map(|runner| tokio::spawn(keep(runner, stop_runner.clone())));
@@ -240,6 +252,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         }
         upkeep::hand_over(&member).await;
     };
+
     tokio::select! {
         () = swell_http::serve(loopback.into_iter().chain([listener]).collect(), api, ending) => {}
         () = tree.failed() => bail!("the root actor failed, so no build or rollout would make progress; restart the server"),
@@ -250,6 +263,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     {
         tracing::warn!("supervision of the runner panicked");
     }
+
     tree.stop().await;
     let closed = member.shutdown().await;
     // Report the reason for stopping first, since shutdown errors may only be its consequence.
@@ -283,6 +297,7 @@ fn runner_process(
             Ipv6Addr::LOCALHOST.into()
         });
     }
+
     let mut arguments = vec![
         "runner".to_owned(),
         format!("--server={server}"),
@@ -292,6 +307,7 @@ fn runner_process(
     arguments.extend(options.config.as_ref().map(|file| format!("--config={}", file.display())));
     arguments.extend(options.json.then(|| "--json".to_owned()));
     arguments.extend(options.allow_unisolated.then(|| "--allow-unisolated".to_owned()));
+
     // After an upgrade, the program's original path is gone or names another version.
     let program = PathBuf::from("/proc/self/exe");
     ChildProcess {
@@ -356,12 +372,14 @@ mod tests {
             eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
             return;
         }
+
         let disk = Disk(dir);
         let listen = "127.0.0.1:0".parse().unwrap();
         let member =
             crate::roles::dev_servers::members(disk.0.path(), listen, 1).unwrap().remove(0);
         let data = member.data.clone();
         crate::roles::founding::found(&member).await.unwrap();
+
         let options = Options {
             registries: Default::default(),
             member,
@@ -378,6 +396,7 @@ mod tests {
             git: GitSettings::default(),
             runner: None,
         };
+
         let server = tokio::spawn(run(options, CancellationToken::new()));
         let client = reqwest::Client::builder().timeout(WAIT_MAX).build().unwrap();
         let ended = tokio::time::timeout(WAIT_MAX, async {
@@ -392,6 +411,7 @@ mod tests {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };
+
                 // The request is refused because of the name. Like every proposal, it is still
                 // written to the log.
                 let body = serde_json::json!({ "name": "shop", "default_branch": incompressible });
@@ -401,6 +421,7 @@ mod tests {
                     .json(&body)
                     .send()
                     .await;
+
                 if !filled
                     && sent.is_ok_and(|answer| {
                         answer.status() == reqwest::StatusCode::UNPROCESSABLE_ENTITY

@@ -87,6 +87,7 @@ impl PeerAuthenticator {
         self.refresh(node, &hosts)
             .await
             .context("failed to renew the certificate of this server")?;
+
         let this = Arc::clone(self);
         let node = node.clone();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
@@ -118,6 +119,7 @@ impl PeerAuthenticator {
                 .await
                 .context("failed to record the CA")?;
         }
+
         if Servers::load(&view)?.members.get(&server).is_some_and(|member| member.key != Some(key))
         {
             propose(IdentityAction::SetServerKey { server, key })
@@ -133,6 +135,7 @@ impl PeerAuthenticator {
         self.recognize(Servers::load(&view)?);
         let authority = Authority::read(&view)?
             .map_or_else(|| self.server.first_authority(), |recorded| Ok(Some(recorded)))?;
+
         // While a server catches up, its state may hold a CA that is older than the server's
         // certificate. Ignore such a CA.
         let Some(authority) = authority
@@ -146,6 +149,7 @@ impl PeerAuthenticator {
         {
             return Ok(());
         }
+
         let server = self.server.clone();
         let hosts = hosts.to_vec();
         let renewed = spawn_blocking(move || server.renew(&authority, &hosts)).await?;

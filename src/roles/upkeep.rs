@@ -33,6 +33,7 @@ pub async fn run(member: &Member, data: &Path) -> anyhow::Error {
     });
     full_disk::answer_others(member);
     member.node.answer_surveys(false);
+
     let Err(why) = tokio::select! {
         ended = greet(member) => ended,
         ended = keep_record(member, data) => ended,
@@ -89,6 +90,7 @@ pub async fn hand_over(member: &Member) {
     if !node.leadership().borrow().is_leader || member.is_sole_voter() {
         return;
     }
+
     let transfer = async {
         let survey = node.survey().await?;
         let next = successor(&survey.servers, member.id, None, &survey.healthy())?;

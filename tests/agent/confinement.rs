@@ -187,6 +187,7 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
     server.want(&target.name, &[shell(&server, "shop", 1, &ports, json!({ "data": ["state"] }))]);
     target.start();
     server.until_healthy("shop", 1).await;
+
     let before = target.running("shop");
     let root = target.data_dir.parent().unwrap();
     let next_release = target.data_dir.join("pipelines/blog~test/releases/0a");
@@ -203,6 +204,7 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
         (json!({ "limits": { "memory": "16TiB" } }), "of memory: the most is"),
         (json!({ "limits": { "pids": 100_000 } }), "100000 processes: the most is 8192"),
     ];
+
     for (number, (mut more, expected)) in (2..).zip(attacks) {
         more["start"] = json!("in-place");
         server.want(&target.name, &[shell(&server, "shop", number, &ports, more)]);
@@ -212,11 +214,13 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
             "{said}"
         );
     }
+
     assert_eq!(run(ports[0], &format!("ln -s {} $DATA/state/out", root.display())), "");
     server.want(
         &target.name,
         &[shell(&server, "shop", 20, &ports, json!({ "data": ["state/out/etc"] }))],
     );
+
     let said = refusal(&server, 20).await;
     assert!(said.contains("`out` on the way there is a link"), "{said}");
     assert!(
@@ -234,10 +238,12 @@ async fn service_that_is_granted_more_has_exactly_that() {
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     let [shop, undeclared, plain, admin] = [(); 4].map(|()| free_port());
+
     // The granted directory contains all of the agent's directories.
     let folder = root.path().display().to_string();
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(root.path().join("note"), "shared").unwrap();
+
     let policy = format!(
         "private_paths = ['{folder}/agent.toml']
         [policy]
@@ -252,6 +258,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
         capabilities = ['CAP_NET_BIND_SERVICE']
         syscalls = ['chroot', 'personality']"
     );
+
     let mut target = Target::in_folder(root, "data", &[&server], &policy);
     let asked = json!({ "user": "nobody", "ports": { "http": shop }, "data": [format!("{folder}/srv/db")] });
     let all = [
@@ -265,6 +272,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
     for pipeline in ["shop", "plain", "admin"] {
         server.until_healthy(pipeline, 1).await;
     }
+
     assert_eq!(run(shop, "id -un; id -G"), "nobody\n65534 1");
     assert_eq!([shop, plain, admin].map(|port| run(port, RIGHTS)), [1 << 10, 0, 0].map(rights));
     assert_eq!(
@@ -275,6 +283,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
     assert_eq!(fs::metadata(format!("{folder}/srv/db/written")).unwrap().uid(), 65_534);
     assert_says(shop, &format!("touch {folder}/planted"), "Read-only file system");
     assert_says(plain, &format!("cat {folder}/note"), "No such file");
+
     for (call, granted) in [
         (format!("{} 0", nix::libc::SYS_chroot), "Bad address"),
         (format!("{} 262144", nix::libc::SYS_personality), "ok"),
@@ -284,10 +293,12 @@ async fn service_that_is_granted_more_has_exactly_that() {
             [granted, "Function not implemented"]
         );
     }
+
     assert_says(shop, &format!("./call {} 0 0 0", nix::libc::SYS_bpf), "Function not implemented");
     if has_port_rules() {
         assert_eq!(run(shop, &format!("./bind {undeclared} 0")), "Permission denied");
     }
+
     assert_eq!(
         run(
             admin,
@@ -320,11 +331,13 @@ async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
     server.until_healthy("shop", 1).await;
     assert_eq!(run(port, "cat /tmp/seen"), run(port, &bounds));
     assert_eq!(run(port, "cat /tmp/bound"), "Permission denied");
+
     // Probes are also confined after a restarted agent has adopted the instance.
     target.kill();
     run(port, "rm /tmp/seen");
     target.start();
     eventually("it is probed again", || run(port, "cat /tmp/seen") == run(port, &bounds)).await;
+
     let is_daemon = |trace: &String| {
         fs::read(format!("{}/comm", trace.replace("process ", "/proc/")))
             .is_ok_and(|name| name == b"sleep\n")
@@ -349,6 +362,7 @@ async fn pipeline_that_leaves_keeps_only_its_data_and_finds_it_again() {
         shell(&server, "blog", 1, &[blog], json!({})),
     ];
     target.start();
+
     for visit in 1..=3 {
         server.want(&target.name, &both);
         server.until_healthy("shop", 1).await;
@@ -371,6 +385,7 @@ async fn pipeline_that_leaves_keeps_only_its_data_and_finds_it_again() {
             fs::read_to_string(target.data_of("shop").join("state/visits")).unwrap(),
             format!("{id}\n").repeat(visit)
         );
+
         if visit == 2 {
             target.kill();
             target.start();
@@ -390,6 +405,7 @@ async fn auto_port_passes_over_a_taken_one_and_follows_a_new_lease() {
     let moved = free_ports();
     let _strangers = leased.map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
     target.start();
+
     for (number, ports) in (1..).zip([leased, leased, moved]) {
         server.want(&target.name, &[shell(&server, "shop", number, &ports, json!({}))]);
         let port =

@@ -154,6 +154,7 @@ async fn much_output_of_a_failure_is_kept_beside() {
     let script = "#!/bin/sh\ni=0; while [ $i -lt 3000 ]; do echo line $i of a long story; i=$((i+1)); done; echo $$; exit 7\n";
     let pack = packed(&[("bin/talk", script)]);
     server.keep(&pack);
+
     let talk = DesiredService::new(service(json!({ "command": ["bin/talk"] })), [].into());
     server.want(&target.name, &[release("shop", 1, &pack, &[("talk", talk)])]);
     target.start();
@@ -164,11 +165,13 @@ async fn much_output_of_a_failure_is_kept_beside() {
         .await;
     let failure = report.failure.unwrap();
     assert!(failure.output.contains("line 2999 of a long story\n") && failure.output.len() <= 4096);
+
     let kept = server.blob(failure.output_blob.as_ref().unwrap()).unwrap();
     assert!(kept.len() <= 65_536 && kept.len() > 60_000, "{}", kept.len());
     // The failure may already come from a later run, whose output ends with another process id.
     let story = |output: &str| output.trim_end().rsplit_once('\n').unwrap().0.to_owned();
     assert!(story(str::from_utf8(&kept).unwrap()).ends_with(&story(&failure.output)));
+
     // The service keeps failing, each time with different output. For now the agent uploads no
     // further output, and its reports still refer to the first blob.
     let runs = |server: &FakeServer| {
@@ -177,6 +180,7 @@ async fn much_output_of_a_failure_is_kept_beside() {
         kept.map(|failure| (failure.output, failure.output_blob))
             .collect::<std::collections::BTreeSet<_>>()
     };
+
     eventually("it failed four times more", || runs(&server).len() >= 5).await;
     assert!(runs(&server).iter().all(|(_, blob)| *blob == failure.output_blob));
     assert_eq!(server.blobs(), 1);
@@ -282,6 +286,7 @@ async fn fixed_port_passes_to_a_renamed_service_and_back() {
     let port = free_port();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
+
     let in_place = |version, name: &str, mode: &str| {
         let mut service = web(version, mode, &[port]);
         service.settings.start = swell_model::pipeline_file::Start::InPlace;
@@ -291,6 +296,7 @@ async fn fixed_port_passes_to_a_renamed_service_and_back() {
     target.start();
     server.until_healthy("shop", 1).await;
     server.want(&target.name, &[in_place(2, "web", "crash")]);
+
     let failure = server.until_progress("shop", Progress::Failed).await.failure.unwrap();
     assert_eq!(failure.exit.as_deref(), Some("exit 3"), "{failure:#?}");
     for (version, name) in [(1, "api"), (3, "web"), (1, "api")] {
@@ -364,6 +370,7 @@ async fn a_port_that_a_stranger_has_is_told_with_its_name() {
     server.keep(&pack);
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &[port]))])]);
     target.start();
+
     let failure = server.until_progress("shop", Progress::Failed).await.failure.unwrap();
     assert!(
         failure
@@ -373,6 +380,7 @@ async fn a_port_that_a_stranger_has_is_told_with_its_name() {
     );
     assert!(failure.reason.contains(&format!("pid {}", std::process::id())), "{failure:#?}");
     assert!(failure.hint.contains("stop that program"));
+
     drop(stranger);
     server.until_healthy("shop", 1).await;
     target.stop();
@@ -395,6 +403,7 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+
     let disk = root.path().join("disk");
     fs::create_dir(&disk).unwrap();
     let mounted = Command::new("mount")
@@ -403,6 +412,7 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
         .status()
         .unwrap();
     assert!(mounted.success());
+
     let mount = Mount(disk);
     let mut target = Target::in_folder(root, "disk", &[&server], "reserve = \"1MiB\"");
     let ports = free_ports();
@@ -417,6 +427,7 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
     target.start();
     server.until_healthy("shop", 1).await;
     server.want(&target.name, &[release("shop", 2, &pack, &[("api", web(2, "", &ports))])]);
+
     let report = server.until_progress("shop", Progress::Failed).await;
     let failure = report.failure.unwrap();
     assert!(
@@ -426,6 +437,7 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
     );
     assert!(failure.hint.contains("free some space"), "{failure:#?}");
     assert!(report.serving);
+
     server.want(&target.name, &[]);
     server.until_progress("shop", Progress::Stopped).await;
     target.stop();
@@ -441,6 +453,7 @@ async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+
     let disk = root.path().join("disk");
     fs::create_dir(&disk).unwrap();
     let mounted = Command::new("mount")
@@ -449,21 +462,25 @@ async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
         .status()
         .unwrap();
     assert!(mounted.success());
+
     let mount = Mount(disk);
     let mut target = Target::in_folder(root, "disk", &[&server], "");
     let ports = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
+
     let shop = |version| release("shop", version, &pack, &[("api", web(version, "", &ports))]);
     target.start();
     for version in [1, 2] {
         server.want(&target.name, &[shop(version)]);
         server.until_healthy("shop", version).await;
     }
+
     eventually("one shim is left", || {
         names(&target.data_dir.join("pipelines/shop~test/instances")).len() == 1
     })
     .await;
+
     let filled = fs::write(mount.0.join("filler"), vec![1_u8; 8 << 20]);
     assert_eq!(filled.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     server.want(&target.name, &[shop(1)]);
@@ -485,14 +502,17 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
     let ports = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
+
     let shop = |version| release("shop", version, &pack, &[("api", web(version, "", &ports))]);
     server.want(&target.name, &[shop(1)]);
     target.start();
     server.until_healthy("shop", 1).await;
+
     // A directory in place of the journal's temporary file makes every write of the journal fail.
     let obstacle = target.data_dir.join("pipelines/shop~test/journal.tmp");
     fs::create_dir(&obstacle).unwrap();
     server.want(&target.name, &[shop(2)]);
+
     let report =
         server.until("shop", "reported with a failure", |report| report.failure.is_some()).await;
     assert_eq!((report.progress, report.serving), (Progress::Starting, true));
@@ -501,6 +521,7 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
         failure.reason.contains("failed to write") && failure.reason.contains("journal"),
         "{failure:#?}"
     );
+
     fs::remove_dir(&obstacle).unwrap();
     assert_eq!(server.until_healthy("shop", 2).await.failure, None);
     target.stop();
@@ -519,6 +540,7 @@ async fn the_last_three_releases_stay_on_the_disk() {
         .collect();
     packs.iter().for_each(|pack| server.keep(pack));
     target.start();
+
     for version in 1..=5 {
         server.want(
             &target.name,
@@ -531,11 +553,13 @@ async fn the_last_three_releases_stay_on_the_disk() {
         );
         server.until_healthy("shop", version).await;
     }
+
     let hex = |pack: &Packed| Digest::hex(&pack.manifest.digest);
     let expected = packs[2..].iter().map(hex).collect();
     eventually("three are left", || target.releases("shop") == expected).await;
     let archives = target.data_dir.join("archives");
     eventually("archives are gone", || names(&archives).is_empty()).await;
+
     // The archive of a release that never arrived is removed with the next release. Removing the
     // pipeline removes everything.
     let left = archives.join(Digest::of(b"never came").hex());

@@ -136,6 +136,7 @@ async fn dies_while_stopping(point: &str) {
     target.start();
     server.until_progress("shop", Progress::Stopped).await;
     assert_eq!(target.traces(), [] as [&str; 0]);
+
     eventually("the pipeline is forgotten", || names(&target.data_dir.join("stopped")).is_empty())
         .await;
     target.stop();
@@ -154,6 +155,7 @@ async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     target.start_with(&[("SWELL_CRASH_DIR", armed.path().to_str().unwrap())]);
+
     for (version, point) in (1..).zip(["shim::before_pid", "shim::after_start"]) {
         let point_file = armed.path().join(point);
         std::fs::write(&point_file, "").unwrap();
@@ -164,6 +166,7 @@ async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
         server.until_healthy("shop", version).await;
         assert!(!point_file.exists(), "{point} was not passed");
     }
+
     let told = server.history("shop");
     let failed = told
         .iter()
@@ -181,6 +184,7 @@ async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
     server.keep(&pack);
+
     let settings = service(json!({ "command": ["bin/work"], "health": { "start_timeout": "3s" } }));
     let worker = DesiredService::new(settings, Default::default());
     server.want(&target.name, &[release("shop", 1, &pack, &[("worker", worker)])]);
@@ -188,6 +192,7 @@ async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
     target.wait();
     target.start();
     server.until_healthy("shop", 1).await;
+
     let failed =
         server.history("shop").into_iter().find(|report| report.progress == Progress::Failed);
     assert!(failed.is_none(), "{failed:#?}");
@@ -203,11 +208,13 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     let mut target = Target::new(&[&server]);
     let kept = target.data_of("shop").join("kept");
     let armed = tempfile::tempdir().unwrap();
+
     // The service exits once. After that it runs, but never passes its probe.
     let work =
         "#!/bin/sh\ntest -e \"$KEPT/tried\" && exec sleep 1000\necho > \"$KEPT/tried\"; exit 3\n";
     let pack = packed(&[("bin/work", work), ("bin/probe", "#!/bin/sh\nexit 1\n")]);
     server.keep(&pack);
+
     let settings = service(json!({
         "command": ["bin/work"], "health": { "command": ["bin/probe"], "start_timeout": "10m" }, "env": { "KEPT": kept }, "data": [kept],
     }));
@@ -222,10 +229,12 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
                 && report.instances.iter().any(|instance| instance.state == InstanceState::Starting)
         })
         .await;
+
     std::fs::write(armed.path().join("agent::desired_saved"), "").unwrap();
     server.assign_by(&target.name, &shop, second);
     target.wait();
     target.start();
+
     let report = server
         .until("shop", "answering the second rollout", |report| report.assigned_by == Some(second))
         .await;
@@ -246,6 +255,7 @@ async fn instance_with_a_damaged_exit_record_is_started_again() {
     target.start();
     server.until_healthy("shop", 1).await;
     target.stop();
+
     let shim = target.data_dir.join("pipelines/shop~test/instances/api-1");
     swell_sandbox::shim::reap(&shim).unwrap();
     std::fs::write(shim.join("exit.json"), "{").unwrap();

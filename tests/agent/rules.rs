@@ -21,6 +21,7 @@ async fn an_older_generation_is_refused_also_after_a_restart() {
     let ports = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
+
     let releases =
         [1, 2].map(|version| release("shop", version, &pack, &[("api", web(version, "", &ports))]));
     server.want_at(&target.name, &releases[1..], 20);
@@ -33,6 +34,7 @@ async fn an_older_generation_is_refused_also_after_a_restart() {
     assert!(
         server.followed().iter().all(|generation| generation.index == 0 || generation.index == 20)
     );
+
     server.until_healthy("shop", 2).await;
     server.want_at(&target.name, &releases[..1], 21);
     server.until_healthy("shop", 1).await;
@@ -60,6 +62,7 @@ async fn instances_outlive_the_agent_and_are_found_again() {
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &ports))])]);
     target.start();
     server.until_healthy("shop", 1).await;
+
     let before = target.running("shop");
     let said = target.start_second();
     assert!(said.contains("another agent is using"), "{said}");
@@ -71,6 +74,7 @@ async fn instances_outlive_the_agent_and_are_found_again() {
         eventually("a new session", || server.followed().len() > sessions).await;
         server.until_healthy("shop", 1).await;
     }
+
     assert_eq!(target.running("shop"), before);
     assert!(
         server.history("shop").iter().all(|report| report.progress != Progress::Unhealthy),
@@ -94,15 +98,18 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     target.start();
     server.until_healthy("shop", 1).await;
     target.stop();
+
     let told = server.history("shop").len();
     fs::write(&sick, "").unwrap();
     target.start();
     server.until_progress("shop", Progress::Unhealthy).await;
+
     let since: Vec<_> = server.history("shop").split_off(told);
     assert!(
         since.iter().all(|report| report.progress == Progress::Unhealthy && !report.serving),
         "{since:#?}"
     );
+
     fs::remove_file(&sick).unwrap();
     server.until_healthy("shop", 1).await;
     target.stop();
@@ -136,6 +143,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     let more = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
+
     let shop = |number: u64| {
         let services = [("api", web(number, "", &ports)), ("web", web(1, "", &more))];
         // Only the first and the last release have the second service.
@@ -144,6 +152,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     server.want(&target.name, &[shop(1)]);
     target.start();
     server.until_healthy("shop", 1).await;
+
     // The remains of `web` cannot be removed, as when a process hangs in the kernel.
     let instances = target.data_dir.join("pipelines/shop~test/instances");
     let stuck = instances
@@ -152,6 +161,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     server.want(&target.name, &[shop(2)]);
     server.until_healthy("shop", 2).await;
     eventually("it cannot be cleared", || target.log().contains("step failed")).await;
+
     // The agent still restarts other instances that die, and still starts a newly desired release.
     let (_, pid) =
         target.running("shop").into_iter().find(|(name, _)| name.starts_with("api-")).unwrap();
@@ -164,6 +174,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     server.want(&target.name, &[shop(3)]);
     server.until_healthy("shop", 3).await;
     assert!(stuck.exists());
+
     drop(broken);
     eventually("it is cleared in the end", || !stuck.exists()).await;
     target.stop();
@@ -183,6 +194,7 @@ async fn another_server_is_found_when_one_goes() {
         server.keep(&pack);
         server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &ports))])]);
     }
+
     target.start();
     eventually("a session", || first.followed().len() + second.followed().len() > 0).await;
     let (used, other) = if first.followed().is_empty() { (second, first) } else { (first, second) };
@@ -207,6 +219,7 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
     server.until_healthy("shop", 1).await;
     server.stop();
     target.kill();
+
     // Simulates a power cut: no process is left, and the shims' records are from an earlier boot.
     let instances = target.data_dir.join("pipelines/shop~test/instances");
     for name in names(&instances) {
@@ -219,6 +232,7 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
             fs::write(&path, serde_json::to_vec(&process).unwrap()).unwrap();
         }
     }
+
     eventually("the old one is gone", || get(ports[0]).is_none()).await;
     target.start();
     eventually("it answers again", || get(ports[0]).as_deref() == Some("1")).await;
@@ -269,10 +283,12 @@ async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();
+
     let mut target = Target::in_folder(root, "data", &[&server], "");
     let eat = "#!/bin/sh\necho I am $(id -un); exec perl -e 'my @all; while (1) { push @all, \"x\" x 1000000 }'\n";
     let pack = packed(&[("bin/eat", eat)]);
     server.keep(&pack);
+
     let eat = service(
         serde_json::json!({ "command": ["bin/eat"], "limits": { "memory": "32MiB" }, "health": { "min_healthy": "30s" } }),
     );
@@ -280,6 +296,7 @@ async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
     let eat = DesiredService::new(eat, [].into());
     server.want(&target.name, &[release(&pipeline, 1, &pack, &[("eat", eat)])]);
     target.start();
+
     let failure = server.until_progress(&pipeline, Progress::Failed).await.failure.unwrap();
     assert_eq!(failure.output.trim(), format!("I am swell-{pipeline}"));
     assert_eq!(failure.exit.as_deref(), Some("signal 9 (out of memory)"));
@@ -288,6 +305,7 @@ async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
             && failure.hint.contains("limits.memory"),
         "{failure:#?}"
     );
+
     server.want(&target.name, &[]);
     server.until_progress(&pipeline, Progress::Stopped).await;
     assert_eq!(target.traces(), [] as [&str; 0]);

@@ -22,16 +22,19 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &free_ports()))])]);
     target.start();
     server.until_healthy("shop", 1).await;
+
     let reported = server.history("shop").len();
     let desired = server.sent_desired();
     server.drop_sessions();
     eventually("the agent is back", || server.hellos().len() == 2).await;
+
     let hellos = server.hellos();
     assert_eq!(
         (&hellos[0].agent, hellos[0].incarnation),
         (&hellos[1].agent, hellos[1].incarnation)
     );
     assert_eq!((hellos[0].desired_hash.is_some(), hellos[1].desired_hash.is_some()), (false, true));
+
     // Any repeated report would arrive before the report of this change.
     server.want(&target.name, &[]);
     server.until_progress("shop", Progress::Stopped).await;
@@ -73,6 +76,7 @@ async fn refused_agent_says_why_and_what_to_do_and_tries_again() {
     }));
     target.start();
     eventually("another try", || server.hellos().len() >= 2).await;
+
     let expected = format!(
         "refused this agent: another agent at 10.0.0.9 is the target {name}; rename the target or remove the old one with `swell fleet rm \
          {name}`",

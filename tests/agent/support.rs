@@ -105,6 +105,7 @@ fn agent_process() {
     let options: AgentOptions = settings.try_into().unwrap();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+
     let ended = runtime.block_on(async {
         let agent = Agent::open(options, servers).map_err(|error| error.to_string())?;
         let stop = tokio_util::sync::CancellationToken::new();
@@ -136,6 +137,7 @@ pub fn packed(files: &[(&str, &str)]) -> Packed {
         fs::write(&path, content).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
+
     let mut archive = Vec::new();
     let packed = pack(folder.path(), &mut archive, PackOptions { mtime_secs: 0 }).unwrap();
     let origin = Origin {
@@ -208,6 +210,7 @@ impl FakeServer {
             stop: tokio_util::sync::CancellationToken::new(),
             at: watch::Sender::new(before.map_or(0, |before| *before.at.borrow())),
         });
+
         let server = Self { address, state };
         let accepting = server.clone();
         tokio::spawn(async move {
@@ -268,11 +271,13 @@ impl FakeServer {
                 .body(Full::default())
                 .unwrap());
         }
+
         if path == "/v1/blobs" {
             let bytes = request.into_body().collect().await.unwrap().to_bytes();
             self.state.blobs.lock().unwrap().insert(Digest::of(&bytes), bytes.to_vec());
             return Ok(status(StatusCode::CREATED));
         }
+
         let Some((digest, what)) =
             path.strip_prefix("/v1/artifacts/").and_then(|rest| rest.split_once('/'))
         else {
@@ -286,6 +291,7 @@ impl FakeServer {
         if what == "manifest" {
             return Ok(Response::new(Full::from(packed.manifest.to_bytes())));
         }
+
         let range =
             request.headers()[header::RANGE].to_str().unwrap().strip_prefix("bytes=").unwrap();
         let (from, to) = range.split_once('-').unwrap();
@@ -293,6 +299,7 @@ impl FakeServer {
         let to: usize = to.parse().unwrap();
         let bytes = packed.archive[from..=to].to_vec();
         self.state.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+
         let content_range = format!("bytes {from}-{to}/{}", packed.archive.len());
         let response = Response::builder()
             .status(StatusCode::PARTIAL_CONTENT)
@@ -313,6 +320,7 @@ impl FakeServer {
             say(&mut socket, &answer).await;
             return;
         }
+
         let mut known = ReportsHash::default();
         self.state.reports.borrow().values().for_each(|report| known.add(report));
         if !say(&mut socket, &ServerToAgent::Welcome { reports_known: known == hello.reports_hash })
@@ -323,6 +331,7 @@ impl FakeServer {
         if !say(&mut socket, &ServerToAgent::Distribution(Default::default())).await {
             return;
         }
+
         let mut desired = self.state.desired.subscribe();
         if desired
             .borrow()
@@ -331,6 +340,7 @@ impl FakeServer {
         {
             desired.mark_changed();
         }
+
         let mut routes = self.state.routes.subscribe();
         let mut sessions = self.state.sessions.subscribe();
         let mut acknowledged = 0;
@@ -705,6 +715,7 @@ impl Target {
         let servers: Vec<String> =
             servers.iter().map(|server| server.address.to_string()).collect();
         let (first_port, last_port) = target_ports().into_inner();
+
         let text = format!(
             r#"
             data_dir = {data_dir:?}
@@ -839,6 +850,7 @@ impl Target {
                 found.push(format!("process {}", entry.file_name().to_string_lossy()));
             }
         }
+
         for mount in fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
             let groups = fs::read_dir(mount.path().join("groundswell/agent"))
                 .into_iter()

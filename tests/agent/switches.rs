@@ -71,6 +71,7 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
         server.keep(&pack);
         server.want(&target.name, &releases[..1]);
     }
+
     target.start();
     eventually("a session", || first.hellos().len() + second.hellos().len() > 0).await;
     let (used, other) = if first.hellos().is_empty() { (second, first) } else { (first, second) };
@@ -79,10 +80,12 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
     used.route(false);
     used.want(&target.name, &releases[1..]);
     until_states(&used, &[(1, InstanceState::Draining), (2, InstanceState::Serving)]).await;
+
     // No gateway has learned of the switch, and now the server goes down.
     used.stop();
     let before = target.running("shop");
     assert_eq!(before.len(), 2);
+
     for restarts in [false, true] {
         if restarts {
             target.kill();
@@ -94,6 +97,7 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
         assert_eq!([get(ports[0]).as_deref(), get(ports[1]).as_deref()], [Some("1"), Some("2")]);
         assert_eq!(target.running("shop"), before);
     }
+
     let server = used.again().await;
     until_states(&server, &[(1, InstanceState::Draining), (2, InstanceState::Serving)]).await;
     assert_eq!(target.running("shop"), before, "acknowledged is not yet routed");
@@ -118,6 +122,7 @@ async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
     server.want(&target.name, &[shop(1, &pack, &ports, &ends.file())]);
     target.start();
     server.until_healthy("shop", 1).await;
+
     let (_, pid) = target.running("shop").pop_first().unwrap();
     server.route(false);
     server.want(&target.name, &[shop(2, &pack, &ports, &ends.file())]);
@@ -126,6 +131,7 @@ async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)
         .unwrap();
     eventually("it answers again", || get(ports[0]).as_deref() == Some("1")).await;
+
     let server = server.again().await;
     server.route(true);
     server.until_healthy("shop", 2).await;
@@ -144,6 +150,7 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
     let ends = Ends::new(&target);
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
+
     let releases = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
     server.want(&target.name, &releases[..1]);
     target.start();
@@ -151,10 +158,12 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
     server.route(false);
     server.want(&target.name, &releases[1..]);
     until_states(&server, &[(1, InstanceState::Draining), (2, InstanceState::Serving)]).await;
+
     let before = target.running("shop");
     server.want(&target.name, &releases[..1]);
     until_states(&server, &[(1, InstanceState::Serving), (2, InstanceState::Draining)]).await;
     assert_eq!(target.running("shop"), before);
+
     server.route(true);
     server.until_healthy("shop", 1).await;
     assert_eq!((get(ports[0]).as_deref(), get(ports[1])), (Some("1"), None));
@@ -228,6 +237,7 @@ async fn worker_without_ports_leaves_once_its_departure_is_acknowledged() {
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
     server.keep(&pack);
+
     let work = DesiredService::new(service(json!({ "command": ["bin/work"] })), [].into());
     let worker = |number| release("shop", number, &pack, &[("worker", work.clone())]);
     server.route(false);

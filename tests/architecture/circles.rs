@@ -36,11 +36,13 @@ fn circles_but(workspace: &Workspace, known: &[(&str, &str)]) -> Vec<Violation> 
             violations.push(Violation::new(from, 1, "circle", what));
         }
     }
+
     for (from, to) in known {
         if let Some(targets) = graph.get_mut(from) {
             targets.remove(to);
         }
     }
+
     while let Some(circle) = shortest_circle(&graph) {
         let (from, to) = backward_arrow(&graph, &circle);
         let line = graph[from][to];
@@ -66,6 +68,7 @@ fn graph_of(workspace: &Workspace) -> Graph<'_> {
     for source in workspace.sources.iter().filter(|source| source.is_in_src() && !source.is_test) {
         crates.entry(&source.crate_name).or_default().push((source, Walk::of(&source.product)));
     }
+
     let mut graph = Graph::new();
     for files in crates.values() {
         let modules = Modules::of(files);
@@ -146,15 +149,18 @@ fn planted_circles_are_caught() {
         ("use crate::b;\npub fn f() { b::g(); }", "pub fn g() { log!(crate::a::f()); }"),
         ("use crate::b::*;\npub fn f() {}", "use crate::a;\nfn g() -> a::f {}"),
     ];
+
     for (a, b) in cases {
         let files = [lib, c, ("src/raft/src/a.rs", a), ("src/raft/src/b.rs", b)];
         assert_eq!(found_in(|w| circles_but(w, &[]), &files).len(), 1, "{a}\n{b}");
     }
+
     let parent = [
         ("src/raft/src/log.rs", "mod entry;\npub struct Log;\nfn f() {\n    entry::g();\n}"),
         ("src/raft/src/log/entry.rs", "use super::Log;\npub fn g() {}"),
     ];
     assert_eq!(found_in(|w| circles_but(w, &[]), &parent).len(), 1);
+
     let three = [
         ("src/raft/src/lib.rs", "mod a;\nmod b;\nmod c;"),
         ("src/raft/src/a.rs", "use crate::b::B;\npub struct A;"),
@@ -202,6 +208,7 @@ fn known_arrow_is_passed_while_it_closes_a_circle_and_reported_afterwards() {
         [""; 0],
         "either closes it while the other is there"
     );
+
     let mended = [circle[0], circle[1], (b, "pub struct B;")];
     assert_eq!(found_in(|w| circles_but(w, &[(a, b)]), &mended), ["circle@1"]);
     assert_eq!(found_in(|w| circles_but(w, &[("src/raft/src/gone.rs", a)]), &mended), ["circle@1"]);

@@ -128,10 +128,12 @@ impl HelpFinder {
                 }
             })
             .collect();
+
         let has = |names: &[&str]| settings.iter().any(|setting| names.contains(&setting.as_str()));
         if has(WITHOUT_HELP) || has(&["help", "about"]) {
             return;
         }
+
         let docs: Vec<(usize, String)> = attributes.iter().filter_map(doc_line).collect();
         let line = docs.first().map_or_else(|| name.span().start().line, |(line, _)| *line);
         let text = docs.iter().map(|(_, text)| text.trim()).collect::<Vec<_>>().join("\n");

@@ -38,6 +38,7 @@ pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
             }
         }
     }
+
     let is_hidden = |source: &Source| {
         (1..=source.module.len()).any(|depth| {
             hidden.contains(&(source.crate_name.clone(), source.module[..depth].to_vec()))
@@ -48,6 +49,7 @@ pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
             offered.insert((source.crate_name.clone(), name.to_string()));
         });
     }
+
     let mut violations = Vec::new();
     for source in product() {
         for_each_public(&source.product.items, &mut |of, name, attributes| {
@@ -153,6 +155,7 @@ fn planted_items_without_a_comment_are_caught() {
             (file, "pub mod inner { pub const A: u8 = 1; }", &["docs@2"]),
         ],
     );
+
     let re_exported = [
         ("src/raft/src/lib.rs", "mod vote;\npub use vote::Vote;"),
         ("src/raft/src/vote.rs", "pub struct Vote;"),
@@ -185,6 +188,7 @@ fn documented_and_private_items_pass() {
             ),
         ],
     );
+
     let hidden =
         [("src/raft/src/lib.rs", "mod vote;"), ("src/raft/src/vote.rs", "pub struct Vote;")];
     assert_eq!(found_in(undocumented, &hidden), [""; 0]);

@@ -197,6 +197,7 @@ impl<'ast> Visit<'ast> for Finder {
         {
             return;
         }
+
         visit::visit_local(self, local);
         match (&local.pat, value) {
             (syn::Pat::Ident(name), Some(value)) => self.remember(&name.ident, value, None),
@@ -250,6 +251,7 @@ fn compare(workspace: &Workspace, meanings: &str) -> Vec<Violation> {
         explained
             .extend(codes.as_table().unwrap().keys().map(|code| (table.as_str(), code.clone())));
     }
+
     let mut unused = explained.clone();
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.file != PASSES_ON) {
@@ -261,6 +263,7 @@ fn compare(workspace: &Workspace, meanings: &str) -> Vec<Violation> {
         let mut finder =
             Finder { table, own_type: String::new(), known: BTreeMap::new(), found: Vec::new() };
         finder.visit_file(&source.product);
+
         for (line, codes) in finder.found {
             let mut report =
                 |what: String| violations.push(Violation::new(&source.file, line, "code", what));
@@ -279,6 +282,7 @@ fn compare(workspace: &Workspace, meanings: &str) -> Vec<Violation> {
             }
         }
     }
+
     for (table, code) in unused {
         violations.push(Violation::new(
             MEANINGS,

@@ -164,6 +164,7 @@ fn dependency(
     } else {
         ORIGINS.iter().copied().find(|origin| value.get(origin).is_some())
     };
+
     Dependency {
         kind,
         package: text_of(value, "package").or(inherited).unwrap_or_else(|| key.to_owned()),
@@ -237,6 +238,7 @@ pub fn arrows(workspace: &Workspace) -> Vec<Violation> {
                      `model::interfaces`, or move what is shared to `model`; a test that needs both belongs in tests/"
                 ));
             }
+
             if dependency.kind == Kind::Product
                 && dependency.features.iter().any(|feature| feature == TESTING)
             {
@@ -259,6 +261,7 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
             violations.push(Violation::new(file, 1, "place", what));
         }
     }
+
     for manifest in &workspace.manifests {
         let name = manifest.crate_name.as_str();
         if is_wiring(name) {
@@ -270,6 +273,7 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
             );
             violations.push(Violation::new(&manifest.file, 1, "place", what));
         }
+
         let package =
             manifest.toml.get("package").and_then(|package| package.get("name")?.as_str());
         if package != Some(format!("swell-{name}").as_str()) {
@@ -324,12 +328,14 @@ pub fn inheritance(workspace: &Workspace) -> Vec<Violation> {
                 report(line_of(&manifest.text, "package", key), what);
             }
         }
+
         if !manifest.toml.get("lints").is_some_and(is_inherited) {
             let what =
                 "write `[lints]` with `workspace = true`: lints stand once, in the root manifest"
                     .to_owned();
             report(line_of(&manifest.text, "lints", "workspace"), what);
         }
+
         for dependency in dependencies(manifest, workspace) {
             if let Some(key) = dependency.says_itself {
                 let what = format!(
@@ -365,10 +371,12 @@ pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
         if name.contains('`') {
             continue;
         }
+
         missing.retain(|other| *other != name);
         let mut documented: Vec<&str> =
             imports.split(", ").filter(|import| *import != "nothing of ours").collect();
         let mut allowed = allowed(name);
+
         // A crate that is only planned may appear in either table, in both or in neither.
         let is_planned = |import: &str| {
             MAY_IMPORT.iter().any(|(row, _)| *row == import)
@@ -386,6 +394,7 @@ pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
             report(at + 1, what);
         }
     }
+
     for name in missing {
         report(
             1,

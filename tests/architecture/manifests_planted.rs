@@ -108,6 +108,7 @@ fn planted_imports_are_caught() {
             "home@4",
         ),
     ];
+
     for (rule, file, text, expected) in cases {
         assert_eq!(found_in(rule, &[(file, text)]), [*expected], "in {file}: {text}");
     }
@@ -148,6 +149,7 @@ fn planted_versions_and_lints_are_caught() {
         (format!("{PACKAGE}[dependencies.serde]\ngit = \"https://example.org\""), "inherit@9"),
         (format!("{PACKAGE}[dependencies]\nswell-model = {{ path = \"../model\" }}"), "inherit@10"),
     ];
+
     for (text, expected) in cases {
         for file in ["src/raft/Cargo.toml", "xtask/Cargo.toml", "Cargo.toml"] {
             assert_eq!(found_in(inheritance, &[(file, &text)]), [expected], "in {file}: {text}");
@@ -204,6 +206,7 @@ fn documented_table_that_differs_is_caught() {
         )),
         [""; 0]
     );
+
     assert_eq!(
         found(&format!("{model}\n| `src/raft/` | agreement | model, cellar |")),
         ["table@2"]

@@ -58,6 +58,7 @@ impl Map {
                 }
             }
         }
+
         let decisions =
             map.paths.iter().filter(|path| path.starts_with(DECISIONS) && path.ends_with(".md"));
         let named = decisions.cloned().chain(DOCUMENTS.iter().map(|name| (*name).to_owned()));
@@ -190,6 +191,7 @@ fn stale(workspace: &Workspace, map: &Map) -> Vec<Violation> {
                     format!("`{span}` does not exist: name the file as it is called now"),
                 ));
             }
+
             let Some(names) = module_path(span) else { continue };
             // The names of crash points begin with a crate's name, too.
             let is_literal = || {
@@ -275,10 +277,12 @@ fn planted_documents_that_name_what_is_gone_are_caught() {
         "asks `swell_model::planning::Plan`",
         "asks `model::rollout::plan::Waves`",
     ];
+
     for case in cases {
         assert_eq!(stale_lines(case, TREE).len(), 1, "{case}");
     }
     assert_eq!(stale_lines("one\n\n`src/gone.rs` and `model::gone`", TREE), [3, 3]);
+
     for head in [
         "//! As `model::plan` says.",
         "//! See [`super::gone`].",
@@ -299,6 +303,7 @@ fn documents_that_name_what_is_there_pass() {
         `src/gone.rs`
         ```
     ";
+
     assert_eq!(stale_lines(document, TREE), [0; 0]);
     let heads = [
         TREE,

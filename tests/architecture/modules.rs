@@ -86,6 +86,7 @@ impl Modules {
                 _ => false,
             };
         }
+
         let module = self.modules.entry(path.to_vec()).or_default();
         module.file = file;
         module.items.append(&mut names);
@@ -139,6 +140,7 @@ impl Modules {
             if here.items.contains(name) {
                 return Some(Target::Item(here.file));
             }
+
             if let Some(path) = here.imports.get(name) {
                 let whole = [path, &names[done + 1..]].concat();
                 return if whole == names[done..] {
@@ -147,6 +149,7 @@ impl Modules {
                     self.resolve_within(&at, &whole, hops)
                 };
             }
+
             let through = here.globs.iter().find_map(|glob| {
                 let whole = [glob, &names[done..]].concat();
                 self.resolve_within(&at, &whole, hops)
@@ -168,6 +171,7 @@ fn paths_lead_to_the_file_that_defines_what_they_name() {
         ("src/raft/src/log/entry.rs", "pub struct Entry;"),
         ("src/raft/src/vote.rs", "pub enum Vote { Yes }\nmod deep { pub fn f() {} }"),
     ]);
+
     let files: Vec<_> =
         workspace.sources.iter().map(|source| (source, Walk::of(&source.product))).collect();
     let modules = Modules::of(&files);
@@ -183,6 +187,7 @@ fn paths_lead_to_the_file_that_defines_what_they_name() {
         (&["vote"], "std::fmt", None),
         (&["vote"], "Vote::Yes", Some(Target::Item(3))),
     ];
+
     for (from, path, expected) in cases {
         let from: Vec<String> = from.iter().map(|part| (*part).to_owned()).collect();
         let names: Vec<String> = path.split("::").map(str::to_owned).collect();

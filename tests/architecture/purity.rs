@@ -171,6 +171,7 @@ fn pure_code_passes() {
             ("src/agent/src/x.rs", "use std::{fs, time::Instant};", &[]),
         ],
     );
+
     let manifest =
         "[dependencies]\nserde.workspace = true\n[dev-dependencies]\ntokio.workspace = true";
     assert_eq!(found_in(impure_packages, &[("src/model/Cargo.toml", manifest)]), [""; 0]);

@@ -24,6 +24,7 @@ pub fn only_for_tests(workspace: &Workspace) -> Vec<Violation> {
         product.visit_file(&source.product);
         tests.visit_file(&source.ast);
     }
+
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         let mut items = Vec::new();
@@ -245,6 +246,7 @@ fn planted_items_without_a_user_are_caught() {
         "pub fn f() {}\n#[cfg(feature = \"testing\")]\nmod testing { fn g() { super::f(); } }",
         "impl Log {\n    pub fn f() {}\n}",
     ];
+
     for text in cases {
         let found = found_in(only_for_tests, &[("src/raft/src/x.rs", text)]);
         let [only] = &found[..] else { panic!("{found:?} in {text}") };
@@ -268,6 +270,7 @@ fn used_and_private_items_pass() {
         "#[cfg(any(test, feature = \"testing\"))]\npub fn plant() {}",
         "pub type Id = u8;\nfn k(_: Id) {}",
     ];
+
     for text in cases {
         assert_eq!(
             found_in(only_for_tests, &[user, ("src/raft/src/x.rs", text)]),

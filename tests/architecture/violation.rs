@@ -40,6 +40,7 @@ pub fn fail_with(violations: &[Violation]) {
     for violation in violations {
         *per_crate.entry(crate_of(&violation.file)).or_default() += 1;
     }
+
     let list: Vec<String> = violations.iter().map(Violation::to_string).collect();
     let counts: Vec<String> =
         per_crate.iter().map(|(name, count)| format!("{name} {count}")).collect();

@@ -88,6 +88,7 @@ impl Walk {
                         path.push(next.clone());
                         at += 3;
                     }
+
                     if !follows_dot {
                         self.mention(&path, Form::Code);
                     }

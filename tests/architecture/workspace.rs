@@ -91,6 +91,7 @@ impl Workspace {
                 }
             }
         }
+
         files.push(read(&root, &root.join("Cargo.toml")));
         let files: Vec<(&str, &str)> =
             files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect();
@@ -176,6 +177,7 @@ impl Workspace {
                 &mut test_modules,
             );
         }
+
         for source in &mut self.sources {
             let name = &source.crate_name;
             let below = |depth: usize| {
@@ -234,6 +236,7 @@ fn module_of(file: &str) -> Vec<String> {
         let within = file.get(start..).unwrap_or(file);
         within.strip_prefix("src/").unwrap_or(within)
     };
+
     let within = within.strip_suffix(".rs").unwrap_or(within);
     let mut module: Vec<String> = within.split('/').map(str::to_owned).collect();
     let is_root = module.len() == 1 && ["lib", "main"].contains(&module[0].as_str());
@@ -307,6 +310,7 @@ pub fn is_only_for_tests(attribute: &syn::Attribute) -> bool {
             }
         }
     }
+
     attribute.path().is_ident("test")
         || (attribute.path().is_ident("cfg")
             && attribute.parse_args::<syn::Meta>().is_ok_and(|meta| implies_test(&meta)))
@@ -349,6 +353,7 @@ fn files_belong_to_the_crate_and_the_module_that_their_path_names() {
         ("xtask/src/main.rs", "xtask", &[]),
         ("xtask/src/demo.rs", "xtask", &["demo"]),
     ];
+
     for (file, crate_name, module) in cases {
         assert_eq!(
             (crate_of(file), module_of(file)),
@@ -374,12 +379,14 @@ fn file_declared_for_tests_is_a_test_and_no_product() {
         ("src/raft/tests/whole.rs", "fn f() {}"),
         ("src/raft/src/other/tests.rs", "fn f() {}"),
     ]);
+
     let tests: Vec<&str> =
         workspace.sources.iter().filter(|s| s.is_test).map(|s| s.file.as_str()).collect();
     assert_eq!(
         tests,
         ["src/raft/src/log/tests.rs", "src/raft/src/testing/deep.rs", "src/raft/tests/whole.rs"]
     );
+
     let products: Vec<usize> =
         workspace.sources.iter().map(|source| source.product.items.len()).collect();
     assert_eq!(products, [1, 1, 0, 0, 0, 1]);

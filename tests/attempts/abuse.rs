@@ -115,6 +115,7 @@ async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
         .unwrap();
         fs::write(place.root.join("repository/abuse"), SCRIPT).unwrap();
         commit(&place, "", "sh -e abuse; true");
+
         let build = place.build().await;
         stop.send_replace(true);
         build

@@ -141,6 +141,7 @@ async fn runner_that_is_short_of_space_keeps_some_and_does_not_blame_the_build()
                 fs::write(disk.0.join("others"), vec![1; 61 << 20]).unwrap();
             }
         };
+
         let (lost, ()) = tokio::join!(place.run_to_end(build), others);
         let Some(AttemptEnd::Lost(LossReason::Reported(why))) = &lost.attempts[0].end else {
             panic!("{lost:?}")
@@ -149,6 +150,7 @@ async fn runner_that_is_short_of_space_keeps_some_and_does_not_blame_the_build()
         assert!(
             fs::metadata(disk.0.join(format!("{build}-1/disk.img"))).unwrap().len() <= 32 << 20
         );
+
         place.attempts.discard(build, 1).await;
         drop(disk);
         place.close().await;
@@ -230,6 +232,7 @@ async fn success_counts_although_the_runner_restarted_before_its_phases_were_rep
     let before_reports = fs::read(&place.state.file).unwrap();
     run_until_killed(&place, build, "attempt::end_recorded");
     fs::write(&place.state.file, before_reports).unwrap();
+
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
     assert_eq!(
@@ -247,10 +250,12 @@ async fn success_is_reported_although_the_disk_is_too_full_to_record_it() {
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
     run_until_killed(&place, build, "attempt::upload_done");
+
     let folder = place.root.join(format!("runner/attempts/{build}-1"));
     for file in ["log.part", "end.tmp"] {
         std::os::unix::fs::symlink("/dev/full", folder.join(file)).unwrap();
     }
+
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
     assert_eq!(

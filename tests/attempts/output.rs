@@ -42,6 +42,7 @@ async fn secret_is_read_only_in_the_phase_that_names_it_and_masked_in_all_across
         .status()
         .unwrap();
     assert_eq!(killed.signal(), Some(9));
+
     let after = Place::open(&place.root, Level::Full).await;
     let build = after.run_to_end(build).await;
     let log = after.log_text(&build).await;
@@ -52,6 +53,7 @@ async fn secret_is_read_only_in_the_phase_that_names_it_and_masked_in_all_across
     ] {
         assert!(log.contains(line), "{line} in {log}");
     }
+
     assert_eq!(log.matches("Read-only file system").count(), 4, "{log}");
     assert!(
         failure(&build).reason.contains("[masked secret]")
@@ -127,11 +129,13 @@ async fn log_of_a_gibibyte_with_a_line_of_100_mebibytes_is_cut_and_says_so() {
         "{reason}: {output}"
     );
     assert!(output.contains("the command printed 1073741824 bytes"), "{output}");
+
     let read = async |start, tail| {
         read_log(place.content.clone(), build.attempts[0].log.unwrap(), start, tail).await.unwrap()
     };
     let within_line = read(50 << 20, None).await.skip(1).try_next().await.unwrap().unwrap();
     assert!(within_line.text == "x".repeat(16 << 10));
+
     let last = read(0, Some(1)).await.try_next().await.unwrap().unwrap();
     assert!((250 << 20..257 << 20).contains(&last.end) && last.text.contains(&reason), "{last:?}");
     place.close().await;

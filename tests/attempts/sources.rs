@@ -95,6 +95,7 @@ async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
     // This damaged file makes git abort its answer, like a forge that goes down.
     let damaged = place.root.join("repository/.git/packed-refs");
     fs::write(&damaged, "damaged\n").unwrap();
+
     let outage = async {
         eventually("the checkout begins", || {
             !place.state.build(build).attempts[0].phases.is_empty()
@@ -103,6 +104,7 @@ async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         fs::remove_file(&damaged).unwrap();
     };
+
     let (built, ()) = tokio::join!(place.run_to_end(build), outage);
     assert_eq!(
         (built.state, built.attempts.len()),

@@ -108,6 +108,7 @@ fn fault(
     if link.contains(':') || link.starts_with("//") {
         return None;
     }
+
     let Some(path) = resolve(file, link) else { return Some("leads out of the repository") };
     let directory = format!("{path}/");
     if !(path.is_empty()
@@ -116,6 +117,7 @@ fn fault(
     {
         return Some("does not exist");
     }
+
     let page = pages.get(path.as_str())?;
     (!anchor.is_empty() && !page.anchors.contains(anchor))
         .then_some("names no heading of that page")
@@ -145,6 +147,7 @@ fn broken(files: &Files) -> Vec<String> {
     let pages: BTreeMap<&str, Page> =
         markdown.map(|(file, text)| (file.as_str(), Page::of(text))).collect();
     let mut found = Vec::new();
+
     // Skips this file, whose tests contain broken links on purpose.
     for (file, text) in files.iter().filter(|(file, _)| file.as_str() != file!()) {
         let links =
@@ -180,6 +183,7 @@ fn planted_broken_links_are_caught() {
         broken_in("README.md", "one\n\n[two](docs/b.md)"),
         ["README.md:3: docs/b.md does not exist"]
     );
+
     for text in [
         "[a](a.md)",
         "[a](guides/A.md)",
@@ -194,6 +198,7 @@ fn planted_broken_links_are_caught() {
     ] {
         assert_eq!(broken_in("docs/README.md", text).len(), 1, "{text}");
     }
+
     for text in ["# See docs/b.md.", "// (docs/guides/a.md#gone)", "\"docs/images/b.png\""] {
         assert_eq!(broken_in("config/server.toml", text).len(), 1, "{text}");
     }

@@ -96,6 +96,7 @@ fn a_rollout_whose_actor_keeps_failing_says_so_until_it_works_again() {
             waits.contains("its controller") && waits.contains("planted panic")
         })
     });
+
     assert!(dev.ok(&["status", "r1"]).contains("where its controller keeps failing"));
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
     dev.wait_until("the mark is gone", |dev| {
@@ -112,6 +113,7 @@ fn a_server_whose_root_actor_fails_ends_and_is_started_again() {
     }
     let armed = tempfile::tempdir().unwrap();
     std::fs::write(armed.path().join("node"), "").unwrap();
+
     let folder = armed.path().to_string_lossy().into_owned();
     let conditions = Conditions { env: vec![("SWELL_CRASH_DIR", folder)], ..Conditions::default() };
     let (mut dev, repo) = cluster_under(1, conditions);
@@ -119,6 +121,7 @@ fn a_server_whose_root_actor_fails_ends_and_is_started_again() {
         dev.log().contains("process ended, restarting it") && dev.try_get("/v1/cluster").is_some()
     });
     assert!(!armed.path().join("node").exists() && dev.log().contains("the root actor failed"));
+
     hurry(&repo);
     repo.push(&dev, "hello");
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");

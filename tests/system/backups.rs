@@ -231,6 +231,7 @@ fn schedule_keeps_the_newest_backups() {
     let key = folder.path().join("key");
     let backups = folder.path().join("backups");
     assert_says(Command::new(SWELL).args(["backup", "keygen"]).arg(&key), 0, "key.pub");
+
     let public = key.with_extension("pub");
     let server_config = format!(
         "[backup]\nfolder = {backups:?}\nrecipients = [{public:?}]\nevery = \"1s\"\nkeep = 2\n"
@@ -240,6 +241,7 @@ fn schedule_keeps_the_newest_backups() {
         servers.log(1).matches("backup written").count() >= 3
     });
     servers.stop(1);
+
     let files = fs::read_dir(backups).unwrap().map(|entry| entry.unwrap().path());
     let kept: Vec<_> = files.filter(|file| file.extension().is_some()).collect();
     assert_eq!(kept.len(), 2, "{kept:?}");

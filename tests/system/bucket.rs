@@ -25,6 +25,7 @@ impl Bucket {
             "aws_access_key_id = key\naws_secret_access_key = secret\n",
         )
         .unwrap();
+
         let mut builder =
             S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder.path().join("s3")).unwrap());
         builder.set_auth(SimpleAuth::from_single("key", "secret"));

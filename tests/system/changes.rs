@@ -32,6 +32,7 @@ impl Running {
             "--config",
             "/dev/null",
         ]);
+
         command
             .arg("--service-data")
             .arg(dev.data().join("services/spare"))
@@ -41,6 +42,7 @@ impl Running {
             .args(["--server", &dev.api.to_string(), "--data"])
             .arg(dev.data().join("agents/spare"))
             .args(more);
+
         Self(
             command
                 .env("SWELL_TOKEN", token)

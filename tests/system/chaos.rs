@@ -36,6 +36,7 @@ fn pushes_end_right_and_users_notice_nothing_whatever_is_killed() {
         &Victim::ALL.map(Victim::name),
     );
     let end = first + seeds;
+
     for seed in (first..end).step_by(PIPELINES as usize) {
         let mut dice = Dice::new(seed);
         // Kills one process of each kind, and the server twice.

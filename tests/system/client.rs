@@ -56,6 +56,7 @@ impl Client {
         // Services run as separate users, who must be able to traverse the parent directories.
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::create_dir(folder.path().join("logs")).unwrap();
+
         let ports = ReservedPorts::reserve();
         let first_port = ports.first;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -73,6 +74,7 @@ impl Client {
             http,
             runtime,
         });
+
         Self {
             admin_token_file: folder.path().join("data/server/tokens/admin"),
             folder,
@@ -349,6 +351,7 @@ impl Client {
         );
         let Ok(listed) = Command::new("ss").args(["-tanpH", &filter]).output() else { return };
         println!("--- the first socket of each port and state ---");
+
         let mut seen = BTreeSet::new();
         for line in text(&listed.stdout).lines() {
             let fields: Vec<&str> = line.split_whitespace().collect();

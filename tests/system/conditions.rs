@@ -71,6 +71,7 @@ fn an_ordinary_user_can_try_everything_and_is_told_loudly_what_is_missing() {
         cluster_under(2, Conditions { user: Some(ORDINARY), ..Conditions::default() });
     hurry(&repo);
     repo.push(&dev, "hello");
+
     let rollout = dev.ended_rollout("hello", 0);
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     let why = format!("running as user {ORDINARY}");
@@ -79,6 +80,7 @@ fn an_ordinary_user_can_try_everything_and_is_told_loudly_what_is_missing() {
         status.contains("NOT ISOLATED") && status.contains(&why),
         "every result says so: {status}"
     );
+
     let log = dev.log();
     for loud in ["BUILDS ARE NOT ISOLATED", "INSTANCES ARE NOT ISOLATED"] {
         assert!(log.lines().any(|line| line.contains(loud) && line.contains(&why)), "{loud}");

@@ -25,12 +25,14 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
         if is_paused {
             servers.pause(reader);
         }
+
         let created = servers.at(writer).request(Method::POST, "/v1/environments", |request| {
             request.timeout(WAIT_MAX).json(&json!({ "name": name }))
         });
         if is_paused {
             servers.resume(reader);
         }
+
         assert_eq!(created.unwrap().0, 201);
         let (status, shown) = get(
             reader,
@@ -40,6 +42,7 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
                 "/v1/environments".into()
             },
         );
+
         assert!(
             status == 200 && shown.to_string().contains(&format!("\"{name}\"")),
             "{status}: {shown}"

@@ -122,6 +122,7 @@ fn build_waits_at_the_high_water_mark_until_there_is_space() {
         server_config,
         ..Setup::default()
     });
+
     let client = servers.at(1);
     let filler = servers.data(1).join("filler");
     let free = swell_system::disk_space::of(&servers.data(1)).unwrap().free;
@@ -131,6 +132,7 @@ fn build_waits_at_the_high_water_mark_until_there_is_space() {
         free as i64 - (380 << 20),
     )
     .unwrap();
+
     client.wait_until("people are told", |client| {
         client.ok(&["events"]).contains("cluster.content-level-changed")
     });

@@ -30,6 +30,7 @@ fn ask_for_piece(fleet: &Fleet, asking: &str, asked: &str, digest: &str) -> u16 
     let url =
         format!("https://{}:{PEER_PORT}/{area}/{digest}/pieces/0", fleet.machines[asked].address);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+
     runtime.block_on(async {
         client
             .build()
@@ -175,6 +176,7 @@ mod full {
         let users = fleet.serve();
         let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_until_midway(&rollout);
+
         let canary = fleet.canary(&rollout);
         let killed: Vec<&str> = fleet
             .machines
@@ -183,10 +185,12 @@ mod full {
             .filter(|name| !["cache", &canary].contains(name))
             .take(4)
             .collect();
+
         killed.iter().for_each(|name| fleet.servers.kill(*name));
         fleet.wait_for_complete(&rollout, 4);
         killed.iter().for_each(|name| fleet.servers.restart(*name));
         fleet.wait_for_complete(&rollout, 8);
+
         let fetched_again: u64 = killed
             .iter()
             .flat_map(|name| {
@@ -212,6 +216,7 @@ mod full {
             8,
             SLOWLY,
         );
+
         // Without a canary, the zone gets every piece through the cache.
         let users = fleet.serve();
         let rollout = fleet.deploy("shop", SIZE, AT_ONCE);
@@ -220,6 +225,7 @@ mod full {
         });
         fleet.servers.kill("cache");
         fleet.finish(&rollout);
+
         let from_servers = fleet.spread(&rollout)["server_bytes"].as_u64().unwrap();
         assert!(
             (1..=3 * SIZE).contains(&from_servers),
@@ -293,6 +299,7 @@ mod full {
         let (keep_flooding, ended) = std::sync::mpsc::channel::<()>();
         let ports: Vec<_> =
             fleet.machines.values().map(|machine| (machine.address, PEER_PORT).into()).collect();
+
         let flood = std::thread::spawn(move || {
             let mut open = std::collections::VecDeque::new();
             let mut made = 0;
@@ -314,10 +321,12 @@ mod full {
             }
             made
         });
+
         let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_for_complete(&rollout, 4);
         fleet.finish(&rollout);
         drop(keep_flooding);
+
         let made = flood.join().unwrap();
         assert!(made > 2000, "{made} connections are no flood");
         assert!(
@@ -337,6 +346,7 @@ mod full {
         let doctor = || crate::harness::text(&fleet.client().swell(&["doctor"]).stdout);
         let users = fleet.serve();
         assert!(doctor().contains("blocked on none"), "{}", doctor());
+
         fleet.machines.values().for_each(|machine| machine.block(PEER_PORT));
         let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_for_complete(&rollout, 5);

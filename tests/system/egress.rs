@@ -59,10 +59,12 @@ fn start_outside_and_runner(servers: &Servers) {
     {
         fs::write(folder.join(file), content).unwrap();
     }
+
     run("mount --bind hosts /etc/hosts; mount --bind resolv.conf /etc/resolv.conf");
     run(
         "openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out ca.pem -subj /CN=site -addext subjectAltName=DNS:index.test",
     );
+
     let mut outside = Command::new("unshare");
     outside.args([
         "--net",
@@ -71,12 +73,14 @@ fn start_outside_and_runner(servers: &Servers) {
         include_str!("egress/outside.py"),
         &nix::unistd::gettid().to_string(),
     ]);
+
     outside.current_dir(folder);
     servers.spawn("outside", outside);
     servers.wait_until("the outside listens", |servers| servers.log("outside").contains("ready\n"));
     run(
         "ip address add 192.0.2.1/24 dev here; ip link set here up; ip route add default via 192.0.2.2",
     );
+
     let mut runner = servers.command(
         "runner-1",
         &["runner", "--config=runner.toml", "--join", &servers.join_token(&["--role", "runner"])],

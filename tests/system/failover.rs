@@ -26,6 +26,7 @@ fn deploy(servers: &Servers, runner: u64, gateway: u64, agents: [u64; 3]) -> Pus
     (1..).zip(agents).for_each(|(number, server)| servers.add_agent(number, Some(server)));
     client.ok(&["env", "create", "production"]);
     client.wait_for_agents(3);
+
     let mut pusher = Pusher::new(&client, "shop");
     pusher.push(&client, 1, Version::Good);
     pusher.assert_right_ending(&client, &[client.gateway]);

@@ -51,6 +51,7 @@ impl Forges {
                 .success()
             );
         }
+
         let served = Arc::downgrade(&forges);
         std::thread::spawn(move || {
             for (stream, forges) in
@@ -99,6 +100,7 @@ impl Forges {
             }
             _ => format!("api/v1/repos/team/shop/statuses/{commit}"),
         };
+
         self.statuses
             .lock()
             .unwrap()
@@ -120,6 +122,7 @@ impl Forges {
         let header = |name: &str| headers.get(name).map_or("", String::as_str);
         let mut body = vec![0; header("content-length").parse().unwrap_or(0)];
         reader.read_exact(&mut body)?;
+
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut rest = b"content-length: 0\r\n\r\n".to_vec();
         let status = if self.is_down.load(Ordering::Relaxed) {
@@ -143,6 +146,7 @@ impl Forges {
         } else {
             401
         };
+
         stream.write_all(
             &[format!("HTTP/1.1 {status} -\r\nconnection: close\r\n").into_bytes(), rest].concat(),
         )
@@ -165,6 +169,7 @@ fn piped(
         .args(arguments)
         .current_dir(folder)
         .envs(variables.iter().copied());
+
     let mut child = command
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
         .stdin(Stdio::piped())

@@ -92,6 +92,7 @@ impl Dev {
                 .unwrap();
             std::os::unix::fs::chown(folder.path(), Some(user), Some(user)).unwrap();
         }
+
         for (agent, size) in &conditions.disks {
             let disk = folder.path().join("data/agents").join(agent);
             std::fs::create_dir_all(&disk).unwrap();
@@ -104,6 +105,7 @@ impl Dev {
                 &disk.to_string_lossy(),
             ]);
         }
+
         let mut dev =
             Self { client, gateway_admin: free_port(), agents, conditions, program, child: None };
         dev.resume();
@@ -118,6 +120,7 @@ impl Dev {
         if let Some(user) = self.conditions.user {
             command.uid(user).gid(user).env("HOME", self.folder.path());
         }
+
         let agent_config = self.folder.path().join("agents.toml");
         std::fs::write(&agent_config, &self.conditions.agent_config).unwrap();
         let child = command
@@ -245,6 +248,7 @@ impl Drop for Dev {
                 std::thread::sleep(Duration::from_millis(50));
             }
         }
+
         for pid in self.processes(&[&self.data().to_string_lossy()]) {
             Self::kill(pid);
         }

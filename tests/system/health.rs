@@ -45,6 +45,7 @@ fn deployed() -> Dev {
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "shop"]);
     dev.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
+
     let repo = Repo::of(dev.folder.path(), "shop", &example("hello"));
     let file = quick(&repo.path)
         .replace("prefix=$OUT", "prefix=$OUT && install worker $OUT/bin && seq 300000");
@@ -53,6 +54,7 @@ fn deployed() -> Dev {
         .commit("add a worker");
     repo.push(&dev, "shop");
     assert_eq!(dev.ended_build(&dev.newest_build("shop", 0))["failure"], Value::Null);
+
     let rollout = dev.ended_rollout("shop", 0);
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
     dev
@@ -142,6 +144,7 @@ fn outage_is_said_everywhere_and_mended(dev: &Dev) {
     ] {
         assert_says(&dev.ok(arguments), &["down: 0 of 2 targets healthy", "503"]);
     }
+
     assert_says(&dev.fails(&["doctor"], 1), &["shop in production is down"]);
     assert_says(&dev.ok(&["fleet", "ls"]), &["shop@1 unhealthy"]);
     assert_says(&dev.ok(&["restart", "shop"]), &["2 of 2 targets restarted"]);
@@ -174,6 +177,7 @@ fn crashes_are_counted_and_stop_a_restart(dev: &Dev) {
         &["instance.restarted: shop/worker: exit 7, restart 1"],
     );
     assert_says(&dev.ok(&["logs", "shop", "--target", "web-1"]), &["web-1 worker | last words"]);
+
     let untouched = port(dev, "web-2");
     assert_says(
         &dev.fails(&["restart", "shop"], 1),

@@ -42,6 +42,7 @@ fn deploy(dev: &Dev, pipeline: &str, environment: &str) {
     fs::create_dir(&out).unwrap();
     fs::write(out.join("echo.py"), ECHO).unwrap();
     fs::write(out.join("swell.toml"), format!("{SERVICE}[deploy.{environment}]\n")).unwrap();
+
     let out = out.to_str().unwrap();
     let commit = "a".repeat(40);
     dev.ok(&["env", "create", environment]);

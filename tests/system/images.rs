@@ -68,6 +68,7 @@ impl Registry {
             format!("version: 0.1\nlog: {{level: error}}\n{http}\n{rest}\n"),
         )
         .unwrap();
+
         Self(
             Command::new("docker-registry")
                 .args(["serve", "registry.yml"])
@@ -210,6 +211,7 @@ fn build_through_a_restart(servers: &Servers, name: &str, next: &str) -> String 
         .write("swell.toml", &format!("[build]\n{build}\n[package]\n{package}\n"))
         .commit("image");
     repo.push_until_taken(&client, "shop");
+
     let id = client.newest_build("shop", 0);
     client.wait_until("the build runs", |client| {
         let build = client.get(&format!("/v1/builds/{id}"));

@@ -204,6 +204,7 @@ bake = "1s"
             starts() == TARGETS.len()
         });
         wait_for_health(dev, pipeline, "healthy");
+
         for shim in dev.processes(&[
             "shim",
             &dev.data().to_string_lossy(),
@@ -214,6 +215,7 @@ bake = "1s"
                 .into_iter()
                 .for_each(|process| _ = kill(Pid::from_raw(process), Signal::SIGSTOP));
         }
+
         let broken = Instant::now();
         dev.wait_until(&format!("status says that {pipeline} is broken"), |dev| {
             matches!(health(dev, pipeline).as_str(), Some("degraded" | "down"))

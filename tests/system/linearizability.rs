@@ -51,6 +51,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
             moments.extend(operation.ended.map(|ended| (ended, true, number)));
         }
     }
+
     // Each possible state is the register's value and the operations that have begun but not yet
     // taken effect.
     let mut possible = vec![(0, BTreeSet::new())];
@@ -59,6 +60,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
             possible.iter_mut().for_each(|(_, open)| open.extend([number]));
             continue;
         }
+
         let mut tried = BTreeSet::new();
         while let Some((value, open)) = possible.pop() {
             if tried.insert((value, open.clone())) && open.contains(&number) {
@@ -72,6 +74,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
                 );
             }
         }
+
         possible.extend(tried.into_iter().filter(|(_, open)| !open.contains(&number)));
         if possible.is_empty() {
             let around: String = history
@@ -124,6 +127,7 @@ mod tests {
             ("a refused write that took effect", &[(1, 2, Read(1))]),
             ("a read from the future", &[(1, 2, Read(1)), (3, UNKNOWN, Write(1))]),
         ];
+
         for (name, history) in planted {
             assert!(checked(history).is_err(), "{name} passes");
         }

@@ -99,6 +99,7 @@ impl Cables {
             .ok_or(io::ErrorKind::NotFound)?;
         front.set_nodelay(true)?;
         back.set_nodelay(true)?;
+
         let front = front.split();
         let back = back.split();
         tokio::try_join!(
@@ -140,6 +141,7 @@ fn owner((source, destination): (u16, u16), processes: &BTreeMap<u64, u32>) -> O
         "socket:[{}]",
         listed.split_whitespace().find_map(|word| word.strip_prefix("ino:"))?
     );
+
     let holds = |pid: u32| {
         let mut files =
             std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();

@@ -43,6 +43,7 @@ impl LoneServer {
             &self.api.to_string(),
             "--data",
         ]);
+
         command
             .arg(self.folder.path().join("data"))
             .current_dir(&self.folder)

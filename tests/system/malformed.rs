@@ -115,6 +115,7 @@ fn malformed_bytes_end_only_their_own_connection() {
         .unwrap();
     let agent = join(&token, "fuzzer").client_config();
     let authority = own.first_authority().unwrap().unwrap();
+
     let server = ServerIdentity::certify_offline(
         &servers.data("fuzzer"),
         &authority,
@@ -125,6 +126,7 @@ fn malformed_bytes_end_only_their_own_connection() {
     .unwrap()
     .peer_configs()
     .1;
+
     let mut bystander = rustls::StreamOwned::new(client(&agent, "http/1.1"), connect(api));
     let mut hello = Vec::new();
     client(&agent, "h2").write_tls(&mut hello).unwrap();
@@ -143,16 +145,19 @@ fn malformed_bytes_end_only_their_own_connection() {
             send(port, client(tls, "h2"), HTTP2, &mutated(random, &hello));
             send(port, client(tls, "h2"), &mutated(random, HTTP2), &[]);
         }
+
         send(api, client(&agent, "http/1.1"), &mutated(random, UPGRADE), &[]);
         send(api, client(&agent, "http/1.1"), &[UPGRADE, &mutated(random, FRAME)].concat(), &[]);
         send(peer, client(&server, "swell-consensus"), &mutated(random, HTTP2), &[]);
         send(peer, client(&server, "swell-mesh-2"), &mutated(random, MESSAGE), &[]);
+
         let method = random
             .choice(["/2/raft/vote", "/2/raft/append", "/2/raft/forward", "/2/raft/snapshot"])
             .unwrap();
         let answer = ask(server.clone(), peer, Method::POST, method, |request| {
             request.body(mutated(random, MESSAGE))
         });
+
         // On `/raft/append` the message only opens a replication stream. The malformed bytes then
         // count as its entries, so the status need not be 400.
         assert!(answer.starts_with("400") || method == "/2/raft/append", "{method}: {answer}");
@@ -165,6 +170,7 @@ fn malformed_bytes_end_only_their_own_connection() {
         });
         assert!(!answer.starts_with("500"), "{answer}");
     }
+
     assert_served(&mut bystander);
     servers.at(2).ok(&["env", "create", "after"]);
     assert_eq!(servers.running(), [1, 2]);

@@ -211,11 +211,13 @@ fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
         length as i64,
     )
     .unwrap();
+
     servers.wait_until("it waits for space", |_| {
         servers.log(full).contains("disk is full, stepping aside")
     });
     servers.at(other).ok(&["repo", "create", "meanwhile"]);
     assert_says(&json!(members(&servers, other)).to_string(), &["its disk is full"]);
+
     servers.free_disk(full);
     wait_for_voters(&servers, other, &[1, 2, 3]);
     servers.assert_converged();
@@ -368,6 +370,7 @@ fn repeated_transfer_of_leadership_transfers_once() {
         };
         client.request(Method::POST, "/v1/cluster/leader", repeatable).unwrap()
     };
+
     let first = transfer();
     assert_eq!(first.0, 200, "{first:?}");
     wait_for_voters(&servers, 1, &[1, 2, 3]);

@@ -44,6 +44,7 @@ pub fn receive(stream: &TcpStream, status: u16) -> Delivery {
             format!("HTTP/1.1 {status} -\r\nlocation: /\r\ncontent-length: 0\r\n\r\n").as_bytes(),
         )
         .unwrap();
+
     let signed = format!("{}.{}.{body}", headers["webhook-id"], headers["webhook-timestamp"]);
     let script = "print 'v1,', Digest::SHA::hmac_sha256_base64($ARGV[0], $ARGV[1]), '='";
     let expected =

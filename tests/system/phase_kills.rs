@@ -71,6 +71,7 @@ fn hold_in(servers: &Servers, id: &str, phase: &str) -> Option<i32> {
             .unwrap()
             .success()
     };
+
     match phase {
         "checkout" => client.wait_until("the checkout has begun", |_| has_logged("checking out")),
         "upload" => {
@@ -94,6 +95,7 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
     let attempts = servers.data(RUNNER).join("attempts");
     client.ok(&["repo", "create", "shop"]);
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
+
     let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
     let shims = || client.processes(&["swell shim", &attempts.to_string_lossy()]);
     let whole: Vec<_> = SCRIPTED

@@ -52,6 +52,7 @@ fn assert_catches(
         eprintln!("SKIPPED: planting {bug:?} needs the feature `planted-bugs`");
         return;
     }
+
     let why = (0..5)
         .find_map(|_| run(Some(bug)).err())
         .unwrap_or_else(|| panic!("{bug:?} is not noticed"));
@@ -84,11 +85,13 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
                     )
                 })
             };
+
             for server in 1..=3 {
                 servers.kill(server);
                 folders(server).iter().for_each(|(live, kept)| copy(live, kept));
                 servers.restart(server);
             }
+
             let leader = settle(servers, register);
             // The bug is on for this write only. If a single server lost data that it had
             // acknowledged, the others would detect that and the server would stop.
@@ -97,6 +100,7 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
             register.write(&servers.at(leader), None);
             (1..=3).for_each(|server| servers.kill(server));
             bug.switch(false);
+
             for server in 1..=3 {
                 for (live, kept) in folders(server) {
                     fs::remove_dir_all(&live).unwrap();

@@ -104,15 +104,18 @@ impl Pusher {
                 .as_array()
                 .is_some_and(|builds| builds.len() > self.ended && builds[0]["ended"] == true)
         });
+
         let build = dev.ended_build(&dev.newest_build(name, self.ended));
         assert_eq!(build["state"], "ready-to-deploy", "seed {seed}: {build}");
         let rollout = dev.ended_rollout(name, self.ended);
         assert_eq!(rollout["state"], version.ending(), "seed {seed}, {version:?}: {rollout}");
+
         self.ended += 1;
         self.assert_nothing_repeated(dev);
         if version == Version::Good {
             self.serving = (seed, rollout["release"].clone());
         }
+
         let (serving, release) = &self.serving;
         assert_serves(dev, gateways, name, release, *serving);
         version.ending()
@@ -160,6 +163,7 @@ pub fn assert_serves(
             observations.any(|seen| seen["release"] == *release && seen["progress"] == "healthy")
         })
     });
+
     let host = host(pipeline);
     let page = format!("hello {version} ");
     for gateway in gateways {

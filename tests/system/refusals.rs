@@ -19,6 +19,7 @@ fn a_pipeline_file_is_refused_at_the_line_that_is_wrong() {
             "grow",
         ),
     ];
+
     for (file, line, hint) in cases {
         std::fs::write(folder.path().join("swell.toml"), file).unwrap();
         let output = std::process::Command::new(crate::harness::SWELL)
@@ -56,6 +57,7 @@ fn what_does_not_exist_is_said_to_be_so() {
     let (dev, _) = cluster(1);
     let missing = format!("https://{}/no-such-repository", crate::harness::free_port());
     dev.ok(&["pipeline", "create", "elsewhere", "--url", &missing]);
+
     let said = dev.fails(&["build", "elsewhere", "--ref", "main"], 9);
     assert!(said.contains("no-such-repository"), "{said}");
     let said = dev.fails(&["build", "nothing", "--ref", "main"], 2);
@@ -63,6 +65,7 @@ fn what_does_not_exist_is_said_to_be_so() {
         said.contains("there is no pipeline/nothing") && said.contains("swell pipeline"),
         "{said}"
     );
+
     let said = dev.fails(&["status", "r99"], 2);
     assert!(said.contains("r99"), "{said}");
     assert!(dev.fails(&["stauts"], 2).contains("status"), "a typo is corrected");
@@ -77,11 +80,13 @@ fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
     repo.push(&dev, "hello");
     dev.ended_rollout("hello", 0);
     repo.git(&["checkout", "--quiet", "-b", "short-lived"]);
+
     let file = format!(
         "[build]\nrun = '{} || make'\n[package]\nrun = 'make install prefix=$OUT'\n",
         gate(&dev)
     );
     repo.write("swell.toml", &file).commit("on a branch");
+
     let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
     repo.git(&["push", &url, "short-lived"]);
     let build = dev.newest_build("hello", 1);
@@ -104,6 +109,7 @@ fn a_port_that_another_program_has_fails_the_target_and_names_the_port() {
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "hello"]);
     dev.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
+
     let repo = Repo::of(dev.folder.path(), "hello-work", &example("hello"));
     let file = std::fs::read_to_string(repo.path.join("swell.toml")).unwrap();
     let file = file
@@ -111,6 +117,7 @@ fn a_port_that_another_program_has_fails_the_target_and_names_the_port() {
         .replace("start = \"beside\"", "start = \"in-place\"");
     repo.write("swell.toml", &file).commit("a fixed port");
     repo.push(&dev, "hello");
+
     let rollout = dev.ended_rollout("hello", 0);
     assert_eq!(rollout["state"], "rolled-back", "{rollout:#}");
     let failure = rollout["failures"][0].to_string();

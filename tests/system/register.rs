@@ -80,6 +80,7 @@ impl Register {
             Ok((500, problem)) => panic!("{}: {problem:#}", client.api),
             _ => None,
         };
+
         let access =
             expected.map_or(Access::Write(began), |expected| Access::Swap(expected.value, began));
         self.history.lock().unwrap().push(Operation { access, began, ended });

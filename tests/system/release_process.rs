@@ -112,6 +112,7 @@ impl Project {
             "--file=swell.toml",
             &format!("--commit={number:040x}"),
         ]);
+
         let rollout =
             self.client.ok(&["deploy", self.name, "--env=production", "--detach", "--json"]);
         serde_json::from_str::<Value>(&rollout).unwrap()["id"].as_str().unwrap().to_owned()

@@ -122,6 +122,7 @@ impl Site {
              stop.drain = '2s'\n{rest}",
             self.database_port
         );
+
         let folder = self.client.folder.path();
         fs::create_dir_all(folder.join("out")).unwrap();
         fs::write(folder.join("out/VERSION"), version.to_string()).unwrap();

@@ -88,6 +88,7 @@ impl Intruder {
                 }
             }
         });
+
         let first = async {
             timeout(WAIT_MAX, assigned.wait_for(Option::is_some)).await.unwrap().unwrap().clone()
         };
@@ -141,6 +142,7 @@ impl Intruder {
             created_at: Timestamp(0),
             host_fingerprint: None,
         };
+
         let manifest = Manifest::new(packed, origin).to_bytes();
         assert_eq!(self.upload("manifest", &manifest), ACCEPTED);
         StoredArtifact {
@@ -244,6 +246,7 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
             .unwrap();
         rmp_serde::from_slice(&answer.bytes().await.unwrap()).unwrap()
     });
+
     let index = CacheIndex { disk_bytes: 1, chunks: vec![Digest::of(&foreign)] }
         .to_object(offer.owner)
         .unwrap();
@@ -251,6 +254,7 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
         [&index, &foreign].map(|object| intruder.post("caches/put", object.clone())),
         [ACCEPTED, "cache_refused"]
     );
+
     let get = |object: &[u8]| {
         intruder.post("caches/get", rmp_serde::to_vec(&Digest::of(object)).unwrap())
     };
@@ -258,6 +262,7 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
         [get(&index), get(&foreign), get(b"never stored")],
         [ACCEPTED, "no_content", "no_content"]
     );
+
     let cache = NewCache { key: Default::default(), index: Digest::of(&index) };
     assert_eq!(intruder.post("caches/save", rmp_serde::to_vec(&cache).unwrap()), "cache_refused");
     assert_eq!(

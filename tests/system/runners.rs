@@ -29,6 +29,7 @@ impl OwnRunner {
             format!("server = '{}'\ntoken_file = {token:?}\ndata = {data:?}\ncpu = 1000", dev.api),
         )
         .unwrap();
+
         let mut command = dev.command();
         Self(
             command
@@ -216,6 +217,7 @@ fn build_replaces_the_manifest_that_the_content_store_lost() {
     )
     .unwrap();
     assert_eq!(dev.try_get(&format!("{artifact}/manifest")), None);
+
     dev.ok(&["build", "shop", "--ref", "main", "--again"]);
     assert_eq!(
         assert_built_once(&dev, &dev.newest_build("shop", 1))["artifact"],

@@ -61,6 +61,7 @@ impl Scene {
             }
             disturb(dev, spare, ledger);
         });
+
         for pusher in pushers.iter_mut().take(count) {
             ledger.ended(pusher.assert_right_ending(dev, &[dev.gateway, spare.address]));
         }

@@ -217,6 +217,7 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
             .fails(&["pipeline", "edit", "shop", "--cron=@daily", "--cron-zone=Europe/Berlim"], 2)
             .contains("time zone")
     );
+
     client.ok(&[
         "pipeline",
         "edit",
@@ -226,6 +227,7 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
         "--cron-zone",
         "Asia/Kathmandu",
     ]);
+
     for count in 0..4 {
         // Cancels each build. A queued build would be reused at the next scheduled time, which
         // would hide a time that fires twice.
@@ -238,6 +240,7 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
             servers.kill(leader);
         }
     }
+
     client.ok(&["pipeline", "edit", "shop", "--cron"]);
     assert_eq!(client.get("/v1/pipelines/shop")["scheduling"]["cron"], Value::Null);
     let all = builds(&client, "shop");

@@ -127,6 +127,7 @@ impl Servers {
         for _ in 1..setup.servers {
             servers.add_server();
         }
+
         (1..=setup.runners).for_each(|number| servers.add_runner(number, None));
         (1..=setup.agents).for_each(|number| servers.add_agent(number, None));
         if setup.gateway {
@@ -161,6 +162,7 @@ impl Servers {
                 &self.data(server).to_string_lossy(),
             ]);
         }
+
         if let Some(links) = &self.links {
             links.connect(server, self.peer_advertised(server), self.peer(server));
         }
@@ -500,6 +502,7 @@ impl Servers {
                 || views.len() == servers.len()
                     && views.iter().all(|view| view["last_event"] == views[0]["last_event"])
         });
+
         if let Some(server) = ended {
             return Err(format!("server {server} has ended: {}", self.log(*server)));
         }
@@ -606,11 +609,13 @@ impl Drop for Servers {
                 &Path::new(&kept).join(std::thread::current().name().unwrap_or_default()),
             );
         }
+
         let names: Vec<String> = self.lock().keys().cloned().collect();
         names.iter().for_each(|name| self.kill(name.as_str()));
         let data = self.client.data();
         end_containers(&data);
         self.client.processes(&[&data.to_string_lossy()]).into_iter().for_each(Dev::kill);
+
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
         for point in mounts
             .lines()
@@ -638,6 +643,7 @@ fn end_containers(folder: &Path) {
         }
         runtime::clear(shim).await.ok();
     });
+
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

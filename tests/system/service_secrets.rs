@@ -47,6 +47,7 @@ pub fn with_value(client: &Client, arguments: &[&str], value: &str) {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+
     let mut child = command.spawn().unwrap();
     writeln!(child.stdin.take().unwrap(), "{value}").unwrap();
     let output = child.wait_with_output().unwrap();
@@ -158,6 +159,7 @@ fn start_fleet(vault: &Vault) -> Servers {
         agent.arg("--service-data").arg(data.join("services").join(&name));
         servers.spawn(name.as_str(), agent);
     }
+
     client.ok(&["env", "create", "production"]);
     client.ok(&["repo", "create", "shop"]);
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
@@ -298,12 +300,14 @@ fn only_an_administrator_reveals_a_secret_and_each_time_is_an_event() {
     fs::write(client.folder.path().join("store"), &bytes).unwrap();
     client.ok(&["secret", "set", "store", "--file", "store"]);
     assert!(client.swell(&["secret", "reveal", "store"]).stdout == bytes);
+
     for _ in 0..2 {
         let answer = client.request(Method::POST, "/v1/secrets/store/reveal", |request| {
             request.header("idempotency-key", "same")
         });
         assert_eq!(answer.unwrap().0, 200);
     }
+
     assert_eq!(kinds(&client, "secret/store")[1..], ["secret.read"; 3]);
     assert!(client.ok(&["audit", "--subject", "secret/store"]).contains("version 1 for reveal"));
     for role in ["developer", "viewer", "runner", "agent"] {
@@ -312,6 +316,7 @@ fn only_an_administrator_reveals_a_secret_and_each_time_is_an_event() {
             assert_eq!(status_with(&client, &token, Method::POST, path), 403, "{role} {path}");
         }
     }
+
     for (arguments, expected) in [
         (&["--file", "/dev/zero"][..], "exceeds"),
         (&[], "standard input has no value"),

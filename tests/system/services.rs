@@ -216,11 +216,13 @@ fn static_site_is_served_after_init_and_browsers_drop_a_page_that_was_rolled_bac
     let shop = Shop::create(&dev);
     let repo = shop.repo(&[("index.html", "good")]);
     assert!(dev.command().arg("init").current_dir(&repo.path).output().unwrap().status.success());
+
     shop.push(&repo);
     shop.push(repo.write("index.html", "bad").write(
         "swell.toml",
         &(fs::read_to_string(repo.path.join("swell.toml")).unwrap() + "bake = '0s'\n"),
     ));
+
     let head = shop
         .sh(&format!("curl -sI --noproxy '*' -H 'Host: {HOST}' http://{}/", dev.gateway))
         .to_lowercase();

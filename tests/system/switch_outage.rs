@@ -46,6 +46,7 @@ impl Artifact {
         let output = folder.join(format!("artifact-{version}"));
         copy(&example("hello"), &source);
         std::fs::write(source.join("VERSION"), format!("{version}\n")).unwrap();
+
         let pipeline_file = source.join("swell.toml");
         std::fs::write(&pipeline_file, quick(&source).replace("bake = \"1s\"", "bake = \"2s\""))
             .unwrap();
@@ -158,10 +159,12 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
             version < 6 + 2 * wanted.div_ceil(PIPELINES_MAX),
             "rollouts end before the server is killed: {moments:?}"
         );
+
         let artifact = Artifact::build(folder.path(), version);
         artifact.push_in_turn(&dev, &pipelines, length);
         let killed_at = now_ms();
         dev.without_server(|| std::thread::sleep(away));
+
         let before = version as usize - 1;
         for rollout in artifact.deployed(&dev, &pipelines, before) {
             ledger.ended("deployed");
@@ -177,10 +180,12 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
                 ledger.injected(PLACES[steps.min(PLACES.len() - 1)], 1);
             }
         }
+
         // The machine may have become slower since it was measured.
         if PLACES.last().is_some_and(|last| ledger.times(last) == 0) {
             length += length / 4;
         }
+
         let met = users.so_far();
         ledger.users_met(&met);
         let first_ones = &met.failures[..met.failures.len().min(20)];

@@ -93,6 +93,7 @@ impl Person {
             let (key, value) = setting.split_once(' ').unwrap();
             repo.git(&["config", key, &value.trim_matches('\'').replace("!swell", &swell)]);
         }
+
         let url = said
             .split_whitespace()
             .find(|word| word.starts_with("https://") && word.contains("/git/"))

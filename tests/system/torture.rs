@@ -199,6 +199,7 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
                     sleep(Duration::from_millis(200));
                 }
             });
+
             for pipeline in 0..PIPELINES.len() {
                 scope.spawn(move || {
                     let _end = fail_together();
@@ -213,6 +214,7 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
                     }
                 });
             }
+
             scope.spawn(|| {
                 let _end = fail_together();
                 inject(work, FLEET_FAULTS, dice(1), end, || ());

@@ -108,6 +108,7 @@ pub fn ask_with(
         format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{fields}Connection: close\r\n\r\n")
             .as_bytes(),
     )?;
+
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;
@@ -123,6 +124,7 @@ pub fn ask_with(
             .strip_prefix("content-length:")
             .and_then(|text| text.trim().parse().ok()));
     }
+
     let mut body = Vec::new();
     reader.read_to_end(&mut body)?;
     if status == 0 {

@@ -99,6 +99,7 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
         );
         return;
     };
+
     let index: Value =
         serde_json::from_slice(&fs::read(folder.join("index.json")).unwrap()).unwrap();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
@@ -111,6 +112,7 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
         let secret = field("secret");
         let body = fs::read(folder.join(field("file"))).unwrap();
         assert_eq!(Digest::of(&body).hex(), field("sha256"));
+
         let name = format!("secret-{number}");
         let mut register =
             vec!["forge", "set", "hub", "--provider", provider, "--url=http://127.0.0.1:1"];
@@ -118,6 +120,7 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
             set_secret(&server, &name, secret, &[]);
             register.extend(["--hook-secret", &name]);
         }
+
         server.ok(&register);
         let headers = entry["headers"].as_object().unwrap().iter();
         let headers: BTreeMap<String, &str> =
@@ -128,6 +131,7 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
                 .fold(request, |request, (name, value)| request.header(name, *value))
                 .body(body.clone())
         });
+
         let (status, answer) = sent.unwrap();
         let is_good = field("expect").starts_with("accept");
         let is_right = match headers
@@ -145,6 +149,7 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
             None if is_good => status == 200 && is_understood(field("event"), &answer),
             None => status == 401,
         };
+
         wrong.extend((!is_right).then(|| {
             format!("{number} {}: {}, but {status} {answer}", field("file"), field("expect"))
         }));
@@ -271,6 +276,7 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
         register(&servers.at(1), &forges, provider);
         servers.at(1).ok(&["pipeline", "create", provider, "--url", &forges.source(provider)]);
     }
+
     let mut heads = BTreeMap::new();
     let mut answers = BTreeMap::<_, u64>::new();
     let mut accepted = BTreeSet::new();
@@ -282,6 +288,7 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
             let head =
                 forges.commit(provider, "refs/heads/trunk", &file(&format!("echo {number}")));
             let before = heads.insert(provider, head.clone());
+
             // One delivery in ten is lost, including the last of each round. Another one in ten is
             // followed by a late delivery of an older commit.
             let late = before.filter(|_| number % 10 == 4);
@@ -296,6 +303,7 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
                 *answers.entry(status).or_default() += 1;
                 accepted.extend((status == Some(202)).then_some(hook));
             }
+
             if number % 100 == 70 {
                 servers.restart(
                     ["server-1", "server-2", "server-3", "runner-1"][dice.below(4) as usize],
@@ -303,6 +311,7 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
                 kills += 1;
             }
         }
+
         servers.restart(servers.leader());
         kills += 1;
         let returned = Instant::now();
@@ -310,12 +319,14 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
         for (provider, head) in &heads {
             built(&servers.at(1), provider, head, "ready-to-deploy");
         }
+
         slowest = slowest.max(returned.elapsed());
         assert!(
             slowest < BUILT_WITHIN,
             "the heads of the round from push {first} took {slowest:?}"
         );
     }
+
     for (provider, head) in heads.iter().filter(|(provider, _)| **provider != "gogs") {
         let (state, field) = match *provider {
             "bitbucket-cloud" | "bitbucket-dc" => ("SUCCESSFUL", "name"),
@@ -327,6 +338,7 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
         });
         assert_eq!(forges.status(provider, head)[field], format!("swell/{provider}"));
     }
+
     let builds = all_builds(&servers.at(1));
     eprintln!(
         "{total} pushes, {kills} kills, answers {answers:?}, {} builds, heads built within {slowest:?}",

@@ -28,6 +28,7 @@ fn upgrade_switches_only_to_a_signed_program_that_runs_and_can_go_back() {
     assert!(
         Command::new("sh").args(["-ec", BUNDLES]).current_dir(&folder).status().unwrap().success()
     );
+
     for (arguments, code, expected, installed) in [
         ("--back", 1, "no upgrade to undo", "1.9.0"),
         ("foreign", 1, "not signed with the key", "1.9.0"),

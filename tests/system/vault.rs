@@ -79,6 +79,7 @@ fn answer(mut stream: TcpStream, store: &Mutex<Store>) {
     };
     let mut store = store.lock().unwrap();
     store.requests.push(request.to_owned());
+
     let (path, version) = request
         .split_once("?version=")
         .map_or((request, store.versions.len()), |(path, version)| {

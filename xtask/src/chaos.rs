@@ -51,6 +51,7 @@ impl Options {
                 other => return Err(Usage(format!("`{other}` is unknown: {USAGE}")).into()),
             }
         }
+
         let (seeds, moments) = match (seeds, moments) {
             (None, None) => (50, 50),
             (seeds, moments) => (seeds.unwrap_or(0), moments.unwrap_or(0)),
@@ -99,10 +100,12 @@ pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
             ledger.display()
         );
     }
+
     let line =
         format!("nextest run {SELECTION} --profile full --test system --no-capture --no-fail-fast");
     let mut command = steps::cargo_without_ccache(&line)?;
     command.args(["-E", &tests.join(" | ")]).env("FAULTS_LEDGER", &ledger);
+
     let ran =
         steps::run(command.envs(values.iter().map(|(name, value)| (name, value.to_string()))));
     let summed = sum(&fs::read_to_string(&ledger).unwrap_or_default())?;
@@ -159,6 +162,7 @@ fn check(summed: &Summed, tests: usize, ledger: &Path) -> Result<()> {
         summed.lines,
         ledger.display()
     );
+
     let missing: Vec<&str> = summed
         .injected
         .iter()
@@ -198,6 +202,7 @@ mod tests {
             options(1, 0, 5, 90)
         );
         assert_eq!(Options::parse(&["--away", "2m"]).unwrap(), options(1, 50, 50, 120));
+
         for wrong in [&["--seeds"][..], &["--seeds", "0"], &["--away", "x"], &["--fast"]] {
             let error = Options::parse(wrong).unwrap_err();
             assert!(
@@ -214,6 +219,7 @@ mod tests {
         let both = sum(&format!("{line}\n{line}\n")).unwrap();
         let table = "WHAT              TIMES\nkilled server         4\nrollout deployed     10\nrequest sent         20\nrequest failed        0\n";
         assert_eq!(shown(&both).text(), table);
+
         let ledger = Path::new("ledger");
         check(&both, 2, ledger).unwrap();
         assert!(check(&both, 3, ledger).is_err());

@@ -62,12 +62,14 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     let folder = env::temp_dir().join(format!("swell-fuzz-api-{}", std::process::id()));
     let mut cluster = Cluster::start(&product::program()?, &folder, 7400, 1, 1)?;
     deploy(&cluster)?;
+
     let document = cluster.get("/openapi.json")?;
     let operations = document.to_string().matches("\"responses\":").count();
     // Operations with few inputs run out of cases early.
     let examples =
         format!("--max-examples={}", (cases(arguments)? * 3 / 2).div_ceil(operations.max(1)));
     let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
+
     // The stateful phase gets its own time budget, because a single pass follows only a few links.
     for phases in
         [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=180"]]
@@ -82,6 +84,7 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
         steps::run(&mut command)
             .with_context(|| format!("the server's log and data are in {}", folder.display()))?;
     }
+
     cluster.ok(&["whoami"]).context("the token stopped working, so later cases tried nothing")?;
     cluster.stop()?;
     fs::remove_dir_all(&folder).with_context(|| format!("failed to remove {}", folder.display()))

@@ -24,6 +24,7 @@ pub fn run(to: Option<&str>) -> Result<()> {
     let mut steps = Steps::default();
     steps.step("set-up", || setup::run(setup::Purpose::Build))?;
     steps.step("build", || product::build_for_users().map(drop))?;
+
     let installed = install(&product::program()?, &directory)?;
     println!("\nInstalled {}", installed.display());
     println!(
@@ -51,6 +52,7 @@ fn install(program: &Path, directory: &Path) -> Result<PathBuf> {
         File::open(&partial)?.sync_all()?;
         Ok(fs::rename(&partial, &installed)?)
     };
+
     if let Err(error) = replace() {
         fs::remove_file(&partial).ok();
         return Err(error.context(format!("failed to install {}", installed.display())));

@@ -298,6 +298,7 @@ pub fn run(purpose: Purpose) -> Result<()> {
             installed => installed?,
         }
     }
+
     for help in missing_helps(purpose) {
         println!("   slower without {}: {}", help.package, help.why);
     }
@@ -305,6 +306,7 @@ pub fn run(purpose: Purpose) -> Result<()> {
     if still.is_empty() {
         return Ok(());
     }
+
     let list: Vec<String> =
         still.iter().map(|need| format!("  {:<16} {}", need.package, need.why)).collect();
     let packages: Vec<&str> = still.iter().map(|need| need.package).collect();

@@ -44,6 +44,7 @@ impl Options {
                 }
             }
         }
+
         if options.histories == 0 {
             return Err(Usage("`--histories` needs at least 1".to_owned()).into());
         }

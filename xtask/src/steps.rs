@@ -107,6 +107,7 @@ pub fn cargo_without_ccache(line: &str) -> Result<Command> {
         .current_dir(root())
         .env("CARGO_TARGET_DIR", target_dir()?)
         .env("PATH", tool_path()?);
+
     // `cargo run` set these variables for xtask. A nested cargo must not mistake them for those of
     // its own package.
     for (name, _) in env::vars_os() {

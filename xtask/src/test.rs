@@ -40,6 +40,7 @@ pub fn run(tier: Tier) -> Result<()> {
     if tier == Tier::Full {
         steps.step("version 0.1.0", || upgrade::first_program().map(drop))?;
     }
+
     steps.step("build", || product::build_for_tests().map(drop))?;
     match tier {
         Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
@@ -51,6 +52,7 @@ pub fn run(tier: Tier) -> Result<()> {
             )
         })?,
     }
+
     steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
     let profile = if tier == Tier::Full { "full" } else { "default" };
     // The tests run last, so that the test runner's summary is near the end of the output.
@@ -62,6 +64,7 @@ pub fn run(tier: Tier) -> Result<()> {
         }
         steps::run(&mut tests)
     })?;
+
     println!("\nall passed: {}", steps.summary());
     if tier == Tier::Quick {
         println!(
@@ -97,6 +100,7 @@ fn deny() -> Result<()> {
         return Ok(());
     };
     let database = database.to_str().context("GROUNDSWELL_ADVISORY_DB is not UTF-8")?;
+
     // Only a configuration file can set the database's path. Appending the key works because
     // `[advisories]` is the last table in our file.
     let rules =

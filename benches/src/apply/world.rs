@@ -80,6 +80,7 @@ impl World {
             rollout: RolloutId(0),
             folder,
         };
+
         world.apply(ClusterAction::BeginEpoch { epoch: Epoch(1), server: 1 })?;
         world.apply(create_pipeline(PIPELINE)?)?;
         world.apply(create_environment(ENVIRONMENT)?)?;
@@ -88,17 +89,20 @@ impl World {
                 info: info(number, if number < members { ENVIRONMENT } else { "other" })?,
             })?;
         }
+
         world.apply(FleetAction::RecordPresence {
             server: 1,
             connected: (0..fleet).collect(),
             disconnected: [].into(),
         })?;
         world.apply(import(1)?)?;
+
         let verdict = world.roll_out(1)?;
         world.apply(verdict)?;
         // A snapshot flushes records from memory to files. That has happened in every cluster that
         // has run for a while, however small.
         world.state.current().checkpoint(&world.folder.path().join("snapshot"))?;
+
         // Reopens the store to empty the cache of recent writes. That cache would hold the whole
         // smallest cluster, making it the only one that never reads from RocksDB.
         drop(world.state);
@@ -148,6 +152,7 @@ impl World {
             epoch: None,
             if_revision: None,
         };
+
         Ok(apply(tables, EventSeq { index, ordinal: 0 }, &command)
             .context("a command was refused")?
             .outcome
@@ -235,6 +240,7 @@ pub fn healthy(
         instances: Vec::new(),
         failure: None,
     };
+
     let of = |target: u32| {
         let origin =
             ReportOrigin { agent: AgentId(format!("{target:032x}")), incarnation: 1, sequence };

@@ -66,6 +66,7 @@ async fn attempt(
         );
         Ok(())
     };
+
     post("reports", rmp_serde::to_vec_named(&AttemptReport::Acknowledged { unisolated: None })?)
         .await?;
     for phase in Phase::ALL {
@@ -83,6 +84,7 @@ async fn attempt(
         sleep(PHASE).await;
         post("reports", rmp_serde::to_vec_named(&AttemptReport::Phase(ended))?).await?;
     }
+
     let out = folder()?;
     let mut archive = Vec::new();
     fs::write(out.path().join("build"), id.to_string())?;
@@ -92,6 +94,7 @@ async fn attempt(
     let unpacked_size = ByteSize(packed.unpacked_size);
     let pipeline = build.pipeline;
     let commit = build.commit.as_str().to_owned();
+
     let origin = Origin {
         pipeline,
         build: Some(id),
@@ -100,6 +103,7 @@ async fn attempt(
         created_at: at,
         host_fingerprint: None,
     };
+
     let manifest = Manifest::new(packed, origin).to_bytes();
     let artifact = StoredArtifact {
         digest,
@@ -109,6 +113,7 @@ async fn attempt(
         lost_manifest: None,
         provenance: None,
     };
+
     post(&format!("uploads/artifact/{digest}"), archive).await?;
     post(&format!("uploads/manifest/{}", artifact.manifest), manifest).await?;
     post(

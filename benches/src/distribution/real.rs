@@ -234,6 +234,7 @@ impl Fleet {
             machine.host(command.as_std_mut());
             self.agents.push(Process::start(&name, command, &root.join(format!("{name}.log")))?);
         }
+
         let connected = |targets: &Value| {
             targets["items"]
                 .as_array()
@@ -242,6 +243,7 @@ impl Fleet {
                 .filter(|it| it["state"] == "connected")
                 .count()
         };
+
         self.wait_for("/v1/targets?limit=100", |targets| connected(targets) == machines.len())
             .await
             .map(drop)

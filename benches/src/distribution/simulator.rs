@@ -94,6 +94,7 @@ impl Scenario {
                 .any(|target| target.selector.pieces().is_complete())
                 .then_some(world.now));
         }
+
         let sent = |links: &[Link]| links.iter().map(|link| link.sent).sum::<f64>() / self.size();
         let (origin, caches) = world.links[world.targets.len()..].split_at(1);
         Spread {
@@ -173,6 +174,7 @@ impl World {
             sent: 0.0,
             cached,
         };
+
         let mut targets = Vec::new();
         let mut links = Vec::new();
         for zone in 0..zones {
@@ -205,11 +207,13 @@ impl World {
                     announced_at: 0,
                     open: Vec::new(),
                 });
+
                 let upload_rate = scenario.upload_rate
                     / if is_one_in(scenario.slow_one_in, 2) { 10.0 } else { 1.0 };
                 links.push(link(upload_rate, scenario.download_rate, UPLOADS_MAX, None));
             }
         }
+
         links.push(link(scenario.origin_rate, 0.0, usize::MAX, None));
         let cache = |_| {
             link(
@@ -295,6 +299,7 @@ impl World {
                 link.waiting.pop_front();
             }
         }
+
         for (cache, request) in pulls {
             self.enqueue(origin, cache, request);
         }
@@ -330,6 +335,7 @@ impl World {
                     offered[transfer.to] += transfer.share;
                 }
             }
+
             let fits: Vec<f64> = offered
                 .iter()
                 .zip(&can_take)
@@ -345,6 +351,7 @@ impl World {
                 }
             }
         }
+
         let done = self
             .links
             .iter_mut()

@@ -85,6 +85,7 @@ pub async fn generate() -> Result<()> {
         Some(token) => options.joined(&token.parse()?).await?,
         None => options.enrolled(&admin).await?,
     })?;
+
     loop {
         if timeout(NEWS_EVERY, input.next_line()).await.is_ok() {
             let stopped = fleet.stop().await;

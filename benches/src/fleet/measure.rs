@@ -143,6 +143,7 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
     let release = server.push(&pipeline, &canary(Duration::from_secs(3600)), "canary").await?;
     let id: ReleaseId = release.parse()?;
     let mut took = Vec::new();
+
     // Gateways that have just connected must first receive all routes.
     settle(setup).await;
     for _ in 0..if setup.quick { 2 } else { CANARIES } {
@@ -164,6 +165,7 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
         let clear = format!("/v1/environments/{ENVIRONMENT}/quarantine/{release}/clear");
         server.api()?.post(&clear, &json!({})).await?;
     }
+
     eprintln!(
         "canaries, median and slowest: {:.1?}",
         [50.0, 100.0].map(|percent| percentile(&mut took, percent))
@@ -243,6 +245,7 @@ async fn restart(
         .counters()
         .wait("losing all sessions", WAIT_MAX, |totals, _| totals.connected == 0)
         .await?;
+
     let began = Instant::now();
     server.resume().await?;
     let most = u64::from(agents) * 99 / 100;
@@ -250,10 +253,12 @@ async fn restart(
         .counters()
         .wait("connecting most agents", WAIT_MAX, |totals, _| totals.connected >= most)
         .await?;
+
     let most_back = began.elapsed();
     fleet.connected(WAIT_MAX).await?;
     let back = began.elapsed();
     settle(setup).await;
+
     let written = events_after(server, last, "target.joined").await?;
     let sent = fleet.counters().totals().report_frames - reports;
     Ok([ms(most_back), ms(back), (written as u64 + sent) as f64])

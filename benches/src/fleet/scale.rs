@@ -87,6 +87,7 @@ impl Scale {
             fleet.connected(WAIT_MAX).await?;
             fleet.stop().await;
         }
+
         let mut options = FleetOptions::new(server.listen, self.agents);
         options.labels = [(ROLE.to_owned(), ENVIRONMENT.to_owned())].into();
         let fleet = Fleet::start(if self.is_encrypted {
@@ -100,6 +101,7 @@ impl Scale {
         } else {
             options.enrolled(&api).await?
         })?;
+
         fleet.connected(WAIT_MAX).await?;
         for number in 0..self.pipelines {
             let pipeline = pipeline_name(number);

@@ -110,6 +110,7 @@ impl Bench<'_> {
             };
             self.generators.push(Generator::start(share, Arc::clone(&self.counters)).await?);
         }
+
         settle(self.setup).await;
         let server = self.first();
         let pipeline = pipeline_name(0);
@@ -133,6 +134,7 @@ impl Bench<'_> {
         if returns {
             self.cluster.servers[leader].resume().await?;
         }
+
         // Keeps watching for so long that a target whose return went unnoticed would be declared
         // lost.
         let watched =
@@ -149,6 +151,7 @@ impl Bench<'_> {
             }
             sleep(Duration::from_millis(20)).await;
         }
+
         let other = &self.cluster.servers[(leader + 1) % 3];
         let writes = events_after(other, cursor.clone(), "target.joined").await? as u64
             + self.report_frames()
@@ -175,12 +178,14 @@ impl Bench<'_> {
         let plain = f64::from(self.agents() - self.generators[0].agents);
         let without = self.settled_memory().await?;
         try_join_all(self.generators[1..].iter_mut().map(Generator::come)).await?;
+
         let with_plain = self.settled_memory().await?;
         self.generators[0].come().await?;
         let each_plain = (with_plain - without) / plain;
         let each_encrypted = (self.settled_memory().await? - with_plain) / encrypted;
         self.figure("memory a session without TLS", each_plain / 1024.0, "KiB", Some(16.0))?;
         self.figure("memory a session with TLS", each_encrypted / 1024.0, "KiB", Some(16.0))?;
+
         let extrapolated = largest + (each_encrypted - each_plain) * plain / 3.0;
         self.figure(
             "memory of the largest server, extrapolated to TLS for all",

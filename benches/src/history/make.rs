@@ -114,6 +114,7 @@ impl Size {
             let value = arguments.next().with_context(|| format!("{argument} needs a number"))?;
             *field = value.parse().with_context(|| format!("{argument} {value}: not a number"))?;
         }
+
         ensure!(
             size.days >= 1 && size.builds >= 1 && size.releases <= size.builds,
             "there is at least a day and a build, and a build a release"
@@ -135,15 +136,18 @@ pub async fn make(data: &Path, size: Size) -> Result<()> {
         .as_millis() as u64;
     std::fs::create_dir_all(data)
         .with_context(|| format!("failed to create {}", data.display()))?;
+
     let occupied = std::fs::read_dir(data)
         .with_context(|| format!("failed to read {}", data.display()))?
         .next()
         .is_some();
     ensure!(!occupied, "{} is not empty; name a new directory", data.display());
+
     let content: Arc<dyn ContentStore> =
         Arc::new(Embedded::open(data.join("content"), EmbeddedOptions::default()).await?);
     let mut maker = Maker::new(BulkFolder::create(data, 1)?, content, size, Timestamp(now))?;
     maker.begin().await?;
+
     let began = Instant::now();
     for first in (0..size.builds).step_by(BATCH as usize) {
         maker.builds(first..size.builds.min(first + BATCH)).await?;
@@ -220,6 +224,7 @@ impl Maker {
             }
             .into(),
         ];
+
         for number in 0..PIPELINES {
             let history =
                 if number % 2 == 0 { Retention::default().history } else { Millis(7 * DAY_MS) };
@@ -241,6 +246,7 @@ impl Maker {
             };
             actions.push(create.into());
         }
+
         let resources = Resources { cpu_millis: 64_000, memory: ByteSize(256 << 30) };
         for number in 0..RUNNERS {
             actions.push(
@@ -251,6 +257,7 @@ impl Maker {
                 .into(),
             );
         }
+
         for number in 0..TARGETS {
             actions.push(FleetAction::Join { info: info(number, ENVIRONMENT)? }.into());
         }
@@ -262,6 +269,7 @@ impl Maker {
             }
             .into(),
         );
+
         let commands: Vec<Command> =
             actions.into_iter().map(|action| self.command(self.from, action)).collect();
         let events = self.folder.batch(|batch| {
@@ -294,6 +302,7 @@ impl Maker {
                 actions.map(|(place, action)| self.command(later(place), action)).collect(),
             ));
         }
+
         let events = self.folder.batch(|batch| {
             let mut events = Vec::new();
             for (number, at, commands) in steps {
@@ -316,6 +325,7 @@ impl Maker {
         let commit =
             Digest::of(format!("{} {number}", self.size.seed).as_bytes()).hex()[..40].parse()?;
         let git_ref = "refs/heads/main".to_owned();
+
         // The builds that make a release are spread evenly, and add up to the requested number of
         // releases.
         let makes_release = (number + 1) * self.size.releases / self.size.builds
@@ -335,6 +345,7 @@ impl Maker {
                 BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file }.into(),
             ]);
         }
+
         let build = BuildId(0);
         let runner: RunnerName = format!("runner-{}", number % RUNNERS).parse()?;
         let request = BuildAction::Request {
@@ -345,6 +356,7 @@ impl Maker {
             again: false,
             resources: Resources::default(),
         };
+
         if number + QUEUED >= self.size.builds {
             return Ok(vec![request.into()]);
         }
@@ -357,6 +369,7 @@ impl Maker {
             memory_peak: Some(ByteSize(300 << 20)),
             cpu_time: Some(Millis(4000)),
         };
+
         let failure = BuildFailure {
             phase: Phase::Build,
             reason: "`make` ended with exit code 2".to_owned(),
@@ -367,6 +380,7 @@ impl Maker {
             )
             .repeat(3),
         };
+
         let end = BuildAction::EndAttempt {
             build,
             attempt: 1,
@@ -398,6 +412,7 @@ impl Maker {
                 self.writer = None;
                 continue;
             }
+
             match &mut self.writer {
                 Some(writer) if event.at < sealed_before => {
                     let at = event.at;
@@ -430,6 +445,7 @@ impl Maker {
             segment: sealed.summary,
             lost_up_to: None,
         };
+
         let command = self.command(at, forget);
         let (_, events) = self.folder.batch(|batch| batch.apply(&command))?;
         self.folder.events().forget_up_to(up_to, || true)?;
@@ -461,6 +477,7 @@ impl Maker {
                 };
                 Box::pin(std::future::ready(source.apply(&command)))
             };
+
         let mut steps = 0;
         while archiver.step(&propose).await? {
             steps += 1;
@@ -468,6 +485,7 @@ impl Maker {
                 eprintln!("{steps} steps of the archiver, {:.0?}", began.elapsed());
             }
         }
+
         drop(archiver);
         let folder = source.folder.lock().unwrap_or_else(PoisonError::into_inner).take();
         Ok(folder.context("the directory is closed already")?.finish().await?)
@@ -527,10 +545,12 @@ fn one_build(
         {
             *build = id;
         }
+
         let (outcome, happened) = batch.apply(&command)?;
         if let Subject::Build(build) = outcome.subject {
             id = build;
         }
+
         events.extend(happened);
         if matches!(command.action, Action::Build(BuildAction::ImportArtifact { .. }))
             && let Some(release) =
@@ -568,6 +588,7 @@ fn one_rollout(batch: &mut Batch<'_>, create: Command) -> Result<Vec<Event>, Rul
         healthy(head, 0..TARGETS, AssignedBy::Change(rollout), rollout.0).into(),
         pass(rollout, TARGETS).into(),
     ];
+
     for action in steps {
         events.extend(batch.apply(&Command { action, ..create.clone() })?.1);
     }

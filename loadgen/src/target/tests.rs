@@ -47,6 +47,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         beside: None,
         healing: None,
     };
+
     DesiredTarget {
         state_version: StateVersion { cluster: 1, index },
         target: "t1".parse().unwrap(),
@@ -127,10 +128,12 @@ fn unacknowledged_messages_are_sent_again_with_their_numbers() {
     target.follow(&desired(1, "shop@1", 0), 0);
     let first = target.take_message().unwrap();
     target.advance(100);
+
     let second = target.take_message().unwrap();
     assert_eq!((first.sequence, second.sequence), (1, 2));
     target.acknowledged(1);
     assert_eq!(target.welcomed(true), std::slice::from_ref(&second));
+
     target.acknowledged(2);
     assert_eq!(target.welcomed(true), []);
     assert_eq!(target.take_message(), None, "a server that knows the reports gets none");

@@ -86,6 +86,7 @@ impl Inbox {
             rollouts,
             ..
         } = affected;
+
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
@@ -99,6 +100,7 @@ impl Inbox {
                 .flat_map(Controller::of_trigger)
                 .map(|controller| (controller, true)),
         );
+
         waiting.extend(builds.into_iter().map(|(id, is_open)| (Controller::Build(id), is_open)));
         waiting
             .extend(rollouts.into_iter().map(|(id, is_open)| (Controller::Rollout(id), is_open)));
@@ -144,10 +146,12 @@ impl Actor for Leader {
         let sessions = arguments.sessions.clone();
         let context = Arc::new(LeaderContext::start(arguments)?);
         begin_epoch(&context, server).await?;
+
         // Agents that were connected before this server restarted may be gone. Update their
         // presence before any rollout relies on it.
         sessions.record_presence(server).await?;
         swell_system::crash::panic_point("leader");
+
         let inbox = Arc::new(Inbox::default());
         let follower = follow(Arc::clone(&context), Arc::clone(&inbox), myself.clone());
         let mut state = LeaderState {
@@ -163,6 +167,7 @@ impl Actor for Leader {
                 beside(myself.clone(), fleet_check::run(Arc::clone(&context), server, sessions)),
             ],
         };
+
         // Children read the projections.
         context.wait_until_applied(1).await;
         state.spawn_missing(&myself).await?;
@@ -383,6 +388,7 @@ impl LeaderState {
             .node
             .view()
             .for_each(Scan::all(), |failure: ActorFailure| recorded.push(failure))?;
+
         let context = &*self.context;
         let record = |(subject, why)| async move {
             // The next comparison of all actors with state tries again.
@@ -392,6 +398,7 @@ impl LeaderState {
                 tracing::warn!(%error, "failed to record which actors fail");
             }
         };
+
         stream::iter(actor_failure::changes(&recorded, &failing))
             .for_each_concurrent(RECORD_AT_ONCE, record)
             .await;
@@ -418,6 +425,7 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Certificates,
         Controller::Conditions,
     ];
+
     view.for_each(Scan::all(), |pipeline: Pipeline| {
         controllers
             .extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));
@@ -466,6 +474,7 @@ mod tests {
             restart_at: BTreeMap::new(),
             _tasks: [(); 3].map(|()| AbortOnDropHandle::new(tokio::spawn(async {}))),
         };
+
         let objects = dir.path().join("content/objects");
         let aside = dir.path().join("aside");
         let mut sweep = SweepTask::default();

@@ -265,6 +265,7 @@ impl NodeState {
             describe: self.options.describe,
             archive: self.options.archive,
         };
+
         let (leader, _) = Actor::spawn_linked(None, Leader, arguments, myself.get_cell()).await?;
         self.leader = Some(leader);
         Ok(())

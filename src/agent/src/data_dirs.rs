@@ -61,6 +61,7 @@ pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
         reason: format!("failed to prepare the data directory {folder}: {reason}"),
         hint: hint.to_owned(),
     };
+
     match found {
         Ok(found) => std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
             .map_err(|error| failed(error.to_string())),
@@ -135,6 +136,7 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
             Err(errno) => return Err(system("opening directory", &name)(errno)),
         }
     }
+
     let Some(user) = user else { return Ok(at) };
     let owner = fstat(&at).map_err(system("looking at", path.as_os_str()))?.st_uid;
     if owner == user.uid.as_raw() {
@@ -171,6 +173,7 @@ fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError>
     ));
     let failed = || system("making", name);
     mkdirat(at, beside.as_os_str(), Mode::S_IRWXU).map_err(failed())?;
+
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let given = openat(at, beside.as_os_str(), flags, Mode::empty())
         .and_then(|made| give(made.as_fd(), user));
@@ -180,6 +183,7 @@ fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError>
     {
         tracing::warn!(%errno, folder = %beside.display(), "failed to remove an unused directory");
     }
+
     match named {
         Ok(()) | Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => Ok(()),
         Err(errno) => Err(failed()(errno)),
@@ -250,15 +254,18 @@ mod tests {
         if nobody == 0 {
             return;
         }
+
         let root = tempfile::tempdir().unwrap();
         // An administrator's link is followed, such as one to a larger disk.
         fs::create_dir(root.path().join("large")).unwrap();
         symlink("large/../large", root.path().join("link")).unwrap();
+
         let folder = root.path().join("link/of/shop");
         assert_eq!(
             make_folder(&folder, Some(user(nobody))).unwrap(),
             root.path().canonicalize().unwrap().join("large/of/shop")
         );
+
         let made = fs::metadata(root.path().join("large/of/shop")).unwrap();
         assert_eq!((made.uid(), made.permissions().mode() & 0o777), (nobody, 0o750));
         assert_eq!(owner(&root.path().join("large/of")), 0);
@@ -266,6 +273,7 @@ mod tests {
         make_folder(&folder, Some(user(nobody))).unwrap();
         assert_eq!(fs::read_to_string(folder.join("kept")).unwrap(), "x");
         assert_eq!(fs::read_dir(root.path().join("large/of")).unwrap().count(), 1);
+
         // A service that runs as the agent's user accepts an existing directory of any owner.
         make_folder(&folder, None).unwrap();
         make_folder(&root.path().join("own"), None).unwrap();
@@ -278,6 +286,7 @@ mod tests {
         if nobody == 0 {
             return;
         }
+
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("etc");
         fs::create_dir(&folder).unwrap();
@@ -286,6 +295,7 @@ mod tests {
             refusal.reason,
             format!("the data directory {} belongs to root, not to nobody", folder.display())
         );
+
         let command = format!("`chown -R {nobody}:{nobody} '{}/'`", folder.display());
         assert!(refusal.hint.contains(&command), "{}", refusal.hint);
         assert_eq!(owner(&folder), 0);
@@ -300,6 +310,7 @@ mod tests {
         if nobody == 0 {
             return;
         }
+
         let root = tempfile::tempdir().unwrap();
         let victim = root.path().join("victim");
         let own = root.path().join("own");
@@ -320,11 +331,13 @@ mod tests {
             assert!(make_folder(&folder, Some(user(nobody))).is_err());
             fs::remove_file(&link).unwrap();
         }
+
         assert_eq!((owner(&victim), fs::read_dir(&victim).unwrap().count()), (0, 0));
         // A directory that the service swapped in for the newly created one keeps its owner.
         fs::write(victim.join("shadow"), "").unwrap();
         assert_eq!(give(fs::File::open(&victim).unwrap().as_fd(), user(nobody)), Err(Errno::EPERM));
         assert_eq!(owner(&victim), 0);
+
         // If the service gave its directory to another user, the agent does not take it back.
         chown(&own, Some(1), None).unwrap();
         assert!(make_folder(&own, Some(user(nobody))).is_err());

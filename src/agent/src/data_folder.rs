@@ -61,6 +61,7 @@ impl DataFolder {
         for folder in ["current", "pipelines"].map(|name| path.join(name)) {
             make_open_folder(&folder).map_err(failed("create", &folder))?;
         }
+
         let file = path.join("lock");
         let opened = OpenOptions::new()
             .create(true)
@@ -99,6 +100,7 @@ impl DataFolder {
                 new_identity()?
             }
         };
+
         match checksummed_file::save(&path, MAGIC, &identity) {
             Ok(()) => Ok(identity),
             // A full disk must not keep the agent from starting. Servers treat it as a different

@@ -151,6 +151,7 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
     let ready: BTreeSet<&ServiceName> =
         release.services.keys().filter(|service| ready(service)).collect();
     let is_complete = !release.services.is_empty() || view.has_files(release);
+
     if ready.len() == release.services.len() && is_complete {
         // Wait for the secrets: they may show that an instance which was taken back is outdated.
         if view.lacks_secrets
@@ -161,11 +162,13 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
         }
         return Some(Step::Switch);
     }
+
     let missing = || release.services.iter().filter(|(service, _)| view.is_short(release, service));
     let beside_is_ready = release
         .services
         .iter()
         .all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
+
     // When an in-place instance fails, the instances that started beside leave, although they were
     // already proven.
     let has_failed_in_place = view.has_failed(release)
@@ -180,6 +183,7 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
     if (missing().next().is_none() && is_complete) || !alarm.is_due(view.hold_until) {
         return None;
     }
+
     // Check the policy before anything is fetched, or stopped to make room.
     if view.is_refused() {
         return Some(Step::Refuse);
@@ -187,11 +191,13 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
     if view.lacks_secrets || !view.has_files(release) {
         return (!view.fetching).then_some(Step::Fetch);
     }
+
     for (service, settings) in missing().filter(|(_, settings)| starts_beside(settings)) {
         if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service))
         {
             return Some(Step::Leave(old.id));
         }
+
         let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
         match free_ports(view, release, service, settings) {
             Ok(Some(ports)) if !must_wait => {
@@ -212,6 +218,7 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
             Err(port) => return Some(Step::NoPort { service: service.clone(), port }),
         }
     }
+
     for (service, settings) in
         missing().filter(|(_, settings)| !starts_beside(settings) && beside_is_ready)
     {

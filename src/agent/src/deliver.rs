@@ -73,6 +73,7 @@ pub(super) async fn deliver(
             .await?;
         }
     }
+
     if folder.is_dir() {
         return Ok(());
     }

@@ -23,6 +23,7 @@ pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
         .unwrap_or_else(|_| Err("no server let this agent in".to_owned()));
     asked.map_err(AgentError::Drain)?;
     tracing::info!("target left its environments, stopping instances");
+
     let folder = context.data_dir.join("pipelines");
     let stopped = async {
         while !(names_in(&folder).is_ok_and(|left| left.is_empty())
@@ -31,6 +32,7 @@ pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
             sleep(POLL_INTERVAL).await;
         }
     };
+
     timeout(STOPPED_WITHIN, stopped)
         .await
         .map_err(|_| AgentError::Drain("instances did not stop within an hour".to_owned()))?;

@@ -124,6 +124,7 @@ pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
         // A failure that belongs to no service does not quarantine the release.
         return failure_without_instance(reason, hint);
     }
+
     TargetFailure {
         service: Some(instance.service.clone()),
         reason: cut(reason),
@@ -263,6 +264,7 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
                 + &fixed.unwrap_or_default(),
         );
     }
+
     let needs_root = says(&[
         "operation not permitted",
         "as root",
@@ -271,6 +273,7 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
         "root privileges",
         "superuser",
     ]);
+
     let hint = "the image seems to need root, and services run as a user without privileges; use a variant that is made for that, set \
                 `command` to skip its setup, or ask the target's operator to grant `users` and `capabilities`";
     image.filter(|_| needs_root).map(|_| hint.to_owned())

@@ -85,6 +85,7 @@ impl Agent {
         let distributor =
             open_distributor(&mut options, confinement.layout.clone(), &servers, layers.clone())?;
         let (flags, flag_port) = Flags::open(&folder.path)?;
+
         let context = Context {
             identity: folder.begin_incarnation()?,
             host: HostInfo {
@@ -129,6 +130,7 @@ impl Agent {
             .and_then(|port| port.set_nonblocking(true).and_then(|()| TcpListener::from_std(port)));
         let listener = listener.map_err(failed("open a port for", &self.folder.path))?;
         let context = Arc::clone(&self.context);
+
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
                 super::tasks::run(Arc::clone(&context)),
@@ -137,6 +139,7 @@ impl Agent {
                 context.flags.keep_saved()
             )
         }));
+
         let following = watch::Sender::new(self.following());
         // At most one desired state is queued. The session stops reading while the queue is full.
         let (offers, mut offered) = mpsc::channel(1);
@@ -146,6 +149,7 @@ impl Agent {
             offers,
             stop.clone(),
         ));
+
         loop {
             let desired: DesiredTarget = tokio::select! {
                 () = stop.cancelled() => break,
@@ -156,6 +160,7 @@ impl Agent {
                 self.spread(BTreeSet::new(), &mut tasks, &stop);
             }
         }
+
         let sessions_end = session.await;
         let mut ends = vec![sessions_end];
         for (_, task) in tasks {
@@ -202,11 +207,13 @@ impl Agent {
             tracing::warn!(?offered, ?following, "ignored older desired state");
             return false;
         }
+
         match &self.desired {
             _ if desired.kept.is_empty() => {}
             Some(before) => desired.inherit(before),
             None => desired.inherit(&super::running::as_desired(&self.context)),
         }
+
         if self.desired.as_ref() == Some(&desired) {
             return false;
         }
@@ -221,6 +228,7 @@ impl Agent {
             // it again after an agent restart.
             tracing::error!(%error, "failed to save desired state, following it unsaved");
         }
+
         swell_system::crash::point("agent::desired_saved");
         self.desired = Some(desired);
         true
@@ -241,6 +249,7 @@ impl Agent {
             layers.chain([release.artifact]).map(|digest| (name.pipeline.clone(), digest))
         });
         self.context.distributor.set_desired(archives.collect());
+
         let assignment = |name: &DeploymentId| match &self.desired {
             None => Assignment { desired: Desired::Unknown, by: None, kept: None, healing: None },
             Some(desired) => {
@@ -259,6 +268,7 @@ impl Agent {
                 }
             }
         };
+
         // A rollout that assigned nothing to run still waits for a report.
         let assigned = self.desired.iter().flat_map(|desired| {
             desired.deployments.keys().chain(desired.assigned_by.keys()).chain(desired.kept.keys())
@@ -275,6 +285,7 @@ impl Agent {
                 Task { wants, task }
             });
         }
+
         for (name, task) in tasks {
             task.wants.send_if_modified(|present| {
                 let assignment = assignment(name);
@@ -376,10 +387,12 @@ fn is_isolated(allow_unisolated: bool) -> Result<bool, AgentError> {
         }
         return Ok(true);
     };
+
     let reason = format!("{}: {}", missing.name, missing.reason);
     if !allow_unisolated {
         return Err(AgentError::NotIsolated(reason));
     }
+
     tracing::warn!(
         reason,
         "INSTANCES ARE NOT ISOLATED: they run as this user, without limits or filters, and can read, change and signal what it \

@@ -155,6 +155,7 @@ mod tests {
         let shop = Path::new("/shop");
         let blog = Path::new("/blog");
         assert!(only(65_534).claim(shop, false).is_err(), "it is nobody's");
+
         claims.claim(shop, false).unwrap();
         claims.release(shop).unwrap();
         claims.claim(blog, true).unwrap();

@@ -312,6 +312,7 @@ impl Journal {
         reported_runs.retain(|run| self.instances.iter().any(|instance| instance.run == *run));
         failure.output_blob =
             failure.output_blob.or(before.and_then(|attempt| attempt.failure.output_blob));
+
         let DesiredRelease { release, environment, artifact, .. } = release.clone();
         self.attempt = Some(Attempt {
             release,
@@ -401,6 +402,7 @@ impl Journal {
                 self.leave(id, departure);
             }
         }
+
         self.active = Some(Active {
             release: release.release.clone(),
             environment: release.environment.clone(),
@@ -410,6 +412,7 @@ impl Journal {
         self.activated.retain(|digest| *digest != release.artifact);
         self.activated.insert(0, release.artifact);
         self.activated.truncate(RELEASES_KEPT);
+
         let layers: BTreeSet<String> = release.images().flat_map(layers::names).collect();
         self.activated_layers.retain(|earlier| *earlier != layers);
         self.activated_layers.insert(0, layers);

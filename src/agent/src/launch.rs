@@ -74,6 +74,7 @@ impl Launch {
                 env.insert(variable.clone(), format!("{SECRETS_FOLDER}/{name}"));
             }
         }
+
         // Use the image's own working directory for its entry point, and for a command whose
         // release has no build output.
         let own_folder =
@@ -83,6 +84,7 @@ impl Launch {
         let entry_point =
             image.filter(|_| service.command.is_empty()).map(|image| Ok(image.command.clone()));
         let policy = &host.confinement.policy;
+
         Ok(Self {
             command: in_folder(entry_point.unwrap_or_else(|| fill_all(&service.command))?, folder),
             probe: in_folder(fill_all(&service.health.command)?, folder),
@@ -172,6 +174,7 @@ fn own_env(
         ("SWELL_ZONE", info.zone.clone()),
         ("SWELL_INSTANCE", id.to_owned()),
     ];
+
     // Most frameworks listen on the port in `PORT`.
     let port = instance
         .settings

@@ -79,10 +79,12 @@ impl Layers {
         if self.has(&names[index]) {
             return Ok(());
         }
+
         remove_tree(&scratch)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&scratch)?;
         let plan = LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?;
         let file = File::open(archive)?;
+
         // The limit covers all layers, because a hard link to a file of a lower layer copies that
         // file.
         let bytes_max = image.layers.iter().map(|layer| layer.unpacked_size).sum();

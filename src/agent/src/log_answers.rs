@@ -72,6 +72,7 @@ async fn answer(
             .await
         }
     };
+
     // This fails only when the agent is stopping, because a struct of plain fields always
     // serializes.
     let Ok(Ok(page)) = page.map(|page| rmp_serde::to_vec_named(&page)) else { return };

@@ -81,6 +81,7 @@ pub(super) fn read_page(
     let mut runs = runs_in(&deployment.join("instances"));
     runs.extend(runs_in(&deployment.join(ENDED_FOLDER)));
     runs.retain(|_, (of, _)| service.is_none_or(|service| service == of));
+
     let lines_after = |cursor: &LogCursor| {
         let newest = runs.iter().skip(runs.len().saturating_sub(LOG_RUNS_MAX));
         by_time(
@@ -91,6 +92,7 @@ pub(super) fn read_page(
                 .collect(),
         )
     };
+
     let mut next = match start {
         LogStart::After(cursor) => cursor,
         LogStart::Task(_) => return LogPage::default(),
@@ -99,6 +101,7 @@ pub(super) fn read_page(
             before_tail(lines_after(&LogCursor::new()), lines.min(LOG_TAIL_MAX) as usize, since)
         }
     };
+
     next.retain(|run, _| runs.contains_key(run));
     let mut lines = Vec::new();
     let mut weight = 0;
@@ -214,6 +217,7 @@ impl Iterator for RunLines {
                 self.frame = Some(frame);
                 return Some(self.line(first, &bytes));
             }
+
             if is_after_gap {
                 self.position = LogPosition { frame: frame.offset, within: 0 };
                 if self.is_resumed {
@@ -224,6 +228,7 @@ impl Iterator for RunLines {
                     ));
                 }
             }
+
             let rest = frame.bytes.get(self.position.within as usize..).unwrap_or_default();
             let fitting = &rest[..rest.len().min(LOG_LINE_BYTES_MAX - bytes.len())];
             let part = fitting.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -234,6 +239,7 @@ impl Iterator for RunLines {
                 self.position.within += part.len() as u32;
                 self.frame = Some(frame);
             }
+
             if bytes.ends_with(b"\n") || bytes.len() == LOG_LINE_BYTES_MAX {
                 return Some(self.line(first, &bytes));
             }
@@ -278,12 +284,14 @@ mod tests {
         web(1, b"a\nb\ncaf\xc3");
         worker(2, b"d\n");
         web(3, b"\xa9\ne\nhalf");
+
         let mut start = LogStart::Tail { lines: 4, age_max: None };
         assert_eq!(read(dir.path(), &mut start, 4), ["b", "café", "d", "e"]);
         assert_eq!(
             read(dir.path(), &mut LogStart::Tail { lines: 9, age_max: Some(Millis(2)) }, 4),
             ["d", "e"]
         );
+
         web(5, b"way\nprompt");
         assert_eq!(read(dir.path(), &mut start, 6), ["halfway"]);
         assert_eq!(read(dir.path(), &mut start, 600), ["prompt"]);

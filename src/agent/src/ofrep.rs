@@ -72,6 +72,7 @@ async fn answer(
         }
         _ => (StatusCode::METHOD_NOT_ALLOWED, json!({ "errorDetails": "OFREP takes only POST" })),
     };
+
     let text = value.to_string();
     let tag = HeaderValue::from_str(&format!("\"{}\"", Digest::of(text.as_bytes()).hex()))
         .ok()
@@ -93,6 +94,7 @@ fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Valu
             json!({ "errorDetails": "use the value of OFREP_ENDPOINT as the provider's base URL" }),
         );
     };
+
     let key = match segments[1..] {
         ["ofrep", "v1", "evaluate", "flags"] => None,
         ["ofrep", "v1", "evaluate", "flags", key] => Some(key),
@@ -109,6 +111,7 @@ fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Valu
             failure(key.unwrap_or_default(), "PARSE_ERROR", "the body is not JSON of up to 64 KiB"),
         );
     };
+
     let user = match targeting_key(&request) {
         Ok(user) => user,
         Err(details) => {
@@ -125,6 +128,7 @@ fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Valu
             json!({ "flags": all.map(|(name, flag)| one(name, flag, user).1).collect::<Vec<_>>() }),
         );
     };
+
     match all.find(|(name, _)| name.as_str() == key) {
         Some((name, flag)) => one(name, flag, user),
         None => (

@@ -178,6 +178,7 @@ pub(super) async fn run(
         probe_events,
         events,
     };
+
     while let Err(error) = deployment.recover().await {
         deployment.log_failed_step(&error);
         tokio::select! {
@@ -185,6 +186,7 @@ pub(super) async fn run(
             () = sleep(FAILED_STEP_PAUSE) => {}
         }
     }
+
     loop {
         let wake_at = deployment.reconcile(&stop).await;
         let now = deployment.context.now();
@@ -259,6 +261,7 @@ impl Pipeline {
             journal.begin_restart(number);
             self.commit_best_effort(journal).await;
         }
+
         for _ in 0..STEPS_MAX {
             self.keep_layers();
             self.find_refused();
@@ -274,6 +277,7 @@ impl Pipeline {
             if stop.is_cancelled() {
                 return None;
             }
+
             self.ports_elsewhere = self.context.ports.elsewhere(&self.name);
             match decide::next(&self.view()) {
                 // The failed step is no longer needed. The next report clears its failure.
@@ -311,6 +315,7 @@ impl Pipeline {
         let store = self.context.layers.clone();
         let mut kept = self.journal.layers();
         kept.extend(desired.iter().cloned());
+
         let has_given_up = store.keep(&self.name, kept);
         self.lacks_layers = !desired.iter().all(|name| store.has(name));
         if has_given_up {
@@ -327,6 +332,7 @@ impl Pipeline {
             // A restored cluster may use the number of the last restart again.
             self.journal.restart = None;
         }
+
         self.kept = kept;
         // Deploying a release again retries it, even if it failed here before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
@@ -334,6 +340,7 @@ impl Pipeline {
         if healing.is_some() && healing != self.healing {
             self.stop_hung_instances();
         }
+
         self.healing = healing;
         // This reaches the disk with the next commit. If the agent restarts before that, `recover`
         // makes the same change.
@@ -342,12 +349,14 @@ impl Pipeline {
             self.desired = desired;
             return;
         }
+
         let artifact = desired.release().map(|release| release.artifact);
         if let Some((fetching, stop)) = &self.fetching
             && artifact != Some(*fetching)
         {
             stop.cancel();
         }
+
         let name = desired.release().map(|release| release.release.to_string());
         tracing::info!(deployment = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
         // Reset the backoff, because earlier failures belong to another assignment.
@@ -396,11 +405,13 @@ impl Pipeline {
             now,
             &self.context.timing,
         );
+
         observed.deaths = deaths;
         (observed.process, observed.died) = (Process::Down { restart_at }, false);
         if was_asked {
             return;
         }
+
         let dir = self.dir_of(&instance);
         let data_dir = self.context.data_dir.clone();
         let looked = move || (failure_details::output_tail(&dir), runtime::is_disk_full(&data_dir));
@@ -410,6 +421,7 @@ impl Pipeline {
         if let Some(observed) = self.observed.get_mut(&id) {
             observed.died = decide::is_own_fault(last.was_killed(), deaths);
         }
+
         let failure = failure_details::failure_of(&instance, decide::Fault::Died, last);
         tracing::warn!(deployment = %self.name, release = %instance.release, instance = instance.name(), exit = failure.exit, "instance died");
         if instance.role == Role::Current
@@ -480,10 +492,12 @@ impl Pipeline {
         } else {
             backoff_ms(self.fetch_failures, timing.retry_first, timing.retry_most)
         };
+
         // Randomize half of the delay, so that targets that failed together do not retry together.
         let wait_ms = wait_ms / 2 + (fastrand::f64() * wait_ms as f64 / 2.0) as u64;
         tracing::warn!(deployment = %self.name, %error, retry_in_ms = wait_ms, "failed to fetch the release");
         self.hold_until = self.context.now() + wait_ms;
+
         let failed = !error.retryable;
         self.record_failure(
             None,
@@ -539,6 +553,7 @@ impl Pipeline {
         if self.desired == Desired::Unknown || !self.unprobed.is_empty() {
             return None;
         }
+
         let view = self.view();
         let (progress, wake_at) = decide::progress(&view);
         // A journal of version 0.1.0 may hold instances of another environment until they stop.
@@ -554,6 +569,7 @@ impl Pipeline {
                 has_data: instance.has_data(),
             })
         });
+
         let desired = self.desired.release();
         let attempt = self
             .journal
@@ -573,6 +589,7 @@ impl Pipeline {
             release: desired.map(|release| release.release.clone()),
             assigned_by: self.assigned_by,
         };
+
         let leaving: Vec<u64> = decide::unconfirmed(&view).map(|instance| instance.id).collect();
         let version = self.context.reports.put(report);
         for id in leaving {
@@ -594,6 +611,7 @@ impl Pipeline {
         };
         let journal = &self.journal;
         let observed = &mut self.observed;
+
         self.departures.retain(|id, version| {
             let Some(instance) =
                 journal.instance(*id).filter(|instance| instance.role == Role::Leaving)

@@ -167,6 +167,7 @@ impl Policy {
                 ),
             })
         };
+
         let granted = |line: String| format!("`{line}` under `[policy.grant.\"{pipeline}\"]`");
         if let Some(user) = service.user.as_ref().filter(|user| !grant.users.contains(user)) {
             return refuse(
@@ -175,6 +176,7 @@ impl Policy {
                 granted(format!("users = [{user:?}]")),
             );
         }
+
         for port in service.ports.values() {
             if let Port::Fixed(port) = port
                 && !grant.ports.contains(port)
@@ -186,6 +188,7 @@ impl Policy {
                 );
             }
         }
+
         for folder in &service.data {
             let path = own_data.join(folder);
             let is_inside = path.starts_with(own_data)
@@ -199,6 +202,7 @@ impl Policy {
                 );
             }
         }
+
         if let Some((asked, most)) =
             service.limits.memory.zip(self.memory_max).filter(|(asked, most)| asked.0 > most.0)
         {
@@ -209,6 +213,7 @@ impl Policy {
                 setting,
             );
         }
+
         if let Some(asked) = service.limits.pids.filter(|asked| *asked > self.pids_max) {
             let setting = "a higher `policy.pids_max`".to_owned();
             return refuse(
@@ -257,6 +262,7 @@ mod tests {
                 )
                 .is_ok()
         };
+
         for folder in ["state", "a/b", "/data/shop", "/srv/shop", "/srv//shop/db/"] {
             assert!(admits("shop", folder), "{folder}");
         }
@@ -284,10 +290,12 @@ mod tests {
         ] {
             assert!(root(path).is_err(), "{path}");
         }
+
         assert!(
             check(Grant { capabilities: vec!["CAP_NET_BIND".into()], ..Grant::default() }).is_err()
         );
         assert!(check(Grant { syscalls: vec!["io_uring".into()], ..Grant::default() }).is_err());
+
         for range in ["0-5000", "5000-4000", "5000", "5000-4294967295"] {
             assert!(IdRange::try_from(range.to_owned()).is_err(), "{range}");
         }

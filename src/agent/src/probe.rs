@@ -133,6 +133,7 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
     let stream = TcpStream::connect(address).await.map_err(|error| failed(&error))?;
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
+
     let request = Request::get(path)
         .header(header::HOST, host)
         .header("x-forwarded-host", host)
@@ -143,6 +144,7 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
         .header(header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
         .map_err(|error| failed(&error))?;
+
     let answer = async {
         let mut response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         let status = response.status();
@@ -162,6 +164,7 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
         }
         Err(format!("GET http://{address}{path} answered {status}: {}", brief(&body)))
     };
+
     let mut answer = std::pin::pin!(answer);
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
@@ -213,6 +216,7 @@ async fn output_of(mut child: Child) -> std::io::Result<(std::process::ExitStatu
             kept.extend(&buffer[..read.min(ANSWER_BYTES_MAX.saturating_sub(kept.len()))]);
         }
     }
+
     let reading =
         async { tokio::join!(drain(stdout.take(), &mut kept), drain(stderr.take(), &mut errors)) };
     // Wait only for the command itself, because its children may hold the pipes open.

@@ -43,12 +43,14 @@ impl Pipeline {
             ))
         })
         .await?;
+
         if self.desired != Desired::Unknown {
             self.journal.follow(self.desired.release(), self.assigned_by);
         }
         (self.observed, self.last) = (BTreeMap::new(), BTreeMap::new());
         self.unprobed.clear();
         self.departures.clear();
+
         let dirs = self.folder.join("instances");
         let known: Vec<String> = self.journal.instances.iter().map(Instance::name).collect();
         let strangers = blocking(move || {
@@ -61,6 +63,7 @@ impl Pipeline {
             )
         })
         .await?;
+
         for stranger in strangers {
             if let Err(error) = remove_shim(&stranger).await {
                 // The next agent start retries this. An unkillable process must not block the other
@@ -68,6 +71,7 @@ impl Pipeline {
                 self.log_failed_step(&error);
             }
         }
+
         for instance in self.journal.instances.clone() {
             let dir = self.dir_of(&instance);
             let now = self.context.now();
@@ -105,6 +109,7 @@ impl Pipeline {
         if has_left == self.has_left {
             return Ok(());
         }
+
         let context = self.context.clone();
         let folder = self.folder.clone();
         if has_left {
@@ -113,11 +118,13 @@ impl Pipeline {
             for digest in self.on_disk.clone() {
                 self.take(Step::Remove(digest)).await?;
             }
+
             // Processes that are not in the journal may still run under the deployment's user id.
             let shims = folder.join("instances");
             for name in blocking(move || names_in(&shims)).await? {
                 remove_shim(&folder.join("instances").join(name)).await?;
             }
+
             let marker = self.stop_marker();
             blocking(move || {
                 let marked = write_marker(&marker);
@@ -198,6 +205,7 @@ impl Pipeline {
         if let Some(observed) = self.observed.get_mut(&instance.id) {
             observed.process = process;
         }
+
         self.ended(instance.id, Some(record)).await;
         // Restart at once: the instance has already waited while no agent was running.
         if let Some(Observed { process: Process::Down { restart_at, .. }, .. }) =

@@ -82,6 +82,7 @@ impl Reports {
         {
             return entry.version;
         }
+
         state.version += 1;
         let version = state.version;
         state.hash.add(&report);
@@ -99,6 +100,7 @@ impl Reports {
                 );
             }
         }
+
         state.unsent.insert(name);
         self.changed.notify_one();
         version
@@ -146,6 +148,7 @@ impl Reports {
         if reports_known {
             state.in_flight.clear();
         }
+
         state.again = state.in_flight.keys().copied().collect();
         state.unsent.clear();
         for (name, entry) in &mut state.deployments {
@@ -186,10 +189,12 @@ impl Reports {
                 state.deployments.iter_mut().filter(|(name, _)| carried.contains_key(name));
             return Some((sequence, entries.map(|(_, entry)| entry.sent_in(sequence)).collect()));
         }
+
         if state.unsent.is_empty() || state.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
         }
         state.sequence += 1;
+
         let mut reports = Vec::new();
         let mut carried = BTreeMap::new();
         while reports.len() < REPORTS_MAX
@@ -329,6 +334,7 @@ mod tests {
         reports.put(report("a", Starting));
         reports.put(report("b", Starting));
         assert_eq!(reports.take_now().unwrap().0, 1);
+
         reports.put(report("a", Healthy));
         assert_eq!(reports.next_sequence(), 2, "the message that has everything");
         welcomed(&reports, false);
@@ -337,6 +343,7 @@ mod tests {
             reports.take_now(),
             Some((2, vec![report("a", Healthy), report("b", Starting)]))
         );
+
         reports.acknowledged(2);
         welcomed(&reports, false);
         assert_eq!(reports.take_now().unwrap().0, 3, "what was acknowledged is under way no more");
@@ -359,6 +366,7 @@ mod tests {
         reports.acknowledged(1);
         reports.routed(1);
         assert_eq!((confirmed(&reports, "a").routed, confirmed(&reports, "b").routed), (a, b));
+
         welcomed(&reports, true);
         assert_eq!(reports.take_now(), None);
         // A change between hello and welcome is not covered by the hash of the hello.

@@ -164,6 +164,7 @@ impl Secrets {
                 .flat_map(|delivery| delivery.values.values())
                 .map(|value| value.0.as_slice())
         };
+
         // The result may have been truncated in the middle of a value, or even of a character.
         let answer = answer.trim_end_matches(char::REPLACEMENT_CHARACTER);
         let is_beginning =
@@ -272,6 +273,7 @@ async fn ask(
     {
         return Err(away(format!("its answer ({status}) is too long")));
     }
+
     if !status.is_success() {
         let Problem { detail, hint } =
             response.json().await.map_err(|_| away(status.to_string()))?;
@@ -281,6 +283,7 @@ async fn ask(
             retryable: status != reqwest::StatusCode::CONFLICT,
         });
     }
+
     // Drop the parser's message, because it may quote a secret.
     let values = rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
         .map_err(|_| away("its answer is damaged".to_owned()))?;

@@ -56,10 +56,12 @@ pub(super) async fn keep(
             ended = session => ended,
         };
         context.server.send_replace(None);
+
         let Err(error) = ended;
         if welcomed {
             lost_at = Instant::now();
         }
+
         let wait = wait_after(&error, lost_at.elapsed(), &context.timing, fastrand::f64());
         let retry_in_ms = wait.as_millis() as u64;
         match error {
@@ -68,6 +70,7 @@ pub(super) async fn keep(
             }
             error => tracing::warn!(%error, retry_in_ms, "session lost, keeping instances running"),
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = sleep(wait) => {}
@@ -102,6 +105,7 @@ async fn one_session(
     let server = &context.servers.url(session.server());
     let following = following.borrow().clone();
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
+
     let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
     let mut report_at = Instant::now();
     let mut fetch_report_at = Instant::now();
@@ -109,6 +113,7 @@ async fn one_session(
     if *disk_full.borrow_and_update() {
         disk_full.mark_changed();
     }
+
     loop {
         tokio::select! {
             (sequence, reports) = async { sleep_until(report_at).await; context.reports.take().await }, if *welcomed => {
@@ -241,6 +246,7 @@ mod tests {
             }),
             21
         );
+
         assert_eq!(
             seconds(SessionError::Configured { server: String::new(), reason: String::new() }),
             23

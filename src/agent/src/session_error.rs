@@ -71,6 +71,7 @@ mod tests {
             "server http://10.0.0.1:7400 refused this agent: another agent at 10.0.0.9 is the target web-1; rename the target or remove \
              the old one with `swell fleet rm web-1`"
         );
+
         let address = text(Refusal::AddressInUse { by: "web-2".parse().unwrap() });
         assert!(
             address.contains(
@@ -82,10 +83,12 @@ mod tests {
             text(Refusal::Version { server: 9 })
                 .contains("version 9 of the session protocol and this agent version")
         );
+
         let at = |index| StateVersion { cluster: 1, index };
         let ahead = text(Refusal::AheadOfCluster { following: at(50_000), cluster: at(40_000) });
         assert!(ahead.contains("goes to 1.40000 and this agent follows 1.50000"), "{ahead}");
         assert!(ahead.ends_with("run `swell cluster recover` there"), "{ahead}");
+
         let rejected = text(Refusal::Rejected {
             code: "invalid_label".to_owned(),
             reason: "label `x y` is invalid".to_owned(),

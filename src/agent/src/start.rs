@@ -39,6 +39,7 @@ impl Pipeline {
         ) {
             return Ok(());
         }
+
         let mut journal = self.journal.clone();
         let id = journal.add(release, service, settings, ports);
         journal.set_role(id, role);
@@ -89,6 +90,7 @@ impl Pipeline {
             &self.release_dir(instance.artifact),
             &self.context.host,
         )?;
+
         let spec = launch.spec(isolation);
         let started = self.context.runtime.start_with_secrets(&dir, &spec, &secrets).await;
         let handle = match started {
@@ -111,6 +113,7 @@ impl Pipeline {
                 });
             }
         };
+
         tracing::info!(deployment = %self.name, release = %instance.release, instance = instance.name(), "instance started");
         let question = Question::of(
             instance,
@@ -119,6 +122,7 @@ impl Pipeline {
             &self.context.runtime,
             handle.dir(),
         );
+
         let probe_state = ProbeState::first(&question, false, self.context.now());
         self.watch(instance, handle, question, probe_state);
         Ok(())
@@ -173,6 +177,7 @@ impl Pipeline {
                 .filter(|other| other.id != instance.id && other.service == instance.service);
             siblings.into_iter().any(|other| other.ports.values().any(|taken| taken == port))
         };
+
         let ports: Vec<(PortName, u16)> = instance
             .ports
             .iter()
@@ -209,6 +214,7 @@ impl Pipeline {
         if let Some(recorded) = self.journal.instance_mut(instance.id) {
             recorded.has_run = true;
         }
+
         let watch = Watch {
             key: (instance.id, instance.run),
             handle,

@@ -36,6 +36,7 @@ impl Pipeline {
         {
             tracing::warn!(deployment = %self.name, %error, "failed to make or remove the ballast");
         }
+
         match step {
             Step::Refuse => self.refuse().await,
             Step::Fetch => self.fetch(),
@@ -95,6 +96,7 @@ impl Pipeline {
             });
             return;
         }
+
         let context = self.context.clone();
         let folder = self.release_dir(release.artifact);
         tokio::spawn(async move {
@@ -145,6 +147,7 @@ impl Pipeline {
         if !self.secrets.is_unsaved || self.has_left {
             return;
         }
+
         let secrets = self.secrets.clone();
         let data = self.context.data_dir.clone();
         let folder = self.folder.clone();
@@ -168,6 +171,7 @@ impl Pipeline {
         } else {
             last
         };
+
         let failure = failure_details::failure_of(&instance, fault, &last);
         tracing::warn!(deployment = %self.name, release = %instance.release, reason = failure.reason, "release failed");
         if instance.role == Role::Joining {
@@ -175,6 +179,7 @@ impl Pipeline {
             self.record_failure(Some(instance.run), true, failure).await;
             return self.upload_output(instance.release, last.output);
         }
+
         let release = instance.release.clone();
         let desired = self.desired.clone();
         let departure_of = move |other: &Instance| decide::departure_of(other, &desired);
@@ -230,6 +235,7 @@ impl Pipeline {
         {
             return;
         }
+
         self.uploads_output = true;
         let origin = self.context.origin();
         let events = self.events.clone();
@@ -291,6 +297,7 @@ impl Pipeline {
                 journal.leave(id, departure);
             }
         }
+
         self.commit(journal).await?;
         swell_system::crash::point("agent::leave_recorded");
         Ok(())

@@ -29,6 +29,7 @@ pub(super) async fn run(context: Arc<Context>) {
     };
     let folders = names_in(&context.data_dir.join("tasks")).unwrap_or_default();
     let mut wanted: BTreeSet<(TaskId, u32)> = folders.iter().filter_map(folder_of).collect();
+
     loop {
         wanted.extend(assigned.borrow_and_update().iter().map(|task| (task.id, task.attempt)));
         for key in std::mem::take(&mut wanted).into_iter().filter(|key| known.insert(*key)) {

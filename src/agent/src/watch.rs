@@ -134,6 +134,7 @@ impl Watch {
             () = stop.cancelled() => end(&handle, stop_timeout).await,
             () = self.probe() => return,
         };
+
         let record = match ended {
             Ok(record) => record,
             Err(error) => {
@@ -165,6 +166,7 @@ impl Watch {
                 // unknown whether the failed probe is the instance's fault.
                 sleep(END_REPORTED_WITHIN).await;
             }
+
             let probe_state =
                 self.probe_state.after(began.duration_since(self.clock).as_millis() as u64, result);
             if probe_state != self.probe_state {
@@ -178,6 +180,7 @@ impl Watch {
                     return;
                 }
             }
+
             let period = match (self.probe_state.passed, self.probe_state.failures) {
                 (false, _) if eager => interval.min(EAGER_INTERVAL),
                 // Probe faster after a failure, so that an outage is detected within two intervals.

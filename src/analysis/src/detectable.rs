@@ -32,6 +32,7 @@ pub fn detectable_error_rate(
     if new_requests < REQUESTS_MIN as f64 {
         return None;
     }
+
     let old_rate = if old_error_rate.is_nan() { 0.0 } else { old_error_rate.clamp(0.0, 1.0) };
     let is_found = |rate: f64| {
         let errors = rate * new_requests;
@@ -47,6 +48,7 @@ pub fn detectable_error_rate(
             )
         }
     };
+
     let mut missed = old_rate;
     let mut found = 1.0;
     for _ in 0..50 {

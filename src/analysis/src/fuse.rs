@@ -47,6 +47,7 @@ impl Fuse {
             (false, true) => &mut self.failed_by_old,
             (false, false) => &mut self.answered_by_old,
         };
+
         if users.len() < USERS_MAX {
             users.insert(user);
         }

@@ -75,6 +75,7 @@ pub fn judge(report: &Report, rules: &Rules) -> Assessment {
     } else {
         Finding::Fine
     };
+
     let failed_users = sequential::failed_users(report, rules.shares);
     let progress = tests.iter().map(|test| test.evidence / test.needed).fold(0.0, f64::max);
     Assessment {

@@ -25,6 +25,7 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
             && new.share() > rules.limits.error_share_max(old.share())
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
+
     // Test without the discounts first. Computing them takes far longer, and a good release rarely
     // needs them.
     holds(0)
@@ -42,6 +43,7 @@ pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
     if new.count().min(old.count()) < REQUESTS_MIN {
         return false;
     }
+
     let holds = |quantile: f64, stalled: u64| {
         let Some(slow_us) = old.quantile(quantile).map(|old_us| limits.slow_us(old_us)) else {
             return false;
@@ -52,6 +54,7 @@ pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
             && new.excess_over_share(1.0 - quantile) >= DEVIATIONS_MIN
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
+
     [0.5, 0.99].into_iter().any(|quantile| {
         holds(quantile, 0) && holds(quantile, in_bursts(report, |second| second.slow))
     })
@@ -80,6 +83,7 @@ fn of_unlucky_user(report: &Report, shares: Shares) -> u64 {
     {
         (worst, next) = (failures.count.max(worst), failures.count.min(worst).max(next));
     }
+
     let requests: f64 =
         [&report.new, &report.paired, &report.rest].iter().map(|arm| arm.requests as f64).sum();
     let usual_errors =

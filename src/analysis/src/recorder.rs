@@ -119,6 +119,7 @@ impl Recorder {
         if self.latest_ms.saturating_sub(now_ms) > 5000 {
             self.skew_ms = self.skew_ms.saturating_add(self.latest_ms - now_ms);
         }
+
         let before = self.second();
         self.latest_ms = self.latest_ms.max(now_ms);
         if self.second() != before {
@@ -159,6 +160,7 @@ impl Recorder {
         if !self.shares.has_control() {
             return self.current.new.merge(latency);
         }
+
         match self.shares.side(user) {
             Some(Side::New) => self.report.new_users.add(user, latency),
             Some(Side::Control) => self.report.control_users.add(user, latency),
@@ -169,6 +171,7 @@ impl Recorder {
             Some(Side::Control) => self.current.control.merge(latency),
             None => return,
         }
+
         if latency_us > self.very_slow_us {
             let second = self.second();
             let ticket =

@@ -105,12 +105,14 @@ pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
     if bet.evidence(users) <= 0.0 {
         return bet.evidence(users);
     }
+
     let mut by_second = BTreeMap::<u32, u64>::new();
     for (user, mark) in report.marks.iter() {
         if mark.span < BURST_SECONDS && shares.side(user) == Some(Side::New) {
             *by_second.entry(mark.first).or_default() += 1;
         }
     }
+
     users.new -= bursts(by_second.into_iter()) as u32;
     let lasting_errors =
         report.new.errors.saturating_sub(bursts(report.each_second(|second| second.errors)));

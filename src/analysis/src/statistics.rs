@@ -34,6 +34,7 @@ pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
         );
         if count > level.saturating_add(1).saturating_mul(2) { level } else { count }
     };
+
     let flattened: Vec<u64> = counts.iter().enumerate().map(flatten).collect();
     let level = level(flattened.iter().copied());
     counts

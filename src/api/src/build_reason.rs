@@ -63,6 +63,7 @@ pub fn verification(build: &Build) -> Option<String> {
             first.build
         ));
     }
+
     Some(format!(
         "not reproducible: runner {runner} made {artifact}, but {} made {} {place}; look in $OUT for times (use SOURCE_DATE_EPOCH), \
          random values, unpinned downloads, and tools that differ between runners or images",
@@ -100,12 +101,14 @@ fn too_large(asked: Resources, largest: Resources) -> String {
             cpus(largest)
         );
     }
+
     if asked.memory > largest.memory {
         return format!(
             "it asks for {} of memory, and the most that one has is {}",
             asked.memory, largest.memory
         );
     }
+
     format!(
         "it asks for {} CPUs and {} of memory, and no runner has both",
         cpus(asked),

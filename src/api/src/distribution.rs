@@ -78,6 +78,7 @@ impl SpreadView {
             sources.map(|(bytes, source)| format!("{} from {source}", ByteSize(bytes))).collect();
         let sources =
             if sources.is_empty() { "nothing was fetched".to_owned() } else { sources.join(", ") };
+
         Ok(Self {
             summary: is_known.then(|| format!("on {complete} of {targets} targets; {sources}")),
             targets,
@@ -102,6 +103,7 @@ impl PeerPortsView {
                 hint: "allow TCP between the agents of a region on their `peer_port`, which is 7402 by default".to_owned(),
             });
         }
+
         for (peer, by) in &spread.dropped {
             let peer = name_of(tables, *peer)?;
             let by = name_of(tables, *by)?;
@@ -110,6 +112,7 @@ impl PeerPortsView {
                 hint: format!("check the memory of {peer}, and revoke its token if somebody may have broken into it"),
             });
         }
+
         Ok(Self {
             open: spread.reached.len(),
             blocked: TargetSet::of(tables, &blocked, NAMED_MAX)?,

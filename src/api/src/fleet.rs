@@ -200,6 +200,7 @@ impl DeploymentView {
             why: super::reason::rollback(&kept.reason, &Compared::with_new(&kept.release)),
             at: kept.at.0,
         };
+
         Ok(Self {
             health: HealthView::of(tables, &deployment, connected)?,
             traffic: RecentTrafficView::of(&deployment, recent),
@@ -367,6 +368,7 @@ impl From<Observation> for ObservationView {
             state: instance.state,
             restarts: instance.restarts,
         });
+
         Self {
             pipeline: report.pipeline.to_string(),
             environment: report.environment.to_string(),

@@ -276,6 +276,7 @@ impl RestartView {
             }
             RestartState::Failed | RestartState::Restarted => String::new(),
         };
+
         Ok(Self {
             number,
             state,

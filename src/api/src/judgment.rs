@@ -101,6 +101,7 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
         old.requests,
         share_of(old.errors, old.requests)
     );
+
     let times = |figures: Figures| {
         format!("a median of {} (p99 {})", latency(figures.p50_us), latency(figures.p99_us))
     };
@@ -133,6 +134,7 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
             )
         }
     };
+
     if let Some(region) = &evidence.region {
         text += &format!(", measured in {region}");
     }
@@ -318,6 +320,7 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         unjudged_because(&rollout.settings)
             .map(|why| format!("{release} was not judged by its traffic, because {why}")),
     );
+
     let is_passed =
         |record: &&VerdictRecord| (record.gate, record.verdict) == (Gate::Analysis, Verdict::Pass);
     let bakes: Vec<&Evidence> =
@@ -332,6 +335,7 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         }
         _ => None,
     });
+
     let too_few: Vec<u64> =
         too_few.map(|assessment| assessment.new.requests.min(assessment.old.requests)).collect();
     if let Some(most) = too_few.iter().max() {
@@ -341,6 +345,7 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
             of_bakes(too_few.len())
         ));
     }
+
     if let count @ 1.. =
         bakes.iter().filter(|evidence| matches!(evidence, Evidence::GatewaysSilent { .. })).count()
     {
@@ -349,6 +354,7 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
             of_bakes(count)
         ));
     }
+
     let promoted = rollout.verdicts.iter().filter(|record| record.verdict == Verdict::Overridden);
     let mut promoted: Vec<String> = promoted
         .map(|record| format!("the {} of wave {}", record.gate.name(), record.wave + 1))
@@ -431,6 +437,7 @@ mod tests {
             failed_users: (11, 0),
             evidence: 1000,
         };
+
         let service = name("web");
         let weight = Weight(50_000);
         TrafficEvidence {
@@ -457,6 +464,7 @@ mod tests {
             "shop@5 is slower: it answered in a median of 150 ms (p99 181 ms), and shop@4 in a median of 4.2 ms (p99 62 ms)"
         );
         assert!(said(Finding::TooFewRequests).starts_with("not judged: 23 requests"));
+
         let mut switched =
             TrafficEvidence { is_shadow: true, ..found(Finding::Worse(Symptom::Errors)) };
         switched.assessment.has_control = false;
@@ -487,6 +495,7 @@ mod tests {
             ["resume repeats the bake", "promote", "abort"].iter().all(|way| silent.contains(way)),
             "{silent}"
         );
+
         let unset = paused(Evidence::Query {
             query: "up".to_owned(),
             result: QueryResult::Unanswered(QueryError::NotConfigured),
@@ -508,11 +517,13 @@ mod tests {
             Progress::Healthy,
             true,
         );
+
         world.judge(id, Verdict::Pass).unwrap();
         assert_eq!(not_judged(&world.rollout(id)), None);
         let too_few = Evidence::Traffic(Box::new(found(Finding::TooFewRequests)));
         world.ok(world.rollout(id).verdict_of(Gate::Analysis, Verdict::Pass, too_few));
         world.ok(RolloutAction::Promote { rollout: id, force: false, why: None });
+
         let said = not_judged(&world.rollout(id)).unwrap();
         assert!(
             said.contains("too few requests")

@@ -124,6 +124,7 @@ impl From<&Consequence> for ConsequenceView {
                 format!("pipeline {pipeline} follows the repository to its new name"),
             ),
         };
+
         Self {
             code: code.to_owned(),
             pipeline: pipeline.map(ToString::to_string),

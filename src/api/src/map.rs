@@ -69,6 +69,7 @@ pub fn views(map: FleetMap) -> (FleetLayoutView, FleetMapView) {
             targets: encoded(&targets),
         })
         .collect();
+
     let layout = tag(&serde_json::to_vec(&zones).unwrap_or_default());
     let chunk = |(number, cells): (u32, Vec<u8>)| MapChunkView {
         number,

@@ -22,6 +22,7 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
         }
         _ => {}
     }
+
     let waves = &rollout.plan.waves;
     let condition = match rollout.gate {
         Gate::Convergence => "Once its targets are healthy",
@@ -31,6 +32,7 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
     };
     let skips_bakes = rollout.clearance.bakes_skipped.is_some();
     let mut later = waves.get(rollout.wave as usize)?.steps.iter().skip(rollout.step as usize + 1);
+
     let then = match later.find(|step| !skips_bakes || step.gate != Gate::Bake) {
         Some(step) if step.gate == Gate::Bake && rollout.settings.unsplit.is_none() => {
             format!(

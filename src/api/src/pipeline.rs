@@ -136,6 +136,7 @@ impl RepositoryView {
                 moved_by: r.moved_by.to_string(),
             })
             .collect();
+
         Self {
             path: format!("/git/{}", repository.name),
             name: repository.name.to_string(),

@@ -61,6 +61,7 @@ impl PlacementView {
                 (summary, Some(ChangingView { to: to.to_string(), wave, wave_count }))
             }
         };
+
         let pipeline = pipeline.to_string();
         let environment = environment.to_string();
         Self { pipeline, environment, release, rollout: rollout.to_string(), changing, summary }

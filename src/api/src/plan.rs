@@ -154,6 +154,7 @@ impl PlanView {
                 gates,
             });
         }
+
         let stable: Option<Release> =
             planned.stable.as_ref().map(|id| tables.get(&release_key(id))).transpose()?.flatten();
         let deployment: Option<Deployment> =
@@ -171,6 +172,7 @@ impl PlanView {
             let when = if settings.canary { ", while the canary bakes" } else { "" };
             format!("the artifact of {size} reaches all targets in about {time}{when}")
         });
+
         Ok(Self {
             distribution,
             warning: Some(
@@ -280,6 +282,7 @@ fn warnings<T: ReadTables>(
     }));
     warnings.extend(data_warnings(tables, release, environment)?);
     warnings.extend(release_changes(tables, environment, release)?.iter().map(change_warning));
+
     let history = TaskHistory::load(tables, &id.pipeline, environment)?;
     let migrations: Vec<String> = history
         .migrations_since(id)
@@ -291,6 +294,7 @@ fn warnings<T: ReadTables>(
             migrations.join(", ")
         ));
     }
+
     if let Some(environment) = tables.get::<Environment>(&key(environment.as_str()))? {
         match check_request(
             tables,

@@ -35,6 +35,7 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
         (Gate::After, _) => "after: the task succeeds".to_owned(),
         (gate, _) => format!("{}: healthy", gate.name()),
     };
+
     if settings.unsplit.is_none() {
         text += &format!(", at {} of the traffic", step.weight);
     }
@@ -154,6 +155,7 @@ pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> 
     let in_region: u64 = of_region.map(|other| other.targets.len()).sum();
     let shares = Shares { weight: bake.weight, paired: Weight::of(wave.targets.len(), in_region) };
     let per_ms = recent.requests as f64 / RECENT_WINDOW.0 as f64;
+
     // Assume that a region's share of the requests equals its share of the targets.
     let per_ms_in_region = per_ms * Weight::of(in_region, planned.plan.total.into()).as_f64();
     let old_rate = recent.errors as f64 / recent.requests.max(1) as f64;
@@ -165,6 +167,7 @@ pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> 
             analysis.limits(),
         )
     };
+
     let at = match recent.requests {
         0 => "Without requests, as in the last minute".to_owned(),
         1 => "At 1 request a minute".to_owned(),

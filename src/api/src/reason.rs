@@ -416,6 +416,7 @@ fn fleet_sentence(event: &Event) -> Option<String> {
             .get(&DataKey::Service)
             .map_or_else(|| pipeline.to_owned(), |service| format!("{pipeline}/{service}"))
     };
+
     Some(match event.kind {
         EventKind::InstanceFailed => format!("{}: {}", service(), why.unwrap_or("not healthy")),
         EventKind::InstanceRestarted => format!(
@@ -504,6 +505,7 @@ pub fn event_why(event: &Event) -> Option<String> {
     {
         return Some(sentence);
     }
+
     let Some(code) = event.data.get(&DataKey::Reason) else { return event.why.clone() };
     let numbers = [
         DataKey::Healthy,
@@ -513,6 +515,7 @@ pub fn event_why(event: &Event) -> Option<String> {
         DataKey::Unreachable,
         DataKey::Targets,
     ];
+
     let known = numbers.iter().filter_map(|key| {
         Some(format!("{} {}", key.as_str().replace('_', " "), event.data.get(key)?))
     });
@@ -556,6 +559,7 @@ mod tests {
             data: BTreeMap::from([(DataKey::Reason, reason.to_owned())]),
             previous: Digest::default(),
         };
+
         let note = |kind, reason| event_why(&event(kind, reason)).unwrap_or_default();
         assert_eq!(
             note(EventKind::PipelinePushSkipped, SkipReason::RefDeleted.name()),
@@ -577,6 +581,7 @@ mod tests {
             note(EventKind::ReleaseDeploySkipped, SkipReason::RefDeleted.name())
                 .contains("was deleted")
         );
+
         let frozen = Rejection::Frozen(Subject::Environment("production".parse().expect("a name")));
         let refused = Event {
             rejection: Some(Box::new(frozen)),
@@ -602,6 +607,7 @@ mod tests {
             wait(&WaitReason::NoTargetsLeft { wave: 1 }, compared),
             "a person: wave 2 has no targets left; promote or abort"
         );
+
         let cause = Some(FailureCause::Deadline(Millis::from_secs(90)));
         assert_eq!(
             evidence(
@@ -610,6 +616,7 @@ mod tests {
             ),
             "web-1, web-2 and 7 more failed, and at most 2 may: not healthy within 1m30s"
         );
+
         let ada = Principal::new(Role::Developer, "ada");
         let lunch = Some("lunch".to_owned());
         let paused = |text| {
@@ -618,12 +625,14 @@ mod tests {
                 compared,
             )
         };
+
         assert_eq!(paused(lunch), "somebody to resume it; paused by ada: lunch");
         assert_eq!(paused(None), "somebody to resume it; paused by ada");
         assert_eq!(
             end(&EndReason::Aborted { by: ada.clone(), why: None }, compared),
             "aborted by ada"
         );
+
         let evidence_ = Evidence::Converged { healthy: 4, failed: 1, down_before: 1, left_out: 2 };
         assert_eq!(
             evidence(&evidence_, compared),

@@ -313,6 +313,7 @@ impl RolloutView {
         let deployment: Option<Deployment> =
             tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
         view.add_deployment(tables, rollout, deployment.as_ref())?;
+
         // Show the current stable release, because other rollouts may have changed it while this
         // one was blocked.
         if let Some(deployment) =
@@ -320,6 +321,7 @@ impl RolloutView {
         {
             view.stable = deployment.stable.as_ref().map(ToString::to_string);
         }
+
         view.quarantined =
             Some(deployment.is_some_and(|deployment| deployment.is_quarantined(&rollout.release)));
         for number in 0..rollout.plan.waves.len() as u32 {
@@ -328,6 +330,7 @@ impl RolloutView {
         for kept in &rollout.failures {
             view.failures.push(failed_target(tables, kept)?);
         }
+
         if let Some(environment) = tables
             .get::<Environment>(&key(rollout.environment.as_str()))?
             .filter(|_| rollout.state == RolloutState::Blocked)
@@ -354,6 +357,7 @@ impl RolloutView {
                 );
             }
         }
+
         view.slowest = slowest(tables, rollout)?;
         let release: Option<Release> = tables.get(&release_key(&rollout.release))?;
         view.timing = release.map(|release| {
@@ -432,6 +436,7 @@ impl RolloutView {
             rollout.step_duration()
         };
         let compared = &Compared::of(rollout);
+
         Self {
             id: rollout.id.to_string(),
             pipeline: rollout.pipeline.to_string(),
@@ -512,6 +517,7 @@ impl Wait {
                 needs_person: true,
             });
         }
+
         Some(match wait? {
             RolloutWait::Reason(wait) => Self {
                 text: reason::wait(&wait, &Compared::of(rollout)),
@@ -566,6 +572,7 @@ fn slowest<T: ReadTables>(
         let last = last.filter(|last| last.report.release.as_ref() == Some(&rollout.release));
         changing.push((target, last));
     }
+
     changing.sort_by_key(|(_, last)| last.as_ref().map(|last| last.at));
     let view = |(target, last): (u32, Option<Observation>)| {
         Ok(SlowTargetView {

@@ -123,6 +123,7 @@ impl SecretView {
             created_at: version.created_at.0,
             revoked_at: version.revoked_at.map(|at| at.0),
         };
+
         let entry = |entry: Entry| SecretEntryView {
             environment: entry.environment.map(|name| name.to_string()),
             scope: entry.scope.into(),
@@ -135,6 +136,7 @@ impl SecretView {
             version: usage.version,
             outdated: usage.is_outdated,
         };
+
         let usages = usages.map(|usages| usages.into_iter().map(usage).collect());
         Self {
             name: secret.name.to_string(),

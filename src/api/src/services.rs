@@ -147,6 +147,7 @@ pub(crate) fn change_sentence(change: &InstanceChange) -> String {
         };
         parts.push(format!("starts {}{data}", instances(change.starts)));
     }
+
     if change.is_handed_over {
         parts.push(format!("stops {} once the new ones serve", instances(change.stops)));
     } else if change.stops > 0 && change.still_serving == 0 {
@@ -158,6 +159,7 @@ pub(crate) fn change_sentence(change: &InstanceChange) -> String {
             change.still_serving
         ));
     }
+
     if let Some(shortfall) = &change.shortfall {
         let why = shortfall_why(shortfall);
         parts.push(format!("will have {} of {}: {why}", change.placed, instances(change.wanted)));

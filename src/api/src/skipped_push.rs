@@ -53,6 +53,7 @@ pub fn skipped_pushes(
         tables.scan(&Scan::prefix(key(pipeline.name.as_str())), READ_MAX)?;
     considered.retain(|other| other.git_ref != default);
     considered.extend(tables.get::<ConsideredRef>(&considered_key(&pipeline.name, &default))?);
+
     let mut pushes = Vec::new();
     for ConsideredRef { git_ref, commit, skipped, .. } in considered {
         let Some(reason) = skipped else { continue };
@@ -68,6 +69,7 @@ pub fn skipped_pushes(
             why: why(reason).to_owned(),
         });
     }
+
     pushes.sort_by_key(|push| Reverse(push.pushed_at));
     pushes.truncate(SHOWN_MAX);
     Ok(pushes)

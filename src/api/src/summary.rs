@@ -26,6 +26,7 @@ pub fn summary(event: &Event) -> String {
         data(DataKey::Targets),
         if data(DataKey::Targets) == "1" { "" } else { "s" }
     );
+
     match event.kind {
         EventKind::RepositoryRefMoved if commit.is_empty() => {
             format!("A push deleted {branch} of {name}")

@@ -85,6 +85,7 @@ impl From<TaskRun> for TaskView {
         };
         let target = run.target.as_ref().map(|(_, name)| name.to_string());
         let name = if run.name == "run" { "the command" } else { &run.name };
+
         let summary = match (&run.exit, &target) {
             (Some(exit @ (TaskExit::Decided { .. } | TaskExit::NotStarted(_))), _)
             | (Some(exit), None) => {
@@ -100,6 +101,7 @@ impl From<TaskRun> for TaskView {
             (None, Some(target)) => format!("{name} waits for {target} to get ready"),
             (None, None) => format!("{name} waits for a target"),
         };
+
         Self {
             id: run.id.to_string(),
             kind,

@@ -311,6 +311,7 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, L
         .ok_or_else(damaged)?;
     let index = read_range(store, digest, index_start..index_end).await?;
     let mut offset = 0;
+
     let block = |mut entry: &[u8]| {
         let bytes = u64::from(entry.get_u32_le());
         let lines = entry.get_u32_le().into();
@@ -319,6 +320,7 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, L
         let is_valid = bytes <= BLOCK_BYTES_MAX as u64 && offset <= index_start;
         is_valid.then_some(Block { packed: offset - bytes..offset, lines, end }).ok_or_else(damaged)
     };
+
     let blocks =
         index.chunks_exact(INDEX_ENTRY_BYTES as usize).map(block).collect::<Result<_, _>>()?;
     Ok(Index { blocks, first_error: Some(first_error).filter(|number| *number > 0) })
@@ -377,6 +379,7 @@ mod tests {
             chunks.push(chunk(start, &text));
             start += text.len() as u64;
         }
+
         let mut encoder = LogEncoder::new(Vec::new()).unwrap();
         chunks.iter().for_each(|chunk| encoder.push(chunk).unwrap());
         let bytes = encoder.finish().unwrap();
@@ -384,6 +387,7 @@ mod tests {
         let all: Vec<_> =
             read_log(store.clone(), digest, 0, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!(all, chunks);
+
         let from = chunks[15_000].start + 3;
         let tail: Vec<_> =
             read_log(store.clone(), digest, from, None).await.unwrap().try_collect().await.unwrap();
@@ -391,6 +395,7 @@ mod tests {
             (tail.len(), tail[0].start, &tail[0].text[..3]),
             (5000, from, &chunks[15_000].text[3..6])
         );
+
         let past: Vec<_> =
             read_log(store, digest, start, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!(past, []);
@@ -405,6 +410,7 @@ mod tests {
         let first = chunk(bomb.end, "a\nb\n\n");
         let last = chunk(bomb.end + 5, "c\nd");
         [&bomb, &first, &last].into_iter().for_each(|chunk| encoder.push(chunk).unwrap());
+
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
         let tail = async |lines| {
             read_log(store.clone(), digest, 0, Some(lines))
@@ -413,6 +419,7 @@ mod tests {
                 .try_collect::<Vec<_>>()
                 .await
         };
+
         assert_eq!(tail(0).await.unwrap(), []);
         assert_eq!(tail(4).await.unwrap(), [chunk(bomb.end + 2, "b\n\n"), last.clone()]);
         assert_eq!(tail(5).await.unwrap(), [first, last]);
@@ -430,12 +437,14 @@ mod tests {
                 format!("line {number}\n")
             }
         };
+
         let text: String = (1..=9000).map(line).collect();
         let mut encoder = LogEncoder::new(Vec::new()).unwrap();
         // A program's writes can end anywhere, even in the middle of a line.
         for (place, piece) in text.as_bytes().chunks(7).enumerate() {
             encoder.push(&chunk(7 * place as u64, str::from_utf8(piece).unwrap())).unwrap();
         }
+
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
         let LogLines { line_count, first_error, chunks } =
             read_lines(store, digest, 6998).await.unwrap();

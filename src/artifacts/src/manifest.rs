@@ -196,6 +196,7 @@ mod tests {
             "{}",
             String::from_utf8_lossy(&bytes)
         );
+
         let spaced = [b" ", &bytes[..]].concat();
         assert!(matches!(Manifest::from_bytes(&spaced), Err(ManifestError::NotCanonical)));
         let newer = String::from_utf8(bytes).unwrap().replace(r#""format":1"#, r#""format":2"#);

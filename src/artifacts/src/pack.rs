@@ -241,6 +241,7 @@ impl Node {
             Kind::File(file) => file.size,
             _ => 0,
         };
+
         // Allow for a trailing slash and a NUL.
         let path = self.path.len() as u64 + 2;
         let target = match &self.kind {
@@ -250,6 +251,7 @@ impl Node {
             Kind::File(file) if file.links > 1 => tree::PATH_BYTES_MAX as u64 + 1,
             Kind::File(_) => 0,
         };
+
         let long = |name: u64| {
             if name > NAME_FIELD_BYTES as u64 { BLOCK + name.next_multiple_of(BLOCK) } else { 0 }
         };
@@ -299,6 +301,7 @@ impl Walk<'_> {
             if prefix_len > 0 {
                 prefix.push(b'/');
             }
+
             prefix.extend_from_slice(name.to_bytes());
             tree::check_path(prefix)
                 .map_err(|why| PackError::BadPath { path: as_path(prefix), why })?;
@@ -306,6 +309,7 @@ impl Walk<'_> {
             if let Kind::Link(target) = &kind {
                 self.take(target.len())?;
             }
+
             let is_folder = matches!(kind, Kind::Folder);
             self.nodes.push(Node { path: prefix.clone(), kind });
             if is_folder {
@@ -343,6 +347,7 @@ fn look_at(folder: &OwnedFd, name: &CStr, path: &[u8]) -> Result<Kind> {
     let stat =
         fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(read("look at"))?;
     let unsupported = |kind| Err(PackError::Unsupported { path: as_path(path), kind });
+
     match SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) {
         SFlag::S_IFDIR => Ok(Kind::Folder),
         SFlag::S_IFREG => Ok(Kind::File(FileNode::of(&stat))),

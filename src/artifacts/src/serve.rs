@@ -71,6 +71,7 @@ async fn serve(
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
         return response;
     }
+
     let size = match find(store, digest, expected_size).await {
         Ok(Some(stored)) => stored.size,
         Ok(None) => return refusal(&StoreError::NotFound(digest)),
@@ -80,6 +81,7 @@ async fn serve(
     if has_etag(headers, &etag) {
         return with_content_headers(Response::new(empty()), StatusCode::NOT_MODIFIED, &etag, None);
     }
+
     // If the client holds part of different content, a range of this content is useless to it.
     let range_applies =
         headers.get(header::IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag.as_bytes());
@@ -97,6 +99,7 @@ async fn serve(
             return response;
         }
     };
+
     let body = if method == Method::HEAD {
         empty()
     } else {
@@ -105,6 +108,7 @@ async fn serve(
             Err(error) => return refusal(&error),
         }
     };
+
     let mut response =
         with_content_headers(Response::new(body), status, &etag, Some(range.end - range.start));
     if status == StatusCode::PARTIAL_CONTENT {
@@ -138,6 +142,7 @@ fn parse_range(value: &HeaderValue, size: u64) -> Asked {
         };
         unit.eq_ignore_ascii_case("bytes").then_some((number(first.trim())?, number(last.trim())?))
     });
+
     match parsed {
         Some((Some(first), last)) if last.is_none_or(|last| first <= last) => {
             let end = last.map_or(size, |last| last.saturating_add(1).min(size));

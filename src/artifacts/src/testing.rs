@@ -128,6 +128,7 @@ pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
             nix::sys::stat::Mode::empty(),
         )
     });
+
     match mounted.join().unwrap() {
         Ok(folder) => {
             let path = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));

@@ -69,6 +69,7 @@ pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
     if path.len() > PATH_BYTES_MAX {
         return Err("it is longer than 3072 bytes");
     }
+
     let mut depth = 0;
     for name in path.split(|byte| *byte == b'/') {
         depth += 1;
@@ -82,6 +83,7 @@ pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
             _ => {}
         }
     }
+
     if depth > DEPTH_MAX {
         return Err("it is more than 128 directories deep");
     }
@@ -116,6 +118,7 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     if target.contains(&0) {
         return Err("its target contains a NUL byte");
     }
+
     let depth = if is_absolute { 0 } else { path.split(|byte| *byte == b'/').count() - 1 };
     let mut ups = 0;
     let mut named = false;
@@ -165,6 +168,7 @@ impl Root {
         {
             return Ok(folder.clone());
         }
+
         let mut folder = self.top.clone();
         for name in path.split(|byte| *byte == b'/') {
             folder = Arc::new(openat(folder.as_fd(), name, FOLDER, Mode::empty())?);
@@ -208,6 +212,7 @@ mod tests {
             deep.as_bytes(),
             long.as_bytes(),
         ];
+
         for bad in bad {
             assert!(check_path(bad).is_err(), "{bad:?}");
         }
@@ -229,6 +234,7 @@ mod tests {
                 "{path} -> {target}"
             );
         }
+
         for (path, target) in [
             ("a", ""),
             ("a", "/etc/passwd"),

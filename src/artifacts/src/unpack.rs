@@ -224,6 +224,7 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
         .map_err(damaged)?
         .single_frame();
     decoder.window_log_max(WINDOW_LOG_MAX).map_err(damaged)?;
+
     let mut archive = Archive::new(HashedRead {
         inner: decoder,
         hash: Sha256::new(),
@@ -234,6 +235,7 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
     let mut files = 0;
     let mut names = LongNames::default();
     let mut budget = NamesBudget::of(limits.names_bytes_max);
+
     // Raw, because the library would read a long name of any length into memory.
     for entry in archive.entries().map_err(damaged)?.raw(true) {
         let mut entry = entry.map_err(damaged)?;
@@ -252,11 +254,13 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
         let (path, link) = names.of(&entry);
         add(place, &mut budget, entry, path, &link)?;
     }
+
     if names.pending() {
         return Err(UnpackError::Damaged("it ends after a long name".to_owned()));
     }
     let mut stream = archive.into_inner();
     stream.expect_zeros()?;
+
     let digest = Digest(stream.hash.finalize().into());
     let size = stream.size;
     let mut rest = stream.inner.finish();
@@ -273,6 +277,7 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
             found_size: size,
         });
     }
+
     if files == 0 {
         return Err(UnpackError::Damaged("it holds no file".to_owned()));
     }
@@ -354,6 +359,7 @@ impl LongNames {
         if slot.is_some() {
             return refused("it is given twice");
         }
+
         let mut name = Vec::with_capacity(size as usize);
         entry.read_to_end(&mut name).map_err(|error| damaged(&error))?;
         if name.len() as u64 != size {
@@ -444,12 +450,14 @@ fn add<R: Read>(
     if kind == EntryType::Directory && path.ends_with(b"/") {
         path.pop();
     }
+
     tree::check_path(&path).map_err(|why| refused(&path, why))?;
     // The target of a hard link was already counted with its own entry.
     let target_len = if kind == EntryType::Symlink { link.len() } else { 0 };
     if !names.take(path.len() + target_len) {
         return Err(UnpackError::TooManyNames(names.bytes_max()));
     }
+
     let number = |number: io::Result<u64>| number.map_err(|error| damaged(&error));
     let size = number(header.entry_size())?;
     let mtime_secs = number(header.mtime())?;
@@ -460,6 +468,7 @@ fn add<R: Read>(
     if size != 0 && kind != EntryType::Regular {
         return Err(refused(&path, "only a file may have content"));
     }
+
     match kind {
         EntryType::Regular => {
             let executable = mode & 0o111 != 0;

@@ -92,6 +92,7 @@ impl Backups {
                 BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender)),
             )
         });
+
         let recorded = async move { recorder.record(&written.await??, by).await };
         let failure = stream::once(recorded).filter_map(|recorded: Result<()>| {
             let error =
@@ -137,6 +138,7 @@ impl Backups {
                 writer.frame(Section::State(table), run)
             })?;
         }
+
         let (objects, unreadable) = essential_objects(&view, &self.content)?;
         drop(view);
         writer.totals.missing_objects = unreadable;
@@ -169,6 +171,7 @@ impl Backups {
             return Ok(());
         };
         writer.value(Section::Object, &(digest, stored.size))?;
+
         let mut chunks = runtime.block_on(self.content.get_range(digest, 0..stored.size))?;
         let mut hash = Sha256::new();
         let next = |chunks: &mut ByteStream| {
@@ -179,15 +182,18 @@ impl Backups {
                 |error| tracing::warn!(%digest, %error, "failed to read content for a backup"),
             )
         };
+
         while let Ok(Some(chunk)) = next(&mut chunks) {
             hash.update(&chunk);
             chunk.chunks(CHUNK_BYTES).try_for_each(|part| writer.frame(Section::Content, part))?;
         }
+
         if Digest(hash.finalize().into()) != digest {
             // Quarantine the damaged copy, so that the next backup reads another one.
             runtime.block_on(self.content.scrub(digest))?;
             return Err(BackupError::Object(digest));
         }
+
         writer.totals.objects += 1;
         writer.totals.object_bytes += stored.size;
         Ok(())
@@ -215,6 +221,7 @@ pub(crate) fn write_events(
         chain.skip();
         writer.value(Section::Gap, &after)?;
     }
+
     while after < cluster.last_event {
         let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
             Ok(events) => (events, cluster.last_event),
@@ -229,6 +236,7 @@ pub(crate) fn write_events(
             Err(EventsError::Fetching) => return Err(BackupError::Behind),
             Err(EventsError::Storage(error)) => return Err(error.into()),
         };
+
         events.retain(|event| event.seq <= cluster.last_event);
         after = events.last().map_or(gap_end, |last| last.seq);
         if events.is_empty() {
@@ -241,6 +249,7 @@ pub(crate) fn write_events(
             writer.value(Section::Events, &events)?;
         }
     }
+
     if chain.may_end_at(cluster.event_head) {
         Ok(())
     } else {

@@ -74,6 +74,7 @@ impl Section {
             Self::Content,
             Self::Manifest,
         ];
+
         let found = fixed
             .into_iter()
             .chain(Table::ALL.map(Self::State))
@@ -121,6 +122,7 @@ impl<W: Write> Writer<W> {
             let mut out = zstd::Encoder::new(encrypted, COMPRESSION_LEVEL)?;
             out.write_all(&MAGIC).map(|()| out)
         };
+
         let out = begin().map_err(BackupError::Write)?;
         let mut writer = Self {
             out,
@@ -139,6 +141,7 @@ impl<W: Write> Writer<W> {
                 "a record of {name} is too large to be read back"
             ))));
         }
+
         self.hashes.add(section, payload);
         let head =
             [&[name.len() as u8][..], name.as_bytes(), &(payload.len() as u32).to_be_bytes()]
@@ -182,6 +185,7 @@ impl Reader {
         input.by_ref().take(AGE_HEADER_BYTES_MAX).read_to_end(&mut head).map_err(damaged)?;
         Decryptor::new_buffered(&head[..])
             .map_err(|_| damaged("it does not begin with a header of age"))?;
+
         let decryptor = Decryptor::new_buffered(BufReader::new(io::Cursor::new(head).chain(input)))
             .map_err(damaged)?;
         let decrypted =
@@ -191,6 +195,7 @@ impl Reader {
                     error => damaged(error),
                 }
             })?;
+
         let mut input = zstd::Decoder::new(decrypted).map_err(damaged)?;
         input.window_log_max(WINDOW_LOG_MAX).map_err(damaged)?;
         let mut reader = Self { input: Box::new(input), hashes: Hashes::default() };

@@ -92,6 +92,7 @@ impl Backup {
             }
             destination.map_or(Ok(()), |to| to.check_space(payload.len() as u64))?;
         };
+
         self.reader.finish(&manifest)?;
         if manifest.point != self.point || !chain.may_end_at(self.point.event_head) {
             return Err(damaged("its events do not lead to its recovery point"));
@@ -116,6 +117,7 @@ impl Backup {
             hash.update(&chunk);
             each(chunk.into());
         }
+
         if Digest(hash.finalize().into()) == digest {
             Ok(())
         } else {
@@ -156,6 +158,7 @@ impl Destination {
                 Ok(())
             })?;
         }
+
         let found = hashes.finish();
         if let Some(name) = Table::ALL
             .map(Table::name)
@@ -164,6 +167,7 @@ impl Destination {
         {
             return Err(BackupError::Differs(format!("table {name}")));
         }
+
         if Handle::current().block_on(self.count_intact_objects())? != manifest.totals.objects {
             return Err(BackupError::Differs("content store".to_owned()));
         }

@@ -125,6 +125,7 @@ impl Schedule {
         let unfinished = folder.join(UNFINISHED);
         let began = now();
         create_folder(folder).map_err(failed("create", folder))?;
+
         // Remove a file that a killed server left. If the removal fails, creating the file reports
         // the problem.
         fs::remove_file(&unfinished).ok();
@@ -134,10 +135,12 @@ impl Schedule {
             .mode(0o600)
             .open(&unfinished)
             .map_err(failed("create", &unfinished))?;
+
         let out = BufWriter::with_capacity(WRITE_BYTES, WithinSpace { file: &file, folder });
         let manifest = backups
             .write(view, recipients, out)
             .inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+
         // Complete and incomplete backups are pruned separately, because the complete ones may have
         // the last copies of what this one lacks.
         let name = if manifest.totals.missing_objects == 0 { NAME } else { INCOMPLETE_NAME };
@@ -145,6 +148,7 @@ impl Schedule {
         let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
         renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
         tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
+
         // Only warn, because the backup itself is good. An error would cause retries, and each
         // retry would displace one more old backup.
         if let Err(error) = prune(folder, name, &path, *keep) {
@@ -267,6 +271,7 @@ mod tests {
             path(2091),
             folder.path().join("swell-by-hand.backup"),
         ];
+
         files.iter().for_each(|file| fs::write(file, "").unwrap());
         assert_eq!(
             age_of_newest(folder.path(), at(2027)),

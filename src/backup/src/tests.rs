@@ -102,6 +102,7 @@ fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
     let whole = zstd::decode_all(&whole[..]).unwrap();
     let mut changed = whole.clone();
     changed[whole.windows(RECORD.len()).position(|bytes| bytes == RECORD).unwrap() + 4] ^= 1;
+
     let endless_header = [&b"age-encryption.org/v1\n-> "[..], &vec![b'a'; 1 << 20]].concat();
     for (said, expected) in [
         (forged(&changed), "do not match its manifest"),
@@ -166,6 +167,7 @@ fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
     let second = event(2, first.chain_hash());
     let third = event(3, second.chain_hash());
     let store = EventStore::open(&fixture.path("events")).unwrap();
+
     // This server never had the second event.
     store
         .append([&first])
@@ -173,6 +175,7 @@ fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
         .and_then(|()| store.append([&third]))
         .unwrap();
     store.show_up_to(third.seq);
+
     let write = |events_archived_to: EventSeq| {
         let cluster = Cluster {
             last_event: third.seq,
@@ -185,6 +188,7 @@ fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
         write_events(&mut writer, &store, &cluster)
             .map(|()| (writer.totals.events, writer.totals.event_gaps))
     };
+
     assert_eq!(write(EventSeq::default()).unwrap(), (2, 1));
     store.forget_up_to(first.seq, || true).unwrap();
     assert!(write(EventSeq::default()).unwrap_err().to_string().contains("try again"));
@@ -200,6 +204,7 @@ fn events_that_a_restore_would_refuse_fail_the_backup() {
     let foreign = event(2, other);
     let store = EventStore::open(&fixture.path("events")).unwrap();
     store.append([&first]).unwrap();
+
     let write = |last: &Event, event_head| {
         store.discard_after(first.seq).and_then(|()| store.append([last])).unwrap();
         store.show_up_to(last.seq);
@@ -211,6 +216,7 @@ fn events_that_a_restore_would_refuse_fail_the_backup() {
             &Cluster { last_event: last.seq, event_head, ..Cluster::default() },
         )
     };
+
     write(&second, second.chain_hash()).unwrap();
     assert!(matches!(write(&second, other), Err(BackupError::BrokenChain(_))));
     assert!(matches!(write(&foreign, foreign.chain_hash()), Err(BackupError::BrokenChain(_))));

@@ -108,6 +108,7 @@ impl Pages<'_> {
             query.retain(|(name, _)| *name != "after");
             query.push(("cursor", cursor.clone()));
         }
+
         let page = self.client.get(self.path, &query).await?;
         self.cursor = page["next"].as_str().map(str::to_owned);
         self.is_at_end = self.cursor.is_none();
@@ -137,12 +138,14 @@ impl Client {
                 format!("{} is not encrypted, which servers allow only on loopback", shown(url));
             return Err(Failure::usage(detail).hint("write https:// in place of http://"));
         }
+
         // While a pager blocks the output, HTTP/2 pings would go unanswered and the connection
         // would be closed.
         let mut http = reqwest::Client::builder().http1_only();
         if !authorities.is_empty() || servers.iter().all(|url| url.scheme() == "http") {
             http = http.tls_certs_only(authorities);
         }
+
         // Redirects and proxies are disabled because they would receive the token.
         let http = http
             .redirect(redirect::Policy::none())
@@ -158,6 +161,7 @@ impl Client {
                 )
                 .hint(TRUST)
             })?;
+
         Ok(Self {
             http,
             servers: servers.into(),
@@ -354,10 +358,12 @@ impl Client {
             tokio::time::sleep(retry_after(&response).max(RETRY_DELAY_FIRST)).await;
             attempt += 1;
         };
+
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
+
         let body = tokio::time::timeout(self.timeout, whole(response))
             .await
             .map_err(|_| no_answer(addr, self.timeout))?;
@@ -420,6 +426,7 @@ impl Client {
                 tried = once(sent, shown(server)) => tried,
                 error = Box::pin(self.until_frozen(server)), if kind == RequestKind::Upload => Err(error),
             };
+
             let error = match tried {
                 Ok(success) if !success.is_stale || kind != RequestKind::Read => {
                     return Ok(success.value);
@@ -430,6 +437,7 @@ impl Client {
                 Ok(_) => stale(shown(server)),
                 Err(error) => error,
             };
+
             is_in_doubt |= error.is_outcome_unknown && kind != RequestKind::Read;
             // One stopped server does not mean that the others have stopped, so try them all.
             let is_last_try = if error.failure.code() == "stopped" {
@@ -438,11 +446,13 @@ impl Client {
             } else {
                 !error.retryable
             };
+
             if is_last_try {
                 break error.failure;
             }
             self.leave(index);
             left -= 1;
+
             let silent_after = if error.is_outcome_unknown {
                 self.timeout.max(CONNECT_TIMEOUT)
             } else {
@@ -453,6 +463,7 @@ impl Client {
             if is_silent && !Box::pin(self.is_any_server_there()).await {
                 break error.failure;
             }
+
             // Prefer an earlier server's error response to the less useful "unreachable" of this
             // server.
             let error: RequestError =
@@ -466,6 +477,7 @@ impl Client {
                 answered = Some(error);
             }
         };
+
         let failure = self.of_all_servers(failure);
         // If the server refused the change itself, the outcome is known. Had an earlier try
         // succeeded, the idempotency key would have returned that success.
@@ -529,6 +541,7 @@ impl Client {
         if all_stale_at.is_some_and(|at| at.elapsed() < STALE_ACCEPTED_FOR) {
             return Ok(stale);
         }
+
         for step in 1..self.servers.len() {
             let other = (index + step) % self.servers.len();
             let request =
@@ -540,6 +553,7 @@ impl Client {
                 return Ok(value);
             }
         }
+
         let before = self
             .all_stale_at
             .lock()

@@ -153,6 +153,7 @@ impl Settings {
             };
             Setting { key: key.name, value, origin }
         };
+
         let settings = Self(KEYS.iter().map(setting).collect());
         settings.check()?;
         Ok(settings)
@@ -250,6 +251,7 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
         }
         files.push((Origin::Project(path), values));
     }
+
     let variable = (sources.var)("SWELL_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
     let named = globals.config_file.clone().or(variable).filter(|_| !globals.is_config_of_role);
     match named {
@@ -266,6 +268,7 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
             }
         }
     }
+
     if let Some(values) = read(sources.system_file)? {
         files.push((Origin::System(sources.system_file.to_owned()), values));
     }
@@ -331,6 +334,7 @@ pub(super) fn read_text(path: &Path) -> Result<Option<String>> {
         }
         Err(error) => return Err(file_error("read", path, &error)),
     };
+
     if size > FILE_BYTES_MAX {
         return Err(Failure::usage(format!(
             "`{}` has {size} bytes; a configuration file has at most {FILE_BYTES_MAX}",

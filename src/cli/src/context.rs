@@ -91,6 +91,7 @@ impl Context {
                 ));
             }
         };
+
         Ok(Self {
             output: Arc::new(output(settings.color())),
             settings,

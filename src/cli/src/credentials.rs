@@ -43,6 +43,7 @@ pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result
     if let Some(stored) = common_token(addr, |addr| stored_for(addr, var))? {
         return Ok(Some(stored));
     }
+
     let detail = format!(
         "the project file chose the server {addr}, and your token was not given for that server"
     );
@@ -116,6 +117,7 @@ fn read_stored(path: &Path) -> Result<Stored> {
         Ok(true) => {}
         Err(error) => return Err(file_error("read", path, &error)),
     }
+
     let text = read_secret(path)?;
     toml::from_str(&text).map_err(|error| {
         Failure::new(
@@ -190,6 +192,7 @@ mod tests {
         let var = |name: &str| (name == "XDG_CONFIG_HOME").then(|| home.clone());
         let path = store("http://10.0.0.1:7400", "swell_developer_1", &var).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+
         let at = |addr: &'static str| {
             let home = home.clone();
             move |name: &str| match name {
@@ -198,6 +201,7 @@ mod tests {
                 _ => None,
             }
         };
+
         let right = at("http://10.0.0.1:7400/");
         let wrong = at("http://10.0.0.2:7400");
         assert_eq!(
@@ -205,6 +209,7 @@ mod tests {
             Some("swell_developer_1")
         );
         assert_eq!(find(&settings(dir.path(), &wrong), &wrong).unwrap(), None);
+
         let both = at("http://10.0.0.2:7400,http://10.0.0.1:7400");
         assert_eq!(find(&settings(dir.path(), &both), &both).unwrap(), None);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
@@ -254,6 +259,7 @@ mod tests {
         assert_eq!(local(&data, "http://127.0.0.1:7999").as_deref(), Some("swell_admin_2"));
         assert_eq!(local(&data, "http://127.0.0.1:7400"), None);
         assert_eq!(local(&data, "http://10.0.0.1:7999"), None);
+
         drop(server);
         assert_eq!(
             local(&data, "http://127.0.0.1:7999"),

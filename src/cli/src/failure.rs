@@ -236,6 +236,7 @@ mod tests {
           hint: swell abort r7
         ");
         assert_eq!(failure.choices(), ["a", "b"]);
+
         let json = failure.to_json();
         assert_eq!(
             (&json["error"]["exit"], &json["error"]["holder"]),

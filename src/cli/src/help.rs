@@ -83,6 +83,7 @@ fn descriptions(root: &Command) -> String {
             Command::new("swell").subcommands(lines).help_template("{subcommands}"),
         );
     }
+
     text + &section(
         "Global options",
         Command::new("swell").args(root.get_arguments().cloned()).help_template("{options}"),

@@ -277,6 +277,7 @@ pub fn table<const N: usize>(
         .load_style(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled)
         .set_header(header);
+
     let mut any = false;
     let mut escapes = Vec::new();
     for row in rows {
@@ -286,12 +287,14 @@ pub fn table<const N: usize>(
             row.map(|cell| lift_escapes(&cell.replace(['\n', '\r', '\t'], " "), &mut escapes)),
         );
     }
+
     if !any {
         return format!("{nothing}\n");
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
+
     let laid_out: String =
         table.to_string().lines().map(|line| format!("{}\n", line.trim_end())).collect();
     let mut parts = laid_out.split(ESCAPE);
@@ -354,6 +357,7 @@ mod tests {
             .map(|tone| output.paint(tone, "é"))
             .concat();
         assert!(output.print(&format!("{colors}\u{1b}]52;c;aWQK\u{7}\t")).is_ok());
+
         output.error_line("\r\u{9b}2J\u{1b}[8m");
         drop(output);
         assert_eq!(
@@ -389,6 +393,7 @@ mod tests {
                 "none",
             )
         };
+
         let painted = rows(|output, state| output.state(state) + ", cordoned");
         assert!(painted.contains("\u{1b}[32mconnected\u{1b}[0m, cordoned  eu/a\n"), "{painted:?}");
         assert!(painted.contains("\u{1b}[31mlost\u{1b}[0m, cordoned       eu/a\n"), "{painted:?}");

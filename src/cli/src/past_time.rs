@@ -94,6 +94,7 @@ mod tests {
             ("1h30m", "2027-01-02 08:30:00"),
             ("99999d", "1970-01-01 02:00:00"),
         ];
+
         for (typed, meant) in cases {
             let at = typed.parse::<PastTime>().unwrap().resolve(now, &zone).unwrap();
             assert_eq!(human::date_time(at, &zone), meant, "{typed}");

@@ -49,6 +49,7 @@ pub fn exit_of(status: StatusCode, code: &str) -> Exit {
         "no_leader" | "busy" | "stopped" => return Exit::Unreachable,
         _ => {}
     }
+
     match status.as_u16() {
         401 | 403 => Exit::NotAllowed,
         409 | 412 | 423 => Exit::Conflict,
@@ -81,6 +82,7 @@ mod tests {
             (500, "internal", Exit::Failed),
             (410, "artifact_deleted", Exit::Failed),
         ];
+
         for (status, code, exit) in cases {
             let body = serde_json::json!({ "code": code, "detail": "it is so", "hint": "do this" })
                 .to_string();

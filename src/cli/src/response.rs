@@ -57,6 +57,7 @@ pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, Reques
             }
         });
     }
+
     let retryable = matches!(
         status,
         StatusCode::TOO_MANY_REQUESTS
@@ -65,6 +66,7 @@ pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, Reques
             | StatusCode::GATEWAY_TIMEOUT
     ) && !is_final(&body);
     let failure = problem::failure(status, &body);
+
     // A leader may have appended the change before it lost its majority or stopped.
     let is_outcome_unknown =
         status == StatusCode::GATEWAY_TIMEOUT || matches!(failure.code(), "no_leader" | "stopped");
@@ -115,6 +117,7 @@ pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
             is_outcome_unknown: false,
         };
     }
+
     let detail = if error.is_timeout() {
         format!("{addr} did not answer in time")
     } else {

@@ -72,12 +72,14 @@ impl RoleFile {
             );
             return Err(failure.hint("remove one of them"));
         }
+
         let mut tuning = Tuning { file: self.path.clone(), keys: toml::Table::new() };
         for (key, value) in self.table {
             if tables.contains(&key.as_str()) {
                 tuning.keys.insert(key, value);
                 continue;
             }
+
             let Some(arg) = flags.iter().find(|arg| name(arg) == key) else {
                 return Err(unknown(
                     &self.path,
@@ -86,6 +88,7 @@ impl RoleFile {
                     flags.iter().map(name).chain(tables.iter().map(|&t| t.to_owned())),
                 ));
             };
+
             let values = arguments(arg, &value).map_err(|(detail, hint)| {
                 wrong(&self.path, format!("`{key}` {detail}")).hint(hint)
             })?;
@@ -99,6 +102,7 @@ impl RoleFile {
                 }
                 wrong(&self.path, format!("`{key}` is {}: {why}", quoted(&values))).hint(about)
             })?;
+
             // SWELL_TOKEN takes precedence over a token file named here.
             if values.is_empty()
                 || (key == TOKEN_FILE && variable(sources, "SWELL_TOKEN").is_some())
@@ -107,6 +111,7 @@ impl RoleFile {
             }
             command = with_default(command, role, arg, values);
         }
+
         if let Some(file) = variable(sources, "SWELL_TOKEN_FILE") {
             command = command.mut_arg(TOKEN_FILE, |arg| arg.default_value(file));
         }
@@ -158,6 +163,7 @@ fn with_default(command: Command, role: &str, arg: &Arg, values: Vec<String>) ->
     if id == TOKEN_FILE {
         return command.mut_arg(id, set);
     }
+
     // Commands that prepare a server's data directory share some of the server's flags. They must
     // get the same defaults from the file.
     let of_server = |leaf: Command| {
@@ -243,6 +249,7 @@ fn arguments(arg: &Arg, value: &Value) -> Result<Vec<String>, (String, String)> 
         }
         _ => None,
     };
+
     found.ok_or_else(|| {
         let quoted = match value {
             Value::Integer(number) => number.to_string(),

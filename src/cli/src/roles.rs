@@ -172,6 +172,7 @@ impl ServerArgs {
                 "--tls-cert and --tls-key go together: name both files, or neither".to_owned()
             );
         }
+
         let given = [
             ("runner-config", self.runner_config.is_some()),
             ("allow-unisolated", self.allow_unisolated),

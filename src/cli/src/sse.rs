@@ -99,6 +99,7 @@ async fn run(
             }
             Err(failure) => failure,
         };
+
         if failure.code() == "cursor_too_old" {
             after = failure.field("cursor").map(str::to_owned);
             if sender.send(Item::Gap).await.is_err() {
@@ -106,6 +107,7 @@ async fn run(
             }
             continue;
         }
+
         let since = *lost_at.get_or_insert_with(Instant::now);
         let item = match failure.exit() {
             Exit::Unreachable if since.elapsed() < AWAY_MAX => Item::Lost(failure),
@@ -147,6 +149,7 @@ async fn read(
         )
     };
     let mut parser = Parser::default();
+
     loop {
         let chunk = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
             Ok(Ok(Some(chunk))) => chunk,
@@ -167,12 +170,14 @@ async fn read(
                     |problem| super::problem::of_problem(status, problem),
                 ));
             }
+
             if frame.event == "event"
                 && let Ok(event) = serde_json::from_str(&frame.data)
                 && sender.send(Item::Event(event)).await.is_err()
             {
                 return None;
             }
+
             // Advance the cursor only after the event was delivered, so that an undelivered event
             // is requested again.
             if !frame.id.is_empty() {

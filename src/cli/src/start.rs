@@ -47,6 +47,7 @@ pub fn parse(arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Result
             ));
         }
     };
+
     let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     if wants_json && !is_help {
         let text = error.render().to_string();
@@ -106,6 +107,7 @@ pub(super) fn parse_with(
         }
         _ => return Ok(cli),
     };
+
     let file = RoleFile::read(role, &cli.globals, sources)?;
     let (command, tuning) = file.apply(command(), role, sources)?;
     let mut cli = parse(command)?;

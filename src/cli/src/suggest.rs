@@ -24,6 +24,7 @@ pub async fn suggest(client: &Client, failure: Failure) -> Failure {
         "repository" => "repositories",
         _ => return failure,
     };
+
     // If the list cannot be read, report the original failure without a suggestion.
     let items = client.list(&["v1", collection], &[], NAMES_MAX).await.unwrap_or_default();
     let names =

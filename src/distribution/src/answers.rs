@@ -118,6 +118,7 @@ impl Answers {
             Err(refusal) => refusal,
         };
         sleep(REFUSAL_PAUSE).await;
+
         let (status, header) = match refusal {
             Refusal::Forbidden => {
                 (StatusCode::FORBIDDEN, Some((CONNECTION, HeaderValue::from_static("close"))))
@@ -128,6 +129,7 @@ impl Answers {
             }
             Refusal::Failed => (StatusCode::BAD_GATEWAY, None),
         };
+
         let mut answer = Response::new(Empty::new().boxed_unsync());
         *answer.status_mut() = status;
         answer.headers_mut().extend(header);
@@ -153,6 +155,7 @@ impl Answers {
             Wanted::Piece(piece) => Some(piece),
             Wanted::Manifest => None,
         };
+
         let places = self.to_neighbors.begin(key).await?;
         let bytes = match piece {
             Some(piece) => {
@@ -177,11 +180,13 @@ impl Answers {
         };
         let reader = Reader { name, key };
         let is_early = is_early(&request.headers);
+
         // Also refuse if the servers cannot be asked. An unknown machine must not keep a connection
         // open on which it makes the cache query the servers.
         if !cache.permits(&reader, digest).await.unwrap_or(false) {
             return Err(Refusal::Forbidden);
         }
+
         let places =
             (self.lanes.enter(is_early).ok_or(Refusal::Busy)?, self.to_readers.begin(key).await?);
         // Use a separate task, so that a piece is not pulled twice if the first reader to ask for

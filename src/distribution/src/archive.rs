@@ -77,12 +77,14 @@ impl Folder {
             .mode(0o700)
             .create(&self.path)
             .map_err(failed("create", &self.path))?;
+
         let space =
             disk_space::of(&self.path).map_err(failed("measure the disk of", &self.path))?;
         let available = space.available.min(space.free.saturating_sub(self.reserve.0));
         if needed <= available {
             return Ok(());
         }
+
         Err(FetchError::NoSpace {
             folder: self.path.clone(),
             needed: ByteSize(needed),
@@ -103,6 +105,7 @@ impl Folder {
         if is_new {
             self.check_space(size.0.saturating_add(spare))?;
         }
+
         let opened = OpenOptions::new()
             .read(true)
             .write(true)

@@ -76,6 +76,7 @@ impl Cache {
                 Entry { size: found.len(), used: None, written_at: found.modified().ok()? },
             ))
         };
+
         let entries = Mutex::new(folder.list().into_iter().filter_map(entry).collect());
         let (adding, permitted) = Default::default();
         Self {
@@ -95,6 +96,7 @@ impl Cache {
         if lock(&self.permitted).get(&asked).is_some_and(|at| at.elapsed() < PERMITTED_FOR) {
             return Ok(true);
         }
+
         let _turn = self.asking.acquire().await;
         let upstream = &self.state.upstream;
         let servers = upstream.servers(Some(reader)).collect();
@@ -173,6 +175,7 @@ impl Cache {
         if let Some(cached) = self.use_entry(digest) {
             return Ok(Some(cached));
         }
+
         let Manifest { size, unpacked_size, .. } = Manifest::from_bytes(&manifest)?;
         let artifact = ArtifactRef {
             digest,
@@ -187,11 +190,13 @@ impl Cache {
                 return Ok(None);
             }
         }
+
         let archive =
             Arc::new(Archive::open(&self.folder, artifact, self.folder.allocate(artifact, 0)?));
         lock(&self.entries)
             .insert(digest, Entry { size, used: None, written_at: SystemTime::now() });
         archive.set_manifest(manifest)?;
+
         let pulling = (0..archive.pieces.borrow().total()).map(|_| Default::default()).collect();
         let cached = Arc::new(Cached { archive, pulling });
         lock(&self.entries)

@@ -83,6 +83,7 @@ impl Distributor {
                 None => std::future::pending().await,
             }
         };
+
         let sweep = async {
             loop {
                 self.state.sweep_due.notified().await;
@@ -136,6 +137,7 @@ impl Distributor {
             self.state.needs.send_modify(|needs| *needs.entry(artifact.digest).or_default() += 1);
             (download, failure, Need { state: Arc::clone(&self.state), digest: artifact.digest })
         };
+
         let manifest = loop {
             let archive = tokio::select! {
                 Some(archive) = completed(&download) => archive,
@@ -146,6 +148,7 @@ impl Distributor {
                 break manifest;
             }
         };
+
         let state = Arc::clone(&self.state);
         blocking(move || {
             state.with_space(true, |folder| folder.check_space(artifact.unpacked_size.0))
@@ -173,6 +176,7 @@ fn sweep(state: &Arc<State>) {
     let awaited: BTreeSet<Digest> = awaited.map(|(_, digest)| digest).collect();
     let is_planned = |digest| plan.entries(digest).next().is_some();
     state.remove_unless(is_planned, |digest| is_planned(digest) || awaited.contains(&digest));
+
     let mut complete = BTreeMap::new();
     for (_, planned) in plan.artifacts() {
         let digest = planned.artifact.digest;
@@ -188,6 +192,7 @@ fn sweep(state: &Arc<State>) {
                 .is_complete();
         *complete.entry(planned.rollout).or_insert(true) &= is_unpacked || is_complete;
     }
+
     // Report this again with every plan, because a new session may be with another server.
     for (rollout, _) in complete.into_iter().filter(|(_, is_complete)| *is_complete) {
         state.news.add(Some(rollout), |report| report.is_complete = true);

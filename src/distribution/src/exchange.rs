@@ -100,6 +100,7 @@ pub(crate) async fn complete(
         stall_spread_ms,
         fastrand::u64(..),
     );
+
     let mut exchange = Exchange {
         transfers: Transfers {
             state: Arc::clone(state),
@@ -118,6 +119,7 @@ pub(crate) async fn complete(
         received: FetchedBytes::default(),
         announce,
     };
+
     exchange.follow_plan();
     while !exchange.selector.pieces().is_complete() {
         exchange.ask();
@@ -132,6 +134,7 @@ pub(crate) async fn complete(
             () = sleep(TICK) => {}
         }
     }
+
     let FetchedBytes { servers, caches, peers } = exchange.received;
     let took_ms = exchange.now();
     tracing::info!(artifact = %archive.artifact.digest, is_early, took_ms, from_servers = servers, from_caches = caches, from_peers = peers, "fetched");
@@ -152,6 +155,7 @@ impl Exchange {
         let dropped = lock(&download.dropped).clone();
         let entry = plan.entries(digest).next();
         self.role = entry.map_or(FetchRole::Direct, |(_, planned)| planned.role);
+
         let listed = entry.iter().flat_map(|(swarm, _)| &swarm.neighbors);
         let listed: Vec<&Peer> = listed.filter(|peer| !dropped.contains(&peer.target)).collect();
         let gone = self.neighbors.extract_if(.., |_, neighbor| !listed.contains(&&neighbor.peer));
@@ -179,6 +183,7 @@ impl Exchange {
                 self.neighbors.insert(peer.target, neighbor);
             }
         }
+
         let connect = |cache: Peer| {
             let known = self
                 .caches
@@ -190,6 +195,7 @@ impl Exchange {
             })?;
             Some((cache, remote))
         };
+
         self.caches = plan
             .caches_for(digest)
             .into_iter()
@@ -269,6 +275,7 @@ impl Exchange {
             Err(Some(_)) => Outcome::Failed,
             Err(None) => return result.map(drop),
         };
+
         for useless in self.selector.ended(request, outcome, self.now()) {
             self.open.remove(&useless).inspect(|transfer| transfer.abort());
         }

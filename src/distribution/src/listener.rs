@@ -114,6 +114,7 @@ async fn serve_connection(
         .peer_certificates()
         .and_then(<[_]>::first)
         .ok_or(io::ErrorKind::PermissionDenied)?;
+
     let key = PublicKey::of(certificate).map_err(io::Error::other)?.hash;
     let service = service_fn(|request: Request<Incoming>| {
         Arc::clone(&answers).answer(key, request.into_parts().0).map(Ok::<_, Infallible>)

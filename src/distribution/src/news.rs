@@ -34,6 +34,7 @@ impl News {
             named.dedup();
             named.truncate(LISTED_MAX);
         }
+
         if reports.len() == LISTED_MAX {
             reports.pop_front();
         }

@@ -112,6 +112,7 @@ impl Remote {
             let bytes = self.manifest(digest, is_early).await?;
             self.accept(archive.blocking(move |archive| archive.set_manifest(bytes)).await?)?;
         }
+
         let request = match self.kind {
             Kind::Server(_) => self
                 .request(Method::GET, digest, "content", is_early)
@@ -121,6 +122,7 @@ impl Remote {
         let length = range.end - range.start;
         let bytes = read(request, length as usize).await.map_err(|error| self.failed(error))?;
         self.accept(archive.blocking(move |archive| archive.write(piece, &bytes)).await?)?;
+
         let none = FetchedBytes::default();
         Ok(match self.kind {
             Kind::Server(_) => FetchedBytes { servers: length, ..none },

@@ -55,6 +55,7 @@ impl Upstream {
         sources.sort_by_cached_key(|source| {
             lock(&self.health).get(&source.name).is_some_and(|of| of.passed_over_until > Some(now))
         });
+
         let mut last = FetchError::Stopping;
         for source in sources {
             let name = source.name.clone();

@@ -48,6 +48,7 @@ impl Admin {
                 "admin endpoints take GET and HEAD only",
             );
         }
+
         match path {
             "/livez" => text(StatusCode::OK, "text/plain", "ok\n".into()),
             "/readyz" => self.ready(),
@@ -78,6 +79,7 @@ impl Admin {
                 "the gateway has no routes yet, it waits for a server",
             );
         }
+
         text(
             StatusCode::OK,
             "text/plain",
@@ -125,6 +127,7 @@ fn add_requests(out: &mut Scrape, meters: &Meters) {
     for (status, count) in meters.refusals() {
         out.add(&metrics::OWN_ANSWERS, &[&status], count as f64);
     }
+
     let bounds = LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6);
     for (service, release, counts) in meters.totals() {
         for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts.responses)

@@ -117,6 +117,7 @@ fn less_loaded_of_two(
     if allowed(&list[first]) && allowed(&list[second]) {
         return Some(less_loaded(&list[first], &list[second]));
     }
+
     // Filter the whole list only if a random draw hit an instance that is not allowed.
     let rest: Vec<&Arc<Candidate>> = list.iter().filter(|c| allowed(c)).collect();
     match rest.len() {

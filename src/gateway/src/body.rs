@@ -240,6 +240,7 @@ impl Streamed {
                 None => return Poll::Ready(Some(Err(BodyError::BrokenOff))),
             },
         };
+
         let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
             lock(&self.source.waiting).since_us.get_or_insert_with(now_us);
             ready!(self.idle.poll(cx));
@@ -248,6 +249,7 @@ impl Streamed {
         self.idle.reset();
         self.source.moved();
         self.source.is_read.store(next.is_none() || body.is_end_stream(), Relaxed);
+
         Poll::Ready(next.map(|frame| {
             let frame = frame.map_err(|_| self.source.fail(BodyError::BrokenOff))?;
             self.passed += frame.data_ref().map_or(0, |data| data.len() as u64);

@@ -136,6 +136,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<T> {
         if until.is_none() {
             ready!(Pin::new(&mut *io).poll_shutdown(cx))?;
         }
+
         let until = until.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX)));
         let mut dropped = [0; 16 << 10];
         while is_uploading.load(Relaxed) && until.as_mut().poll(cx).is_pending() {

@@ -135,6 +135,7 @@ impl GatewayConfig {
             }
             _ => {}
         }
+
         if !self.certificate_files.is_empty() && !self.listeners.iter().any(|listener| listener.tls)
         {
             return Err(
@@ -258,6 +259,7 @@ mod tests {
             "#,
         )
         .unwrap();
+
         assert_eq!(
             config.listeners[0].service.as_ref().unwrap().to_string(),
             "shop/production/web"
@@ -267,6 +269,7 @@ mod tests {
             (2, ByteSize(10 << 20))
         );
         assert_eq!(config.limits.drain_timeout, Millis::from_secs(60));
+
         let default: GatewayConfig = toml::from_str("").unwrap();
         assert_eq!(default.listeners[0].address.to_string(), "127.0.0.1:7480");
         assert!(toml::from_str::<GatewayConfig>("listen = 1").is_err());
@@ -278,6 +281,7 @@ mod tests {
         assert!(
             config.check().unwrap_err().starts_with("nothing would be served on 127.0.0.1:7480")
         );
+
         let [shop, blog]: [ServiceKey; 2] =
             ["shop/prod/web", "blog/test/web"].map(|key| key.parse().unwrap());
         config.listeners.push(Listener {
@@ -290,6 +294,7 @@ mod tests {
             (config.check(), config.serves()),
             (Ok(()), ServedServices::Only([shop, blog].into()))
         );
+
         config.hosts.environments.insert("prod".parse().unwrap());
         assert!(
             ["other/prod/web", "blog/test/web"]

@@ -153,15 +153,18 @@ mod tests {
         for _ in 1..FAILURES_BEFORE_EJECTION {
             assert!(!endpoint.failed(1000));
         }
+
         endpoint.succeeded();
         for _ in 1..FAILURES_BEFORE_EJECTION {
             assert!(!endpoint.failed(1000));
         }
+
         assert!(endpoint.failed(1000));
         assert!(endpoint.is_ejected(5999) && !endpoint.is_ejected(6000));
         assert!(!endpoint.failed(2000), "requests in flight do not eject it again");
         assert!(endpoint.failed(6000), "one failure after an ejection is enough");
         assert!(endpoint.is_ejected(15_999) && !endpoint.is_ejected(16_000));
+
         let mut now_ms = 16_000;
         for _ in 0..40 {
             assert!(endpoint.failed(now_ms));

@@ -95,6 +95,7 @@ impl Front {
             };
             return self.speak(version?, stream, inbound, stop).await;
         };
+
         // Boxed, so that plain connections need not carry the state of TLS.
         Box::pin(async {
             let Some(stream) = stop.run_until_cancelled(timeout(limit, tls.accept(stream))).await
@@ -156,6 +157,7 @@ impl Front {
                 )
             }
         });
+
         let mut connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
         let idle = self.proxy.limits.idle();
         tokio::select! {

@@ -75,6 +75,7 @@ impl Peer {
         if second.is_some() {
             return Err("more than one `Host` field");
         }
+
         let text = match (request.uri().authority(), first) {
             (Some(authority), _) => authority.as_str(),
             (None, Some(field)) => {
@@ -83,6 +84,7 @@ impl Peer {
             (None, None) if request.version() == Version::HTTP_11 => return Err("no `Host` field"),
             (None, None) => return Ok(None),
         };
+
         if let Some(known) = self.first_host.get().filter(|known| known.header == text) {
             return Ok(Some(Cow::Borrowed(known)));
         }
@@ -96,10 +98,12 @@ impl Peer {
         if text.len() > HOST_BYTES_MAX {
             return Err("a host that is longer than any name");
         }
+
         let authority: Authority = text.parse().map_err(|_| INVALID)?;
         if text.contains('@') {
             return Err("a host with user information");
         }
+
         Ok(Host {
             header: HeaderValue::from_str(text).map_err(|_| INVALID)?,
             name: authority.host().trim_end_matches('.').to_ascii_lowercase(),
@@ -174,6 +178,7 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(|name| name == header::TE || HOP_BY_HOP.contains(name)) {
         return;
     }
+
     let named: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
         .iter()
@@ -189,6 +194,7 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
             )
         })
         .collect();
+
     for name in HOP_BY_HOP.iter().chain(&named) {
         headers.remove(name);
     }
@@ -343,6 +349,7 @@ mod tests {
         .into_parts()
         .0
         .headers;
+
         strip_hop_by_hop(&mut headers);
         let left: Vec<_> = headers
             .iter()
@@ -362,6 +369,7 @@ mod tests {
             ("x-real-ip", "9.9.9.9"),
             ("forwarded", "for=9.9.9.9;proto=https"),
         ]);
+
         let host = host_of(&request).unwrap().unwrap();
         assert_eq!(host.name, "shop.example");
         let own = "for=\"[::1]\";host=\"Shop.example:8080\";proto=http";

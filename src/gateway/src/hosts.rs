@@ -33,6 +33,7 @@ impl Hosts {
                 "`{host}` is not a host name; write one such as shop.example.com or shop.example.com/api, without scheme, port or `*`"
             ));
         };
+
         let service =
             service.parse().map_err(|error| format!("the host {host} leads nowhere: {error}"))?;
         match self
@@ -90,11 +91,13 @@ mod tests {
         {
             hosts.name(host, &format!("shop/prod/{service}")).unwrap_or_default();
         }
+
         let of = |(host, path)| hosts.service_of(host, path).map_or("", |key| key.service.as_str());
         assert_eq!(
             ["/", "/apis", "/api", "/api/v1", "/api/v2"].map(|path| of(("a", path))),
             ["web", "web", "api", "api", "next"]
         );
+
         let paths =
             ["/public/x", "/", "/public/../admin", "/public/%2E%2e%2Fadmin", "/public/..;/admin"];
         assert_eq!(paths.map(|path| of(("b", path))), ["files", "", "", "", ""]);

@@ -107,6 +107,7 @@ impl Gateway {
             Some(path) => load(path).await,
             None => None,
         };
+
         if let Some(saved) = &saved {
             match table.apply(&saved.table) {
                 Ok(()) => {
@@ -115,6 +116,7 @@ impl Gateway {
                 Err(error) => tracing::warn!(%error, "saved table left out"),
             }
         }
+
         let (on_disk, _) = watch::channel(saved.as_ref().map(|saved| saved.table.state_version));
         let id = saved.map_or_else(new_id, |saved| saved.gateway);
         let unsaved = table.watch();
@@ -134,6 +136,7 @@ impl Gateway {
             None => None,
         };
         let workers = Workers::start().await.map_err(GatewayError::Threads)?;
+
         Ok(Self {
             id,
             config,
@@ -311,6 +314,7 @@ fn open_listeners(
         .filter_map(|socket| Some((socket, socket.local_addr().ok()?)))
         .collect();
     let mut listeners = Vec::new();
+
     for wanted in &config.listeners {
         let is_wanted = |bound: SocketAddr| {
             bound == wanted.address
@@ -331,6 +335,7 @@ fn open_listeners(
             }
             None => listen(wanted.address)?,
         };
+
         listeners.push((
             listener,
             address,
@@ -340,6 +345,7 @@ fn open_listeners(
             },
         ));
     }
+
     match inherited.first() {
         Some((_, address)) => Err(GatewayError::Configured(format!(
             "the service manager passed a socket for {address}; name it in `listen` or `https`"
@@ -378,6 +384,7 @@ async fn accept(
             next = next => next,
         };
         while connections.try_join_next().is_some() {}
+
         let accepted = accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer)));
         let (Ok(permit), Ok((stream, peer))) = (permit, accepted) else {
             // The process is out of descriptors or memory. Wait for other connections to end.
@@ -385,6 +392,7 @@ async fn accept(
             sleep(Duration::from_millis(50)).await;
             continue;
         };
+
         // Each connection holds a reference to its front, so this finds the thread with the fewest
         // connections.
         let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else {
@@ -395,6 +403,7 @@ async fn accept(
         let stop = closing.clone();
         let inbound = front.inbound(peer, permit);
         closes_at = Instant::now() + FIRST_REQUEST_WITHIN;
+
         let serve = async move {
             if let Err(error) = front.serve(stream, Arc::new(inbound), watcher, &stop).await {
                 tracing::debug!(%peer, %error, "connection broke");
@@ -402,6 +411,7 @@ async fn accept(
         };
         connections.spawn_on(serve, &least_used.runtime);
     }
+
     drop(listener);
     sleep_until(closes_at).await;
     closing.cancel();
@@ -419,6 +429,7 @@ async fn serve_admin(listener: TcpListener, admin: Admin, stop: CancellationToke
     let permits = Arc::new(Semaphore::new(64));
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(Duration::from_secs(10));
+
     let mut connections = JoinSet::new();
     loop {
         let next = async {
@@ -430,6 +441,7 @@ async fn serve_admin(listener: TcpListener, admin: Admin, stop: CancellationToke
             next = next => next,
         };
         while connections.try_join_next().is_some() {}
+
         let Ok((stream, peer)) = accepted else {
             sleep(Duration::from_millis(50)).await;
             continue;
@@ -467,6 +479,7 @@ async fn save_tables(
         if is_last && !unsaved.has_changed().unwrap_or(false) {
             return;
         }
+
         unsaved.mark_unchanged();
         let table = table.clone();
         let saving = tokio::task::spawn_blocking(move || {
@@ -478,6 +491,7 @@ async fn save_tables(
             Ok((file, result)) => (file, result.map_err(|error| error.to_string())),
             Err(error) => (TableFile::new(path.clone(), gateway.clone()), Err(error.to_string())),
         };
+
         match result {
             Ok(state_version) => {
                 is_failing = false;
@@ -493,6 +507,7 @@ async fn save_tables(
                 unsaved.mark_changed();
             }
         }
+
         if is_last {
             return;
         }

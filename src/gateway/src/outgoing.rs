@@ -42,6 +42,7 @@ impl Outgoing {
         {
             request.headers_mut().insert(header::HOST, host);
         }
+
         if self.is_grpc {
             let mut parts = Parts::default();
             parts.scheme = Some(Scheme::HTTP);

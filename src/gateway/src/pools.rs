@@ -54,6 +54,7 @@ impl Pools {
             .filter(|(_, candidate)| candidate.is_new)
             .map(|(instance, _)| &instance.target)
             .collect();
+
         for (instance, candidate) in serving {
             let add_to =
                 |pool: &mut Candidates| pool.add(place.distance(instance), Arc::clone(candidate));

@@ -149,6 +149,7 @@ impl Proxy {
                 Err(refusal) => Err(refusal),
             },
         };
+
         // After a malformed request, the next bytes on the connection may not be a separate
         // request, so close the connection.
         let closes = is_uploading
@@ -158,6 +159,7 @@ impl Proxy {
                     StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
                 )
             });
+
         let mut answer = answer.unwrap_or_else(|refusal| {
             self.meters.refused(refusal.status.as_u16());
             problem(refusal.status, &refusal.detail)
@@ -168,6 +170,7 @@ impl Proxy {
                 closes.then_some((header::CONNECTION, const { HeaderValue::from_static("close") })),
             );
         }
+
         date.inspect(|date| conditional::apply(date, &mut answer));
         visitor.amend(answer.headers_mut());
         if let Some((log, line)) = self.access_log.as_ref().zip(line) {
@@ -186,12 +189,14 @@ impl Proxy {
             redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
         let is_secure = peer.is_secure
             || self.trust_forwarded && headers::is_forwarded_https(request.headers());
+
         // Never redirect a challenge. A service may answer the challenges of its own order, for
         // example one that renews a certificate file.
         let is_challenge = path.starts_with(CHALLENGE_PATH);
         if !is_challenge && (is_secure || redirect_port.is_none()) {
             return None;
         }
+
         let host = peer.host_of(request).ok()??;
         if is_challenge {
             return Some(text(
@@ -200,6 +205,7 @@ impl Proxy {
                 certificates.challenge_answer(&host.name, path)?,
             ));
         }
+
         certificates.of(&host.name)?;
         let port = redirect_port
             .filter(|port| *port != 443)
@@ -211,6 +217,7 @@ impl Proxy {
             .map(PathAndQuery::as_str)
             .filter(|rest| rest.starts_with('/'))
             .unwrap_or("/");
+
         let mut answer = text(StatusCode::PERMANENT_REDIRECT, "text/plain", String::new());
         answer.headers_mut().insert(
             header::LOCATION,
@@ -307,6 +314,7 @@ impl Proxy {
                 "this gateway has no routes yet, it waits for a server; try again in a second";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail));
         }
+
         Err(match wanted {
             Some(key) => Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -337,6 +345,7 @@ impl Proxy {
                 self.limits.idle(),
             )));
         }
+
         match Box::pin(tokio::time::timeout(self.limits.idle(), body.collect())).await {
             Ok(Ok(collected)) => Ok(OutgoingBody::Buffered(collected.to_bytes())),
             Ok(Err(_)) => {
@@ -378,6 +387,7 @@ impl Proxy {
             instance.as_ref().map(|(candidate, _)| &**candidate),
             outgoing.body.upload().cloned(),
         );
+
         while let Some((candidate, in_flight)) = instance {
             let now = Instant::now();
             tally.begin(Arc::clone(&candidate), now.into_std());
@@ -385,6 +395,7 @@ impl Proxy {
                 (line.release, line.instance) =
                     (Some((*candidate.release).clone()), Some(candidate.endpoint.address));
             }
+
             let failure = match self.upstream.send(&candidate.endpoint, outgoing, now).await {
                 Ok(response)
                     if response.status() == StatusCode::SWITCHING_PROTOCOLS
@@ -397,12 +408,14 @@ impl Proxy {
                 }
                 Err(failure) => failure,
             };
+
             drop(in_flight);
             count_failure(&service, &candidate, failure, outgoing.is_grpc, &mut tally);
             let address = candidate.endpoint.address;
             let release = &candidate.release;
             tracing::debug!(service = %service.key, %release, %address, ?failure, attempt = tried.len() + 1, "attempt failed");
             tried.push(address);
+
             let again = tried.len() < self.limits.attempts_max
                 && retry::may_retry(failure, &outgoing.method, outgoing.body.left())
                 && service.budget.spend(now_ms());
@@ -412,11 +425,13 @@ impl Proxy {
             self.meters.retries.fetch_add(1, Relaxed);
             (_, instance) = self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
         }
+
         let key = &service.key;
         // A request with a failed attempt has already counted against that release.
         if tried.is_empty() && wanted != Wanted::Preview {
             self.meters.unserved(key);
         }
+
         let detail = match wanted {
             Wanted::Preview => {
                 format!(
@@ -523,6 +538,7 @@ fn count_failure(
     if failure == Failure::Client || is_wrong_protocol {
         return tally.excused();
     }
+
     tally.unanswered();
     if candidate.endpoint.failed(now_ms()) {
         let address = candidate.endpoint.address;

@@ -88,6 +88,7 @@ pub async fn keep(
             ended = session => ended,
         };
         failures = if is_useful { 0 } else { failures.saturating_add(1) };
+
         let error = match ended {
             Ok(never) => match never {},
             Err(error) => error,
@@ -100,6 +101,7 @@ pub async fn keep(
             }
             error => tracing::warn!(%error, retry_in_ms, "session lost, routing by the last table"),
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(wait) => {}

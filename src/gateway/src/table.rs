@@ -134,6 +134,7 @@ impl LiveTable {
             keys.sort_by_key(|key| (key.service.as_str().len(), key.pipeline.as_str().len()));
             self.by_prefix.set(&prefix, (!keys.is_empty()).then_some(keys));
         }
+
         let trial = service.as_ref().and_then(|service| service.trial.clone());
         if trial.is_some() || self.trials.get(key).is_some() {
             self.trials.set(key, trial);
@@ -210,10 +211,12 @@ impl TableHandle {
                 .map(|route| self.compile(key, &route, live.service(key), &mut source.endpoints));
             has_other_hosts |= live.set(key, service);
         }
+
         (live.state_version, live.hash) = (source.routes.state_version, source.routes.hash());
         if has_other_hosts {
             live.examples = examples(&live.hosts, &source.routes);
         }
+
         let state_version = live.state_version;
         self.0.live.store(Arc::new(live));
         changed

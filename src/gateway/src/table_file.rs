@@ -102,6 +102,7 @@ impl TableFile {
             self.changes = Some(changes);
             return Ok(update.to);
         }
+
         let saved = SavedTable { gateway: self.gateway.clone(), table: table.routes_to_save() };
         checksummed_file::save(&self.path, MAGIC, &saved)?;
         let bytes = fs::metadata(&self.path).map_err(failed("read", &self.path))?.len();

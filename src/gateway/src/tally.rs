@@ -46,6 +46,7 @@ impl Tally {
             outcome: Outcome::default(),
             is_recorded: false,
         };
+
         // Do not judge a request whose arm has no instances. Its targets may be cordoned or lost,
         // which says nothing about the release. The gate on the targets detects crashes.
         if !instance.is_some_and(|instance| tally.is_assigned(instance)) {

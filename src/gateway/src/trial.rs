@@ -97,6 +97,7 @@ impl LiveTrial {
                     })
                 })
         });
+
         let has_both_arms = Weight::ZERO < here.shares.weight && here.shares.weight < Weight::ALL;
         Some(Self {
             service: service.clone(),

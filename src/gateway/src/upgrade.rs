@@ -65,6 +65,7 @@ pub async fn tunnel<T>(client: OnUpgrade, instance: OnUpgrade, idle_limit: Durat
     let mut client =
         Watched { io: TokioIo::new(client), moved_ms: &moved_ms, half_closed: &half_closed };
     let mut instance = TokioIo::new(instance);
+
     tokio::select! {
         ended = tokio::io::copy_bidirectional(&mut client, &mut instance) => match ended {
             Ok((from_client, from_instance)) => tracing::debug!(from_client, from_instance, "tunnel ended"),

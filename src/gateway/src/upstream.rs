@@ -77,6 +77,7 @@ impl Upstream {
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(limits.connect_timeout.as_duration()));
         connector.set_keepalive(Some(limits.idle()));
+
         let grpc = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
@@ -86,6 +87,7 @@ impl Upstream {
             .http2_adaptive_window(true)
             .set_host(false)
             .build(connector);
+
         Self {
             limits,
             idle: Arc::new(IdleConnections { by_address: Mutex::default(), count_max, timeout }),
@@ -109,6 +111,7 @@ impl Upstream {
             // Boxed, so that other requests need not move its large future.
             return Box::pin(self.send_grpc(endpoint, outgoing, due)).await;
         }
+
         let address = endpoint.address;
         loop {
             let (mut connection, is_reused) = match self.idle.take(address, now) {
@@ -120,6 +123,7 @@ impl Upstream {
                     false,
                 ),
             };
+
             connection.deadline.as_mut().reset(due);
             let answer = connection.sender.try_send_request(outgoing.for_attempt(endpoint));
             let mut error =
@@ -130,10 +134,12 @@ impl Upstream {
                     }
                     Err(error) => error,
                 };
+
             let Some(unwritten) = error.take_message() else {
                 return Err(failure_of(&error.into_error(), &outgoing.body));
             };
             outgoing.take_back(unwritten);
+
             // An instance may close an idle connection at any time. Only a new connection counts as
             // a failure.
             if !is_reused {

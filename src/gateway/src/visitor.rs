@@ -87,6 +87,7 @@ impl Visitor {
             }),
             IdSource::Nowhere => None,
         };
+
         // The generator is predictable, but the salted hash of its numbers is not.
         known.unwrap_or_else(|| {
             hash(&self.anonymous.get_or_insert_with(|| fastrand::u64(..)).to_le_bytes())

@@ -129,6 +129,7 @@ pub async fn write_all(
             header.push_str(&format!("{commit} {name}\n"));
         }
     }
+
     header.push('\n');
     let packs = git_dir.join("objects/pack");
     let to = path.to_owned();
@@ -176,15 +177,18 @@ pub async fn apply(
                 detail: "it is no git bundle".to_owned(),
             });
         }
+
         header_len += read as u64;
         if line == b"\n" {
             break;
         }
+
         let base = line.strip_prefix(b"-").and_then(|line| {
             std::str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()
         });
         bases.extend(base);
     }
+
     let mut file = reader.into_inner();
     file.seek(SeekFrom::Start(header_len)).map_err(GitError::io("read", path))?;
     let mut index = git.command("unpacking a bundle").in_repository(git_dir).args([

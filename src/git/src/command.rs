@@ -83,6 +83,7 @@ impl Git {
             folder,
             grace: GRACE,
         };
+
         files::run_blocking("write", &git.config(), |path| {
             files::publish(path, CONFIG.as_bytes(), 0o644)
         })
@@ -96,6 +97,7 @@ impl Git {
             })
             .await?;
         }
+
         if !git.is_confined() {
             tracing::warn!(
                 "GIT IS NOT CONFINED: it can read and change what this user can; use Linux 5.19 or later with Landlock"
@@ -190,6 +192,7 @@ impl Git {
             // Otherwise a pushed `refs/replace/…` could give any commit different parents or files.
             .env("GIT_NO_REPLACE_OBJECTS", "1")
             .env("GIT_ALLOW_PROTOCOL", "");
+
         Invocation {
             command,
             git: self.clone(),
@@ -381,6 +384,7 @@ impl Invocation {
             self.grants.read.push(file.0.clone());
             key_files.push(file);
         }
+
         let mut prepared = self.git.prepare(self.command, self.grants)?;
         prepared.files = [input.map(Into::into), output.map(Into::into), None, None];
         let Child { mut group, stdin, stdout, stderr } = prepared.spawn().await?;
@@ -391,6 +395,7 @@ impl Invocation {
                 tracing::debug!(%error, what = %self.what, "git read only a part of its input");
             }
         };
+
         let work = async {
             let ((), stdout, stderr) =
                 tokio::join!(feed, read_bounded(stdout, self.stdout_bytes_max), read_tail(stderr));
@@ -401,6 +406,7 @@ impl Invocation {
             return Err(GitError::TimedOut { what: self.what, after: self.timeout });
         };
         let status = status.map_err(GitError::Start)?;
+
         // Check this first, because git dies from a signal when its output is closed at the limit.
         let Some(stdout) = stdout else {
             return Err(GitError::TooLarge { what: self.what, bytes_max: self.stdout_bytes_max });

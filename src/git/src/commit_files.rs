@@ -155,6 +155,7 @@ impl CommitFiles {
             ]),
             None => list.args(["ls-tree", "-r", "-z", "--name-only", "--full-tree", new.as_str()]),
         };
+
         let paths = list.run_ok().await?;
         Ok(paths
             .split(|b| *b == 0)
@@ -184,6 +185,7 @@ impl CommitFiles {
                 commit.as_str(),
                 "--",
             ]);
+
             let list = list.args(paths).run().await?;
             if !list.success {
                 return Err(GitError::RefNotFound {
@@ -191,12 +193,14 @@ impl CommitFiles {
                     url: self.name.clone(),
                 });
             }
+
             let listing = String::from_utf8_lossy(&list.stdout);
             let (large, small): (Vec<_>, Vec<_>) = listing
                 .split('\0')
                 .filter_map(parse_file)
                 .partition(|(.., size)| *size > bytes_max);
             large.into_iter().for_each(|(path, ..)| each(path, None));
+
             let mut rest = small.as_slice();
             while !rest.is_empty() {
                 let mut bytes = 0;
@@ -227,6 +231,7 @@ impl CommitFiles {
             .stdout_bytes_max(bytes_max);
         let read = read.run_ok().await?;
         let mut rest = read.as_slice();
+
         for (path, id, size) in files {
             let begin =
                 rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);

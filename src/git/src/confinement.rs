@@ -97,6 +97,7 @@ impl Confinement {
             folders.chain(SYSTEM.map(PathBuf::from)).filter(|path| path.exists()).collect();
         system.sort();
         system.dedup();
+
         // Before Linux 5.19, Landlock forbids moving files between directories, which git needs to
         // do.
         let has_landlock = Ruleset::default()
@@ -126,12 +127,14 @@ impl Confinement {
                 grants.read.push(path);
             }
         }
+
         let jail = self
             .jail
             .as_ref()
             .map(|jail| jail.layout(grants.read.iter().chain(&grants.write)))
             .transpose()?;
         grants.read.extend(self.jail.as_ref().map(Jail::passwd));
+
         let rules =
             if self.has_landlock { rules(&grants).map_err(io::Error::other)? } else { None };
         let memory_bytes = grants.memory_bytes.min(getrlimit(Resource::RLIMIT_DATA)?.0);
@@ -149,6 +152,7 @@ impl Confinement {
             }
             Ok(())
         };
+
         // SAFETY: the closure makes system calls on what was prepared above; it allocates nothing
         // and takes no lock.
         Ok(Prepared { confine: Some(unsafe { BeforeExec::new(confine) }), ..command.into() })

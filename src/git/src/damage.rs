@@ -49,6 +49,7 @@ fn list_unfinished(objects: &Path) -> Vec<String> {
     let folders = below(objects)
         .filter(|entry| entry.file_name().len() == 2 && is_named(&entry.file_name(), 2));
     let mut ids = Vec::new();
+
     for folder in folders {
         let path = folder.path();
         for object in below(&path)

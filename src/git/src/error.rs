@@ -295,6 +295,7 @@ mod tests {
             ),
             "none https://host/x.git"
         );
+
         assert_eq!(
             kind(
                 "fatal: '/tmp/x' does not appear to be a git repository\nfatal: Could not read from remote repository."
@@ -311,6 +312,7 @@ mod tests {
             ),
             "denied"
         );
+
         assert_eq!(
             kind("fatal: unable to access 'https://host/x.git/': Could not resolve host: host"),
             "unreachable"
@@ -319,6 +321,7 @@ mod tests {
             kind("fatal: unable to access 'https://h/': The requested URL returned error: 403"),
             "denied"
         );
+
         for cut in [
             "error: RPC failed; curl 18 transfer closed with outstanding read data remaining\nfatal: protocol error: bad pack header",
             "fatal: expected flush after ref listing",
@@ -327,6 +330,7 @@ mod tests {
             assert_eq!(kind(cut), "unreachable", "{cut}");
             assert_eq!(known_cause(cut), "the transfer broke off");
         }
+
         assert_eq!(
             kind("fatal: the sky fell"),
             "fetching failed: git's message is in the log of the machine that ran it"

@@ -107,6 +107,7 @@ impl Layout {
         for (source, place) in &self.binds {
             mount(Some(&**source), &**place, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
         }
+
         // Unlike `pivot_root`, `chroot` also forbids user namespaces, in which git would regain
         // capabilities.
         chroot(c".")?;

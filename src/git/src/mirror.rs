@@ -156,6 +156,7 @@ impl Mirrors {
         )
         .hex()[..32]
             .to_owned();
+
         let git_dir = self.root.join(format!("{name}.git"));
         let turns = {
             let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
@@ -235,10 +236,12 @@ impl Mirror {
         if is_there().await.unwrap_or(false) {
             return Ok(());
         }
+
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
         if is_there().await.unwrap_or(false) {
             return Ok(());
         }
+
         let new = self.git_dir.with_extension("new");
         let damaged = self.git_dir.with_extension("damaged");
         remove(&new).await?;
@@ -275,6 +278,7 @@ impl Mirror {
         if self.has(commit).await? {
             return Ok(());
         }
+
         // Create no ref for the commit, because every later fetch would have to read that ref. The
         // commit stays for two weeks, and is fetched again if it is needed later.
         match self.fetch_refs(&[commit.as_str()]).await {
@@ -336,10 +340,12 @@ impl Mirror {
         if let Ok(_no_merge) = self.turns.merging.try_acquire() {
             leftovers::remove_half_packs(&self.git_dir).await;
         }
+
         let mut fetch = self.local("fetching").args(packs::DURABLE).args(FETCH);
         if refspecs.len() > 1 {
             fetch = fetch.args(["--prune"]);
         }
+
         let fetch = self.remote.reach(fetch).args(refspecs).timeout(NETWORK_TIMEOUT);
         self.within_size(ask_remote(fetch, self.remote.address.as_str(), "fetching")).await?;
         if packs::are_many(&self.git_dir).await {
@@ -399,6 +405,7 @@ impl Mirror {
                 expected: "a path from the repository's root, such as `services/shop/swell.toml`",
             });
         }
+
         let read = self.read_file(commit, path, bytes_max).await;
         if !self.renew_after(&read).await? {
             return read;
@@ -467,11 +474,13 @@ impl Mirror {
                 detail: format!("`{}` is not empty", dest.display()),
             });
         }
+
         self.git.hand_over(dest)?;
         let copied = self.copy_commit(commit, dest).await;
         if !self.renew_after(&copied).await? {
             return copied;
         }
+
         self.fetch_commit(commit).await?;
         // Start from an empty directory. The files of a commit that failed verification could have
         // any content.
@@ -491,11 +500,13 @@ impl Mirror {
             commit.as_str(),
             "refs/tags",
         ];
+
         let tags = String::from_utf8_lossy(&self.local("listing tags").args(list).run_ok().await?)
             .into_owned();
         let ids = tags.lines().filter_map(|line| line.split(' ').next()).chain([commit.as_str()]);
         files::remove(&dest.join(".git/shallow")).await?;
         self.copy_objects(ids.map(|id| format!("{id}\n")).collect(), dest).await?;
+
         let refs = dest.join(".git/packed-refs");
         files::append(&refs, tags).await?;
         self.git.hand_over(&refs)
@@ -512,6 +523,7 @@ impl Mirror {
             .timeout(NETWORK_TIMEOUT)
             .args(["-C"])
             .args([dest]);
+
         let copy = copy.reading(&self.git_dir).envs(objects).stdin(ids);
         // Do not sync the pack, since the checked-out files are not synced either.
         let copy = copy.args([
@@ -523,6 +535,7 @@ impl Mirror {
             "--window=0",
             COPIED_PACK,
         ]);
+
         Ok(format!(
             "{COPIED_PACK}-{}.pack",
             String::from_utf8_lossy(&copy.run_ok().await?).trim_end()
@@ -539,10 +552,12 @@ impl Mirror {
         let (read, created) = tokio::join!(self.read_commit(id), init.run_ok());
         let (commit, committed_at_s) = read?;
         let _ = created?;
+
         // Write the shallow file first, so that the commit is packed without its parents.
         let shallow = dest.join(".git/shallow");
         files::append(&shallow, format!("{commit}\n")).await?;
         self.git.hand_over(&shallow)?;
+
         let pack = self.copy_objects(format!("{commit}\n"), dest).await?;
         // Verify the pack, because neither packing nor checking out compares an object's content
         // with its id.

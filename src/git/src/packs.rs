@@ -54,6 +54,7 @@ pub(crate) async fn merge(git: &Git, git_dir: &Path) -> Result<(), GitError> {
         .args(DURABLE)
         .args(["repack", "-d", "-n", "--quiet"])
         .args(how);
+
     repack.timeout(NETWORK_TIMEOUT).run_ok().await?;
     if is_due || age.is_none() {
         files::touch(&packed).await?;

@@ -81,6 +81,7 @@ impl Prepared {
             pid: vfork::start(&self.command, &files, self.confine.as_ref())?,
             status: None,
         };
+
         // SAFETY: all arguments are plain integers, and the returned descriptor is new.
         let ended = unsafe {
             OwnedFd::from_raw_fd(Errno::result(libc::syscall(
@@ -89,6 +90,7 @@ impl Prepared {
                 0,
             ))? as RawFd)
         };
+
         // SAFETY: the `AsyncFd` owns the descriptor, and nothing replaces it.
         let ended = unsafe { AsyncFd::register(ended) }?;
         Ok(Child {
@@ -144,6 +146,7 @@ impl Drop for ProcessGroup {
             return;
         };
         leader.signal_group(Signal::SIGTERM);
+
         // Without a runtime nothing can wait for the grace period, so the group is killed
         // immediately.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {

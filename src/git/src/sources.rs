@@ -147,6 +147,7 @@ impl Sources {
                     .map_err(wrong("http_roots"))?,
             );
         }
+
         for given in &settings.credentials {
             sources.credentials.push(credential(given).map_err(wrong("credential"))?);
         }
@@ -192,6 +193,7 @@ impl Sources {
             above.max_by_key(|credential| credential.address.as_str().len())
         });
         let authorities = self.authorities.clone();
+
         let access = match (address.transport(), root, credential) {
             (Transport::File, None, _) => {
                 return Err(GitError::NotAllowed { url: url.to_owned(), key: "local_roots" });
@@ -266,6 +268,7 @@ fn credential(given: &CredentialSettings) -> Result<Remote, String> {
     if !is_ssh && given.known_hosts.is_some() {
         return Err(format!("{address} is not ssh; remove `known_hosts`"));
     }
+
     let known_hosts = given.known_hosts.as_deref().map(read).transpose()?.unwrap_or_default();
     let origin = format!("file {}", given.file.display());
     Ok(Remote::private(address, &origin, given.user.as_deref(), read(&given.file)?, known_hosts))
@@ -326,6 +329,7 @@ impl Remote {
                 config.extend([header(TOKEN_USER, password), ("http.proxy", String::new())])
             }
         }
+
         // A redirect could send the password, or a plain http request, outside its allowed prefix.
         if !config.is_empty() || self.address.transport() == Transport::Http {
             config.push(("http.followRedirects", "false".to_owned()));
@@ -344,6 +348,7 @@ impl Remote {
             }
             _ => address.to_owned(),
         };
+
         // Use a credential helper instead of a header. The server can name other hosts to download
         // from, and those must not get the password.
         let helper = format!("credential.{}://{}.helper", transport.name(), self.address.host());
@@ -353,6 +358,7 @@ impl Remote {
             ("lfs.url", url),
             ("lfs.ssh.automultiplex", "false".to_owned()),
         ];
+
         match &self.access {
             Access::Password { user, password } => {
                 config.extend([
@@ -383,6 +389,7 @@ impl Remote {
             }
             _ => command,
         };
+
         if let Some(authorities) = &self.authorities {
             command = command.reading(authorities).envs([("GIT_SSL_CAINFO", authorities)]);
         }

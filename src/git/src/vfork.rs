@@ -59,6 +59,7 @@ pub(crate) fn start(
             "an argument contains a zero byte",
         ));
     }
+
     let arguments = iter::once(command.get_program())
         .chain(command.get_args())
         .map(|word| CString::new(word.as_bytes()));
@@ -75,6 +76,7 @@ pub(crate) fn start(
         127
     });
     let mut stack = vec![0; STACK_BYTES];
+
     // Block all signals, because none of this process's handlers may run in the child.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
     // SAFETY: this thread is suspended until the child stops sharing our memory. The child writes
@@ -87,6 +89,7 @@ pub(crate) fn start(
             Some(libc::SIGCHLD),
         )
     };
+
     mask.thread_set_mask()?;
     let pid = cloned?;
     let Some(failure) = failure.get() else { return Ok(pid) };
@@ -122,11 +125,13 @@ fn exec(
             libc::fcntl(libc::dup2(file.as_raw_fd(), number), libc::F_SETFD, 0)
         })?;
     }
+
     for signal in Signal::iterator() {
         // SAFETY: the handler touches no memory, and the child has its own table of handlers. The
         // exec resets the handlers to their defaults.
         unsafe { libc::signal(signal as i32, end_without_dump as *const () as libc::sighandler_t) };
     }
+
     SigSet::empty().thread_set_mask()?;
     // SAFETY: both lists end with a null pointer, and their strings outlive the call.
     unsafe { libc::execve(argv[0], argv.as_ptr(), envp.as_ptr()) };

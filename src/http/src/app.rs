@@ -189,6 +189,7 @@ impl App {
         let waits = Arc::new(Waits::new(Arc::clone(&api.sessions)));
         let archive_reads = Arc::new(Semaphore::new(ARCHIVE_READS_MAX));
         let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
+
         Self(Arc::new(AppState {
             server_list: Arc::new(ServerList::new(api.node.clone())),
             dashboard: DashboardFiles::new(api.options.dashboard),

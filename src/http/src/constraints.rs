@@ -120,6 +120,7 @@ fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Val
         schemas[name] = named;
         return;
     }
+
     for (word, property) in entries(schema.get_mut("properties")) {
         constrain(property, collection, word, schemas);
     }
@@ -130,12 +131,14 @@ fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Val
             variant["additionalProperties"] = false.into();
         }
     }
+
     if let Some(item) = schema.get_mut("items") {
         constrain(item, collection, word.strip_suffix('s').unwrap_or(word), schemas);
     }
     if ["pattern", "enum", "maximum"].iter().any(|stated| schema.get(stated).is_some()) {
         return;
     }
+
     let mut constraints = match schema["type"].as_str().or(schema["type"][0].as_str()) {
         Some("string") => of_text(collection, word),
         Some("integer") => Some(of_integer(word, &schema["format"])),
@@ -168,6 +171,7 @@ fn link(created: &mut Value, path: &str, paths: &Value, schemas: &Value) {
                 .insert(id.to_owned(), json!({ "operationId": id, "parameters": { field: format!("$response.body#/{field}") } }));
         }
     }
+
     if !links.is_empty() {
         created["links"] = links.into();
     }

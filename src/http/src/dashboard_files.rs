@@ -42,6 +42,7 @@ impl DashboardFiles {
             (header::HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
             (header::VARY, "accept-encoding"),
         ];
+
         let takes_gzip = headers
             .get(ACCEPT_ENCODING)
             .and_then(|list| list.to_str().ok())

@@ -242,6 +242,7 @@ pub fn undocumented() -> Vec<Undocumented> {
         class: RequestClass::Hook,
         routes: routing::post(hooks::deliver),
     };
+
     let page = |path| Undocumented {
         methods: GET,
         path,
@@ -250,6 +251,7 @@ pub fn undocumented() -> Vec<Undocumented> {
         class: RequestClass::Dashboard,
         routes: routing::get(dashboard::get),
     };
+
     vec![
         page("/"),
         page("/ui/{*path}"),

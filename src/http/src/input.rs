@@ -43,6 +43,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
                 .map(Self)
                 .map_err(|error| unparsable("body", &error.to_string()));
         }
+
         if !kind
             .split(';')
             .next()
@@ -56,6 +57,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
                 hint,
             ));
         }
+
         // serde would also accept a list of the fields' values.
         if !bytes.trim_ascii_start().starts_with(b"{") {
             return Err(unparsable("body", "it is not an object"));
@@ -231,6 +233,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Guards {
             let hint = format!("use 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters, such as a UUID");
             return Err(Problem::invalid("`Idempotency-Key` is empty or too long", hint));
         }
+
         let scope = |key| {
             format!(
                 "http:{}",

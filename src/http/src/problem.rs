@@ -264,6 +264,7 @@ impl From<ProposeError> for Problem {
                 "use another server; see this one's log for the reason",
             ),
         };
+
         let mut problem = Problem::new(status, code, detail, hint);
         problem.0.retryable = code != "stopped";
         problem
@@ -369,6 +370,7 @@ impl From<StoreError> for Problem {
             ),
             _ => return Problem::internal(error),
         };
+
         let mut problem = Problem::new(status, code, error.to_string(), hint);
         problem.0.retryable = error.retryable();
         problem

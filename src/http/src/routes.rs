@@ -69,6 +69,7 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
     for endpoint in endpoints::undocumented() {
         router = router.route(endpoint.path, endpoint.routes);
     }
+
     router
         .route(DOCUMENT_PATH, get(async |headers: HeaderMap| DOCUMENT.answer(&headers)))
         .route_layer(middleware::from_fn_with_state(app.clone(), access::guard))
@@ -119,6 +120,7 @@ pub fn rules() -> Vec<Rule> {
         class: RequestClass::Read,
     };
     let mut rules = vec![open];
+
     for endpoint in endpoints::documented() {
         for (path, item) in endpoint.routes.1.paths {
             let methods =
@@ -143,6 +145,7 @@ pub fn rules() -> Vec<Rule> {
             rules.extend(methods.map(rule));
         }
     }
+
     for endpoint in endpoints::undocumented() {
         let rule = |method: &Method| Rule {
             method: method.clone(),
@@ -216,6 +219,7 @@ fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
             operation.responses.responses.insert("default".to_owned(), problem.into());
         }
     }
+
     // The document is fixed at compile time, and a test compares it with its snapshot.
     let mut document = serde_json::to_value(document).unwrap_or_default();
     constraints::complete(&mut document);

@@ -154,6 +154,7 @@ impl SecretSource for Secrets {
                     &purpose,
                 );
             }
+
             let granted = match decided {
                 Ok(granted) => granted,
                 Err(RuleError::Rejected(rejection)) => return Err(SecretError::Refused(rejection)),

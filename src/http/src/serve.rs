@@ -90,6 +90,7 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
                 }
             },
         };
+
         // Polling a cancellation token takes its lock, so each connection gets its own child
         // tokens.
         let front = Arc::clone(&front);
@@ -104,6 +105,7 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
             }
         });
     }
+
     drop(incoming);
     ending.cancel();
     tasks.close();
@@ -156,6 +158,7 @@ impl Front {
             .keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_EVERY);
         builder.http2().max_concurrent_streams(STREAMS_MAX);
+
         let service = TowerToHyperService::new(router(api, slots));
         let http1 = builder.clone().http1_only();
         let http2 = builder.http2_only();
@@ -184,6 +187,7 @@ impl Front {
         let Some(threads) = self.agent_threads.clone().filter(|_| is_agent) else {
             return self.serve_opened(stream, opening, connection, ending).await;
         };
+
         // Move the socket to the agents' runtime, because a socket is polled by the runtime on
         // which it was registered. The TLS handshakes of a reconnecting fleet then run there too.
         let stream = stream.into_std()?;
@@ -218,6 +222,7 @@ impl Front {
         if start[0] != TLS_HANDSHAKE {
             return Ok((Opening::Plain(spoken), start == AGENT_REQUEST));
         }
+
         let hello = Box::new(
             Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream)).await?.accepted,
         );
@@ -281,6 +286,7 @@ impl Front {
         let (stream, peer) = PeerStream::new(stream)?;
         let is_private = is_encrypted || peer.address.is_loopback();
         let counted = Arc::clone(&connection);
+
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(Arc::clone(&peer));
             let begun = is_private
@@ -295,6 +301,7 @@ impl Front {
                 Ok::<_, std::convert::Infallible>(hold(response, in_flight))
             }
         });
+
         let mut serving =
             std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
         tokio::select! {
@@ -305,6 +312,7 @@ impl Front {
             }
             () = connection.evicted() => {}
         }
+
         if !connection.has_asked() {
             return Ok(());
         }

@@ -76,6 +76,7 @@ impl Acme {
                 &key.map_err(|_| failed(format!("the secret {secret} is not base64url")))?,
             ));
         }
+
         let contact = authority.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = Vec::from_iter(contact.as_deref());
         let new = NewAccount {
@@ -111,17 +112,20 @@ impl Acme {
             .await
             .map_err(refused)?;
         validate(&mut order).await?;
+
         let (key, request) = key_and_request(host.as_str()).map_err(failed)?;
         order.finalize_csr(&request).await.map_err(refused)?;
         let chain = order.poll_certificate(&POLLING).await.map_err(refused)?;
         let SiteCertificate { names, not_before, not_after, .. } =
             SiteCertificate::parse(&chain, &key).map_err(failed)?;
+
         // Reject an expired certificate, which would otherwise be reordered in an endless loop.
         if !names.contains(&host.to_string()) || not_after.0 <= swell_system::clock::unix_ms() {
             return Err(failed(
                 "the authority sent a certificate that has expired, or is for another host",
             ));
         }
+
         let sealed_key = self
             .seal_key
             .seal_envelope(&HostCertificate::sealed_for(&host), key.as_bytes())
@@ -142,10 +146,12 @@ async fn validate(order: &mut Order) -> Result<(), OrderError> {
             .ok_or_else(|| failed("the authority offers no http-01 challenge"))?;
         challenge.set_ready().await.map_err(refused)?;
     }
+
     let ended = order.poll_ready(&POLLING).await;
     if matches!(ended, Ok(OrderStatus::Ready)) {
         return Ok(());
     }
+
     // The challenge has a more specific error than the order.
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
         && let Ok(state) = authorization.refresh().await
@@ -201,6 +207,7 @@ impl HttpClient for Http {
                 .into(),
             )
         };
+
         Box::pin(async move {
             let body = body.collect().await.map_err(|error| Error::Other(error.into()))?.to_bytes();
             let response = client

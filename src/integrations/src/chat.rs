@@ -20,6 +20,7 @@ pub(crate) fn payload(events: &[Value], count: u64, dashboard: &str) -> String {
         };
         format!("{} {}/ui{}", harmless(&sentence), dashboard.trim_end_matches('/'), page(event))
     };
+
     let mut lines: Vec<String> = events.iter().take(LINES_MAX).map(line).collect();
     if let more @ 1.. = count.saturating_sub(lines.len() as u64) {
         lines.push(format!("There are {more} more of this kind."));

@@ -64,6 +64,7 @@ impl CommitStatuses {
             None => request.bearer_auth(&token),
         };
         let answer = request.send().await.map_err(failed)?.status();
+
         let (is_final, hint) = match answer.as_u16() {
             200..300 => return Ok(()),
             300..=399 => (true, "the repository may have moved; correct the pipeline's source"),
@@ -101,6 +102,7 @@ fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, 
         CommitState::Failure => ("failure", "failed", "FAILED", "FAILED"),
         CommitState::Stopped => ("error", "canceled", "STOPPED", "FAILED"),
     };
+
     // Both kinds of Bitbucket require a link.
     let bitbucket = |state: &str, key: &str| json!({ "state": state, "key": key, "name": name, "description": description, "url": forge.url });
     match forge.provider {

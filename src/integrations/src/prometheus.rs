@@ -84,6 +84,7 @@ impl Prometheus {
             }
             read_token(file)?;
         }
+
         let client = client::build(destination, TIMEOUT.as_duration())?;
         Ok(Self {
             url,
@@ -115,6 +116,7 @@ impl Prometheus {
         url.query_pairs_mut()
             .append_pair("query", query)
             .append_pair("time", &format!("{}.{:03}", at_ms / 1000, at_ms % 1000));
+
         let mut request = self.client.get(url);
         if let Some(file) = self.token_file.clone() {
             let read = tokio::time::timeout(

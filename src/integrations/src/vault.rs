@@ -98,6 +98,7 @@ impl Vault {
                 ));
             }
         };
+
         let client = client::build(destination, ANSWER_WITHIN)
             .map_err(|error| wrong("ca_file", &chain(&error)))?;
         Ok(Self { settings, client, reads: Mutex::default() })
@@ -138,6 +139,7 @@ impl Vault {
         if !path.contains("/data/") || !path.split('/').all(is_plain) {
             return Err(VaultError::Reference);
         }
+
         let answer = self.call(Method::GET, path).await?;
         let version =
             answer["data"]["metadata"]["version"].as_u64().ok_or(VaultError::Reference)?;
@@ -156,6 +158,7 @@ impl Vault {
             Some((_, read)) => read.peek().cloned().and_then(Result::ok),
             None => None,
         };
+
         let vault = Arc::clone(self);
         let wanted = reference.clone();
         let read = async move {
@@ -169,6 +172,7 @@ impl Vault {
                 (answer, _) => field_of(&answer?, &wanted),
             }
         };
+
         let read = read.boxed().shared();
         // Run the read in its own task, so that it completes even if all callers give up.
         tokio::spawn(read.clone());
@@ -196,6 +200,7 @@ impl Vault {
         if let Some(namespace) = &self.settings.namespace {
             request = request.header("x-vault-namespace", namespace);
         }
+
         let away = |error: reqwest::Error| VaultError::Away(chain(&error.without_url()));
         let response = request.send().await.map_err(away)?;
         let status = response.status();
@@ -204,6 +209,7 @@ impl Vault {
             400..=405 => return Err(VaultError::Refused(path.to_owned(), status)),
             _ => return Err(VaultError::Away(format!("it answered {status}"))),
         }
+
         let bytes =
             client::body(response, ANSWER_BYTES_MAX).await.map_err(away)?.unwrap_or_default();
         serde_json::from_slice(&bytes)

@@ -142,6 +142,7 @@ impl Webhook {
             (Format::Chat, None, Some(Ok(dashboard))) => Delivery::Chat { dashboard },
             _ => return Err(WebhookError::Format(name)),
         };
+
         let client = client::build(destination, ANSWER_WITHIN)?;
         Ok(Self {
             name,
@@ -178,6 +179,7 @@ impl NotificationReceiver for Webhook {
                 request.header("webhook-id", id).header("webhook-timestamp", now_secs).body(body)
             }
         };
+
         Box::pin(async move {
             // Leave the URL out of errors, because it may contain a secret of the receiver.
             let status = request

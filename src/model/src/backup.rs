@@ -127,6 +127,7 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
     tables.for_each(Scan::all(), |uses: ArtifactUse| {
         needed.extend((uses.needed > 0).then_some(uses.digest))
     })?;
+
     let mut content = BTreeSet::new();
     tables.for_each(Scan::all(), |artifact: Artifact| {
         if artifact.deleted_at.is_none() && needed.contains(&artifact.digest) {

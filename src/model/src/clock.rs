@@ -107,6 +107,7 @@ impl ClusterClock {
         let passed =
             if same_run { monotonic.elapsed.0.saturating_sub(self.last.elapsed.0) } else { 0 };
         self.uptime = Millis(self.uptime.0.saturating_add(passed));
+
         // The monotonic times of two processes cannot be compared.
         let step = if same_run {
             passed.saturating_mul(EXTRA_SPEED).min(CLOCK_STEP_MAX.0)
@@ -123,10 +124,12 @@ impl ClusterClock {
             }
             self.now = BEGINNING;
         }
+
         let earliest = self.now.0.saturating_add(passed / 2);
         let latest = self.now.0.saturating_add(passed).saturating_add(step);
         self.now = Timestamp(wall.0.clamp(earliest, latest));
         self.ahead = (wall > self.now).then_some(wall);
+
         // A smaller lead is no disagreement, since the adopted time soon catches up. Even with a
         // correct clock, each command that arrives a little late causes such a lead.
         self.disagreement = (wall.0 > latest.saturating_add(CLOCK_STEP_MAX.0)).then(|| {
@@ -204,6 +207,7 @@ mod tests {
                 right
             );
         }
+
         assert_eq!(majority_time(ahead, &[Some(right)]), right);
         assert_eq!(majority_time(ahead, &[Some(right), None]), right);
         assert_eq!(majority_time(right, &[Some(ahead), Some(ahead)]), ahead);
@@ -257,6 +261,7 @@ mod tests {
             clock.advance(Timestamp(START + wall), at(1, elapsed));
             assert_eq!(clock.disagreement, None, "at {wall} ms");
         }
+
         clock.advance(Timestamp(START + 9901), at(1, 9901));
         assert_eq!(clock.disagreement, None);
         clock.advance(Timestamp(START + 9902 + 3 * CLOCK_STEP_MAX.0), at(1, 9902));

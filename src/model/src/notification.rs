@@ -276,6 +276,7 @@ mod tests {
                 ..event.clone()
             })
         };
+
         let failed = [(DataKey::Failed, "80"), (DataKey::Restarts, "0")];
         assert_eq!(topic(EventKind::FleetInstancesChanged, &failed), [Topic::FailedInstance]);
         for kind in [
@@ -321,6 +322,7 @@ mod tests {
         for cursor in cursors.clone() {
             world.ok(ClusterAction::RecordNotified { cursor });
         }
+
         assert_eq!(
             ["chat", "pager"].map(|receiver| world.get::<NotificationCursor>(key(receiver))),
             cursors
@@ -351,11 +353,13 @@ mod tests {
         {
             coalesce(&mut batch, &[Topic::FailedBuild].into(), &Event { kind, ..event.clone() });
         }
+
         let notification = &batch[&Topic::FailedBuild];
         assert_eq!(
             (batch.len(), notification.count, notification.events.len()),
             (1, 1000, EVENTS_SHOWN_MAX)
         );
+
         let last_try = event.at.plus(Millis::from_secs(12 * 3600));
         assert!(
             !notification.is_expired(last_try) && notification.is_expired(last_try.plus(Millis(1)))

@@ -530,6 +530,7 @@ mod tests {
             in_use.to_string(),
             "repository/code is in use: pipeline shop builds it; pipeline blog builds it"
         );
+
         let hint = in_use.hint();
         assert!(
             ["shop", "blog"]

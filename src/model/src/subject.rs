@@ -89,6 +89,7 @@ fn parse(text: &str) -> Option<Subject> {
     if text.ends_with('/') {
         return None;
     }
+
     Some(match text.split_once('/').unwrap_or((text, "")) {
         ("cluster", _) => Subject::Cluster,
         ("archive", _) => Subject::Archive,
@@ -130,6 +131,7 @@ mod tests {
             "target",
             "runner",
         ];
+
         let others = [
             "cluster",
             "archive",
@@ -140,6 +142,7 @@ mod tests {
             "rollout/r7",
             "image/a/b:1",
         ];
+
         for text in named
             .map(|kind| format!("{kind}/shop"))
             .into_iter()

@@ -557,10 +557,12 @@ mod tests {
                 .unwrap();
         };
         (0..SCAN_RECORDS_MAX as u64).for_each(|number| put(&mut tables, number));
+
         let all = |tables: &MemoryTables| {
             tables.scan::<OpenBuild>(&Scan::all(), SCAN_RECORDS_MAX).map(|all| all.len())
         };
         assert_eq!(all(&tables).unwrap(), SCAN_RECORDS_MAX);
+
         put(&mut tables, SCAN_RECORDS_MAX as u64);
         assert!(matches!(all(&tables), Err(TablesError::TooMany { table: Table::OpenBuilds })));
         assert_eq!(tables.scan::<OpenBuild>(&Scan::all(), 3).unwrap().len(), 3);

@@ -69,6 +69,7 @@ fn states_that_are_only_shown_keep_their_names() {
         [Level::Normal, Level::Low, Level::High].map(Level::name),
         ["normal", "low-water", "high-water"]
     );
+
     let states = [TargetState::Connected, TargetState::Disconnected, TargetState::Lost];
     assert_eq!(states.map(TargetState::name), ["connected", "disconnected", "lost"]);
     let health = [
@@ -77,6 +78,7 @@ fn states_that_are_only_shown_keep_their_names() {
         TargetHealth::Unhealthy,
         TargetHealth::Unreachable,
     ];
+
     assert_eq!(health.map(TargetHealth::name), ["healthy", "starting", "unhealthy", "unreachable"]);
     let waves = [WaveStatus::Waiting, WaveStatus::Active, WaveStatus::Passed, WaveStatus::Failed];
     assert_eq!(waves.map(WaveStatus::name), ["waiting", "active", "passed", "failed"]);

@@ -46,6 +46,7 @@ impl FromStr for Millis {
         if rest.is_empty() {
             return Err(error());
         }
+
         while !rest.is_empty() {
             let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(error)?;
             let number: u64 = rest[..digits].parse().map_err(|_| error())?;
@@ -196,6 +197,7 @@ impl FromStr for BasisPoints {
         if whole.is_empty() || decimals.len() > 2 || !decimals.chars().all(|c| c.is_ascii_digit()) {
             return Err(error());
         }
+
         let whole: u32 = whole.parse().map_err(|_| error())?;
         let hundredths: u32 = format!("{decimals:0<2}").parse().map_err(|_| error())?;
         match whole.checked_mul(100).and_then(|points| points.checked_add(hundredths)) {

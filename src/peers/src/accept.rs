@@ -111,6 +111,7 @@ impl Acceptor {
         let mut config = self.authenticator.server_config();
         config.alpn_protocols =
             [wire::CONSENSUS, wire::MESH, wire::HTTP2].map(<[u8]>::to_vec).into();
+
         let stream = PeerStream::from(TlsAcceptor::from(Arc::new(config)).accept(socket).await?);
         let reason = match wire::identifier(&*self.authenticator, &stream)?() {
             Ok(server) => return Ok((server, stream)),
@@ -143,6 +144,7 @@ impl Acceptor {
             }
             return Ok(());
         }
+
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())

@@ -66,6 +66,7 @@ impl Destination {
         builder
             .initial_stream_window_size(wire::STREAM_WINDOW)
             .initial_connection_window_size(wire::CONNECTION_WINDOW);
+
         let (sender, connection) = builder
             .handshake(TokioIo::new(stream))
             .await
@@ -102,6 +103,7 @@ impl Connection {
                 Err(error) => drop(opening.send(Err(error))),
             }
         });
+
         let stopping =
             move |_| PeerError::Unreachable { server, cause: "this server is stopping".to_owned() };
         Self {

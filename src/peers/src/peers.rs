@@ -230,6 +230,7 @@ impl Peers {
             .get(&server)
             .cloned()
             .unwrap_or(address);
+
         Ok(Destination {
             server,
             address,
@@ -284,6 +285,7 @@ impl Peers {
                 _ => PeerError::Broken { server, cause: reason },
             })
         };
+
         tokio::time::timeout(method.timeout, exchange)
             .await
             .unwrap_or(Err(PeerError::TimedOut { server, method: method.name }))

@@ -60,6 +60,7 @@ async fn bulk_connection_that_consensus_opened_does_not_need_its_thread() {
     let consensus =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     first.set_consensus_threads(consensus.handle().clone());
+
     let opener = first.clone();
     let (opening, opened) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
@@ -68,6 +69,7 @@ async fn bulk_connection_that_consensus_opened_does_not_need_its_thread() {
         // Blocks the only thread of consensus.
         released.recv().ok();
     });
+
     let from_consensus = opened.await;
     let from_elsewhere = first.call(2, &ECHO, &()).await;
     drop(release);

@@ -99,6 +99,7 @@ impl Assigned<'_> {
                 deployments.insert(deployment.clone(), release);
             }
         }
+
         let target = self.name.clone();
         let assigned_by = self.assigned_by.clone();
         let kept = self.kept.iter().map(|&deployment| (deployment.clone(), None)).collect();
@@ -226,6 +227,7 @@ impl Assignments {
         for id in OpenRollout::all(tables)? {
             all.load_rollout(tables, id)?;
         }
+
         let mut deployments = Vec::new();
         tables.for_each(Scan::all(), |deployment: Deployment| {
             deployments.push(Arc::new(deployment))
@@ -261,6 +263,7 @@ impl Assignments {
         for key in &stale {
             changed |= self.assign(tables, key)?;
         }
+
         if !stale.is_empty() {
             let deployments =
                 self.environments.values().flat_map(|environment| environment.deployments.values());
@@ -304,6 +307,7 @@ impl Assignments {
                 releases.sort_by_key(|(id, _)| *id);
             }
         }
+
         let leases = self.leases.get(&chunk_of(target)).map_or(&[][..], Vec::as_slice);
         let keeping = self.keeping.iter().filter(|(_, targets)| targets.contains(target));
         Some(Assigned {
@@ -661,6 +665,7 @@ impl Assignments {
         let rollout = deployment.record.rollout.and_then(|id| self.rollouts.get(&id));
         let sets = assigned_sets(&deployment.record, rollout, &environment.members);
         let mut changed = RoaringBitmap::new();
+
         for (release, targets) in &sets {
             changed |= deployment
                 .sets
@@ -679,11 +684,13 @@ impl Assignments {
                     .insert(release.clone(), describe(tables, &deployment.record, release)?);
             }
         }
+
         for (_, targets) in
             deployment.sets.iter().filter(|(release, _)| !sets.contains_key(release))
         {
             changed |= targets;
         }
+
         deployment.releases.retain(|release, _| sets.contains_key(release));
         deployment.sets = sets;
         changed |= deployment.place();

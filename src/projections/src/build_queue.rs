@@ -56,6 +56,7 @@ impl BuildQueue {
         tables.for_each(Scan::all(), |runner: Runner| {
             all.runners.insert(runner.name.clone(), Arc::new(runner));
         })?;
+
         let mut open = Vec::new();
         tables.for_each(Scan::all(), |build: OpenBuild| open.push(build.build))?;
         for id in open {
@@ -109,6 +110,7 @@ impl BuildQueue {
                 },
             ))
         };
+
         let capacity = |runner: &Arc<Runner>| {
             let left = self
                 .reserved
@@ -118,6 +120,7 @@ impl BuildQueue {
                 .left_of(runner.resources);
             RunnerCapacity::new(Arc::clone(runner), left)
         };
+
         SchedulerInput {
             queue: self.queue.values().cloned().collect(),
             usage: self.queue.values().filter_map(usage).collect(),
@@ -149,6 +152,7 @@ impl BuildQueue {
         if build.state.is_end() {
             return was_queued.is_some() || was_running.is_some();
         }
+
         if let Some(attempt) = build.live_attempt() {
             let pipeline = build.pipeline.clone();
             let runner = attempt.runner.clone();
@@ -159,6 +163,7 @@ impl BuildQueue {
             self.running.insert(build.id, running);
             return !is_same;
         }
+
         let Some(queued) = QueuedBuild::of(build) else {
             return was_queued.is_some() || was_running.is_some();
         };
@@ -196,6 +201,7 @@ impl BuildQueue {
             reserved.memory_bytes += memory.0;
             return;
         }
+
         *of_pipeline -= 1;
         reserved.attempts -= 1;
         reserved.cpu_millis -= u64::from(cpu_millis);

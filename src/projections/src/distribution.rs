@@ -112,10 +112,12 @@ impl Distribution {
                 _ => {}
             }
         }
+
         let mut changed = RoaringBitmap::new();
         if have_members_changed || !moved.is_empty() {
             changed = self.follow_targets(&moved, fleet);
         }
+
         for change in &batch.changes {
             if let Change::Rollout(rollout) = change {
                 changed |= self.follow_rollout(tables, rollout)?;
@@ -137,6 +139,7 @@ impl Distribution {
             .flat_map(|region| &region.caches)
             .filter_map(peer)
             .collect();
+
         let swarm = |environment: &Environment| {
             let listens = info.peer.is_some_and(|peer| peer.port.is_some());
             let zone = environment
@@ -161,6 +164,7 @@ impl Distribution {
                 };
                 Some(fetching.artifacts.iter().map(planned).collect::<Vec<_>>())
             };
+
             let artifacts: Vec<PlannedArtifact> =
                 environment.rollouts.iter().filter_map(planned).flatten().collect();
             (!artifacts.is_empty()).then(|| Swarm {
@@ -169,6 +173,7 @@ impl Distribution {
                 artifacts,
             })
         };
+
         let is_concerned = |environment: &&Environment| {
             !environment.rollouts.is_empty() && environment.members.contains(target)
         };
@@ -198,6 +203,7 @@ impl Distribution {
                 environment.place(target, false, &mut changed);
             }
         }
+
         for index in moved {
             if let Some(before) = self.present.remove(&index) {
                 self.set_present(&before, false, &mut changed);
@@ -210,6 +216,7 @@ impl Distribution {
                 self.present.insert(index, Arc::clone(target));
             }
         }
+
         let mut before = std::mem::take(&mut self.environments);
         for (name, members) in fleet.assignments.environments() {
             let mut environment = before.remove(name).unwrap_or_default();
@@ -238,6 +245,7 @@ impl Distribution {
                 *changed |= &region.targets;
             }
         }
+
         // The target's session began before it counted as connected, so it may have missed a
         // change.
         changed.insert(target.index);
@@ -263,6 +271,7 @@ impl Distribution {
         let after = artifacts
             .map(|artifacts| Fetching { artifacts, is_for_all: is_fetched_by_all(rollout) });
         environment.rollouts.extend(after.clone().map(|after| (rollout.id, after)));
+
         // A starting rollout affects only its first wave, and those targets are notified anyway
         // because their assignments change.
         let is_start = before.is_none() && after.as_ref().is_some_and(|after| !after.is_for_all);
@@ -288,6 +297,7 @@ impl Environment {
             zone.remove(target.index);
             self.placed.remove(target.index);
         }
+
         if !self.rollouts.is_empty() {
             changed.extend(zone.neighbors(target.index).into_iter().chain([target.index]));
             if !zone.seeds().eq(seeds_before.iter().copied()) {

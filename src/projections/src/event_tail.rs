@@ -77,6 +77,7 @@ impl EventTail {
             self.by_subject.entry(event.subject.clone()).or_default().push_back(number);
             self.events.push_back(EncodedEvent { event: Arc::clone(event), encoded });
         }
+
         while self.events.len() > self.events_max || self.bytes > self.bytes_max {
             let Some(oldest) = self.events.pop_front() else { break };
             self.bytes -= oldest.encoded.len();

@@ -73,6 +73,7 @@ impl Flags {
                 _ => {}
             }
         }
+
         let mut concerned = RoaringBitmap::new();
         for (name, environment) in &mut self.environments {
             let is_edited = edited.contains(name.as_str());

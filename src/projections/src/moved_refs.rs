@@ -64,6 +64,7 @@ impl MovedRefs {
                 self.0.retain(|name, _| key(name.as_str()) != *removed);
             }
         }
+
         for change in &batch.changes {
             if let Some((repository, git_ref)) = moved_by(change)
                 && let Some(moves) = self.0.get_mut(&repository)
@@ -135,6 +136,7 @@ mod tests {
             moved.update(&AppliedBatch { index: world.index, changes, events: Vec::new() });
             world.index
         };
+
         let push = |repository: &str, range: std::ops::Range<usize>, is_new: bool| {
             let at = |is_there: bool| is_there.then(|| commit(1));
             let update = |number| RefUpdate {
@@ -149,6 +151,7 @@ mod tests {
                 bundle: None,
             }
         };
+
         apply(
             &mut moved,
             RepositoryAction::Create { name: name("new"), default_branch: "main".into() },

@@ -120,6 +120,7 @@ impl Observations {
         if self.0.len() <= index {
             self.0.resize_with(index + 1, Vec::new);
         }
+
         let parts = &mut self.0[index];
         match (parts.binary_search_by_key(&deployment, |known| known.deployment), part) {
             (Ok(place), Some(part)) => parts[place] = part,
@@ -130,6 +131,7 @@ impl Observations {
             }
             (Err(_), None) => {}
         }
+
         while self.0.last().is_some_and(Vec::is_empty) {
             self.0.pop();
         }

@@ -64,6 +64,7 @@ impl Presence {
                 _ => {}
             }
         }
+
         let before = &self.connected & &moved;
         self.connected -= &moved;
         for connected in self.servers.values() {

@@ -241,6 +241,7 @@ impl History {
                 phase: phase_record(phase),
             });
         }
+
         let artifact = artifact(self.commits);
         let file = Box::new(self.file.clone());
         self.attempt(BuildAction::Succeed { build, attempt: 1, artifact, file, log: None });
@@ -265,14 +266,17 @@ impl History {
             });
             return;
         }
+
         if self.commits > 100 {
             return;
         }
         self.commits += 1;
+
         let build = self.world.request(self.commits);
         if self.random.below(3) == 0 {
             return;
         }
+
         self.attempt(BuildAction::Assign { build, runner: name("r1") });
         self.attempt(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
         match self.random.below(6) {
@@ -396,6 +400,7 @@ fn projections_that_are_updated_equal_projections_that_start_over() {
         if !is_last {
             return;
         }
+
         compared += 1;
         rollouts_seen += held.rollouts.ids().count();
         let fresh = Projections::from(world);
@@ -408,6 +413,7 @@ fn projections_that_are_updated_equal_projections_that_start_over() {
         assert_eq!(held.rollouts, fresh.rollouts, "seed {seed}, {batch:?}");
         assert_eq!(held.queue, fresh.queue, "seed {seed}, {batch:?}");
     });
+
     assert!(
         compared > 1000 && moved > 500 && rollouts_seen > 500,
         "{compared} {moved} {rollouts_seen}"
@@ -427,6 +433,7 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
         });
         Some((plan.caches, swarms.collect::<Vec<_>>()))
     };
+
     let mut distribution = Distribution::default();
     let mut with_neighbors = 0;
     for_each_batch(|seed, projections, batch, world, is_last| {
@@ -443,6 +450,7 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
                 .iter()
                 .map(|target| (target, lists(&distribution, kept, target))),
         );
+
         kept.targets.update(batch);
         let moved = kept.presence.update(batch);
         let assigned = kept.assignments.update(batch, &world.tables).unwrap();
@@ -458,6 +466,7 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
                 "seed {seed}, target {target}, {batch:?}"
             );
         }
+
         if is_last {
             assert_eq!(
                 distribution,
@@ -465,6 +474,7 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
                 "seed {seed}, {batch:?}"
             );
         }
+
         let all = kept
             .presence
             .connected()
@@ -499,6 +509,7 @@ fn moved_refs_name_every_ref_that_is_not_as_it_was() {
         if !is_last {
             return;
         }
+
         let moved = held.moved_refs.since(&name("code"), began).unwrap();
         let is_as_it_was = |git_ref: &String| before.get(git_ref) == refs.get(git_ref);
         let missed = before
@@ -531,6 +542,7 @@ fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns
         };
         world.tables.put(&open).unwrap();
     }
+
     let started = Projections::from(&world);
     assert_eq!(started.rollouts.ids().collect::<Vec<_>>(), [rollout]);
     let waiting: Vec<BuildId> = started
@@ -554,6 +566,7 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
             .map(|assigned| (Some(assigned.identity().hash), assigned.assigned_by))
             .unwrap_or_default()
     };
+
     let targets = |world: &World| {
         world
             .tables
@@ -562,6 +575,7 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
             .into_iter()
             .map(|target| target.index)
     };
+
     let desired = |held: &Assignments, target| {
         held.of(target).map(|assigned| assigned.since(&assigned.identity(), &[]).desired)
     };
@@ -574,6 +588,7 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
             *projections = is_last.then_some(fresh);
             return;
         };
+
         let changed = held.assignments.update(batch, &world.tables).unwrap();
         for target in targets(world) {
             let (hash, steps) = state(&held.assignments, target);
@@ -584,6 +599,7 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
                 is_same || changed.contains(target),
                 "seed {seed}: {target} changed in {batch:?}"
             );
+
             before.insert(target, (hash, steps));
             let (sent, last) = followed.entry(target).or_default();
             if let Some(assigned) = held.assignments.of(target) {
@@ -602,6 +618,7 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
                 *last = whole;
             }
         }
+
         if !is_last {
             return;
         }
@@ -631,6 +648,7 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
     });
     let batch = AppliedBatch { index: world.index, changes: applied.changes, events: Vec::new() };
     assert_eq!(assignments.update(&batch, &world.tables).unwrap(), wave);
+
     let target = wave.min().unwrap();
     let report = Report {
         pipeline: name("shop"),
@@ -642,12 +660,14 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
         instances: Vec::new(),
         failure: None,
     };
+
     let action = world.reports(vec![(target, report)]);
     let applied = world.ok(action);
     assert!(
         applied.changes.iter().any(|change| matches!(change, Change::Rollout(_))),
         "its progress is recorded"
     );
+
     let batch = AppliedBatch { index: world.index, changes: applied.changes, events: Vec::new() };
     assert!(
         assignments.update(&batch, &world.tables).unwrap().is_empty(),
@@ -662,6 +682,7 @@ fn target_at_risk_is_asked_by_a_rollback_until_it_has_recovered() {
     let again = world.start(&release, Purpose::Deploy).unwrap();
     let target = world.wave_targets(again).min().unwrap();
     world.change_wave(again);
+
     let mut assignments = Assignments::from_tables(&world.tables, world.index).unwrap();
     let mut followed = world.applied.len();
     let mut step = |world: &World| {
@@ -676,6 +697,7 @@ fn target_at_risk_is_asked_by_a_rollback_until_it_has_recovered() {
         assert_eq!(assignments, Assignments::from_tables(&world.tables, world.index).unwrap());
         assignments.of(target).unwrap().assigned_by.into_values().next()
     };
+
     let back = world.start(&release, Purpose::Rollback).unwrap();
     assert_eq!(step(&world), Some(AssignedBy::TakeOver(back)));
     world.report(target, Some(&release), Progress::Healthy, true);
@@ -740,10 +762,12 @@ fn event_tail_serves_what_it_keeps_and_says_what_it_does_not() {
     let mut tail =
         EventTail::new(start, EVENTS_MAX, 1 << 20, |event| event.kind.to_string().into_bytes());
     (0..COMMANDS).for_each(|_| history.step());
+
     let batches = history.applied_since(from);
     let all: Vec<_> = batches.iter().flat_map(|batch| batch.events.clone()).collect();
     assert!(all.len() > 2 * EVENTS_MAX);
     assert_eq!(tail.read(start, 5), Read::Events(Vec::new()));
+
     batches.iter().for_each(|batch| tail.update(batch));
     assert_eq!(tail.read(start, 5), Read::OlderThanKept);
     let kept = &all[all.len() - EVENTS_MAX..];
@@ -755,6 +779,7 @@ fn event_tail_serves_what_it_keeps_and_says_what_it_does_not() {
     assert_eq!(events(tail.read(before, 1000)), kept);
     assert_eq!(events(tail.read(before, 3)), kept[..3]);
     assert_eq!(events(tail.read(tail.last(), 3)), []);
+
     for event in kept {
         let expected: Vec<_> =
             kept.iter().filter(|other| other.subject == event.subject).cloned().collect();

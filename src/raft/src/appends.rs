@@ -53,6 +53,7 @@ impl Appends {
             .or(self.awaited);
         self.last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         self.unanswered.push_back(self.last);
+
         // openraft offers each commit only once. A commit is therefore withheld only while a sent
         // entry is uncommitted, since a later commit is then certain to follow.
         let is_withheld = self.withheld_until(now).is_some() && request.leader_commit < self.last;
@@ -127,6 +128,7 @@ mod tests {
                 payload: EntryPayload::Normal(group),
             }
         };
+
         let vote = Vote::new_committed(1, LEADER);
         let entries = proposer.map(entry).into_iter().collect();
         AppendEntriesRequest {

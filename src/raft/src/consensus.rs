@@ -58,6 +58,7 @@ impl Consensus {
             in_touch,
             last_contact,
         });
+
         consensus.publish_addresses();
         tokio::spawn(Arc::clone(&consensus).follow_metrics(leads));
         consensus
@@ -207,6 +208,7 @@ impl Consensus {
                 );
                 (now, members, metrics.running_state.clone())
             });
+
             if let Err(fatal) = running {
                 self.stop_signal.stop(&fatal);
                 break;
@@ -226,6 +228,7 @@ impl Consensus {
                 }
                 leadership.send_replace(now);
             }
+
             if metrics.changed().await.is_err() {
                 self.stop_signal.stop(&"consensus panicked");
                 break;

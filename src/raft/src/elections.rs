@@ -123,6 +123,7 @@ impl Elections {
         if silence < options.heartbeat * 3 / 2 || leader == options.node_id {
             return false;
         }
+
         let Some(address) =
             peers.as_ref().and_then(|peers| peers.addresses().borrow().get(&leader).cloned())
         else {
@@ -141,6 +142,7 @@ impl Elections {
         // did not know yet.
         let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else { return false };
         let leader = vote.leader_id.voted_for;
+
         // openraft ends a lease only when it is told of a leadership transfer. A transfer from the
         // leader to itself has no other effect.
         vote.committed
@@ -161,6 +163,7 @@ impl Elections {
         {
             return None;
         }
+
         let vote = Vote::new(candidacy.term, candidate);
         let last_log_id = candidacy.last.map(id_of);
         let request = VoteRequest { vote, last_log_id, leadership_transfer: candidacy.is_transfer };
@@ -181,6 +184,7 @@ impl Elections {
         } else {
             return None;
         };
+
         if response.vote_granted {
             self.hold_back(options.heartbeat);
         }

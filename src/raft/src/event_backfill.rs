@@ -45,6 +45,7 @@ pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
         ready(history.upgrade().and_then(|history| history.chain_head(at)))
     });
     history.events.set_fetching(true);
+
     // The gaps that no server could fill in a round in which all servers answered. Readers do not
     // wait for these gaps again, even if a server later stops answering.
     let mut lost = Vec::new();
@@ -130,6 +131,7 @@ async fn fill(
                 (Some(_), _) => sources.push_back(server),
             }
         }
+
         for server in sources {
             while gap.after < gap.up_to {
                 let Some((after, mut page)) = next_page(consensus, server, gap).await else {

@@ -107,6 +107,7 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     } else {
         recover_events(bounds, &state, &snapshots, &events)?;
     }
+
     // openraft purges a log that ends before state. Without a new snapshot, a lagging server could
     // then get neither the entries nor a snapshot that covers them.
     let applied = state.current().applied().map(|applied| applied.index);
@@ -201,6 +202,7 @@ fn reconcile(
         tracing::warn!(snapshot = %snapshot.path().display(), ?applied, purged = ?log.purged, "state lacks purged entries, installing the snapshot");
         return state.install(&snapshot);
     }
+
     if log_flushed > log.end {
         return Err(StorageError::LogLost {
             log: log_path.to_owned(),
@@ -209,6 +211,7 @@ fn reconcile(
             state: db.path().to_owned(),
         });
     }
+
     if let Some(snapshot) = newest
         && covered > applied
         && covered > log.end
@@ -241,6 +244,7 @@ fn recover_events(
     if last_event(state).map_err(failed)? <= written {
         return Ok(());
     }
+
     let applied = state.current().applied().map(|applied| applied.index);
     let newest = snapshots.newest()?.filter(|snapshot| {
         let covers = Some(snapshot.manifest().applied);

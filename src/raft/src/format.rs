@@ -254,6 +254,7 @@ mod tests {
             EntryPayload::Membership(members()),
             commands(Ticket { run: 1, number: 2 }),
         ];
+
         let mut written = vec![
             ("id", encode_id(LogId::new_term_index(2, 9)).unwrap()),
             ("vote", encode_vote(&vote).unwrap()),
@@ -264,6 +265,7 @@ mod tests {
                 .zip(entries)
                 .map(|(index, payload)| ("entry", encode_entry(&entry(index, payload)).unwrap())),
         );
+
         let written: String = written
             .iter()
             .map(|(what, bytes)| format!("{what} {}\n", hex::encode(bytes)))
@@ -280,6 +282,7 @@ mod tests {
             };
             assert_eq!(again.unwrap(), bytes, "{line}");
         }
+
         assert_eq!(written, GOLDEN);
         assert_eq!(decode_position(&encode_position(&position).unwrap()).unwrap(), position);
         assert_eq!(

@@ -177,6 +177,7 @@ impl RaftLogStorage<Types> for LogStore {
         if let Some(members) = entries.iter().rev().find_map(|(_, entry)| entry.get_membership()) {
             self.is_sole_voter = members.voter_ids().count() == 1;
         }
+
         entries
             .iter()
             .for_each(|(bytes, entry)| self.parts.append(entry.log_id.index, bytes.len()));
@@ -190,6 +191,7 @@ impl RaftLogStorage<Types> for LogStore {
             };
             entries.into_iter().map(note).collect()
         };
+
         let stop_signal = Arc::clone(&self.machine.stop_signal);
         let done = Box::new(move |result: Result<(), _>| {
             flushed.io_completed(result.map_err(|error| stop_signal.stopped_by(error)))

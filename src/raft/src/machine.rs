@@ -203,11 +203,13 @@ impl Machine {
             answers.extend(apply_entry(&mut tx, &mut position, &mut applied, entry)?);
             responders.extend(responder);
         }
+
         applied.index = position.last.map_or(0, |last| last.index);
         // Events are written before state. A server that dies in between applies the batch again,
         // and writes the same events.
         self.events.append(applied.events.iter().map(Arc::as_ref))?;
         swell_system::crash::point("raft::events_appended");
+
         let written_bytes = tx.written_bytes();
         let log_flushed = self.flushed.last().map(|last| last.min(applied.index));
         tx.commit(&Applied {
@@ -215,6 +217,7 @@ impl Machine {
             log_flushed,
             details: encode_position(&position)?,
         })?;
+
         let last = applied.events.last().map(|event| event.seq);
         if let Some(last) = last {
             self.events.show_up_to(last);
@@ -225,10 +228,12 @@ impl Machine {
                 false
             });
         }
+
         // Answers from this thread, so that proposers need not wait until openraft's task runs
         // again.
         self.progress.applied(position.last, answers);
         responders.into_iter().for_each(|responder| responder.send(()));
+
         let forgotten = applied.changes.iter().rev().find_map(|change| match change {
             Change::Cluster(cluster) => Some(cluster.events_archived_to),
             _ => None,
@@ -238,6 +243,7 @@ impl Machine {
         {
             self.forget_events(forgotten)?;
         }
+
         self.feed.applied(applied, written_bytes);
         if last.is_some() {
             self.last_event.send_modify(|_| ());
@@ -288,6 +294,7 @@ pub(super) fn apply_entry(
         }
         EntryPayload::Normal(commands) => commands,
     };
+
     let mut next = EventSeq { index: id.index, ordinal: 0 };
     let mut answers = Vec::with_capacity(commands.len());
     for command in commands.iter() {

@@ -105,6 +105,7 @@ impl Members {
                 false => all.get(&id)?.map(|sent| sent.into_inner().elapsed()),
             }),
         };
+
         Self {
             version: membership.log_id().map_or(0, |id| id.index),
             term: metrics.current_term,
@@ -251,6 +252,7 @@ async fn change_here(
         Ok(servers) => servers,
         Err(error) => return Some(Err(error)),
     };
+
     let voters: BTreeSet<u64> =
         servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect();
     let nodes: BTreeMap<u64, BasicNode> =
@@ -264,6 +266,7 @@ async fn change_here(
         let membership = openraft::Membership::new(vec![voters], nodes).ok()?;
         consensus.raft.append_membership(membership, EntryPayload::Blank, unchanged).await
     };
+
     let written = written
         .inspect_err(|error| tracing::debug!(%error, "failed to change the members"))
         .ok()?;
@@ -278,6 +281,7 @@ async fn hand_over_here(consensus: Arc<Consensus>, to: u64) -> Option<Result<(),
     if !members.servers.get(&to).is_some_and(|member| member.is_voter) {
         return Some(Err(invalid(to, "is not a voter")));
     }
+
     // openraft cannot cancel a transfer, so a failed transfer costs an election.
     let max_wait = consensus.options.election_timeout_min;
     let is_ready = || {
@@ -286,10 +290,12 @@ async fn hand_over_here(consensus: Arc<Consensus>, to: u64) -> Option<Result<(),
             && member.matched? + TRANSFER_LAG_MAX >= members.last_index)
             .then_some(())
     };
+
     if tokio::time::timeout(2 * max_wait, retry(|| std::future::ready(is_ready()))).await.is_err() {
         return Some(Err(invalid(to, "does not answer the leader, or is far behind it")));
     }
     consensus.raft.trigger().transfer_leader(to).await.ok()?;
+
     let (_, leader) = consensus.leader_after(members.term).await;
     Some(if leader == to {
         Ok(())

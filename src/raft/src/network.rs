@@ -180,6 +180,7 @@ impl Link {
                 .map_err(io::Error::other)?;
             accepted.map(|()| frames::<Appended>(bytes)).map_err(io::Error::other)
         };
+
         let log_end = self.network.log_end.subscribe();
         let answers = opened.try_flatten_stream().boxed();
         Pipeline { link: self, requests, log_end, outgoing: Some(outgoing), answers, appends }
@@ -214,6 +215,7 @@ impl Link {
             .stream(self.to, &SNAPSHOT, &offer, bytes)
             .await
             .map_err(io::Error::other)?;
+
         if installed.is_err() {
             let index = offer.manifest.applied;
             if self.verified.replace(index) != Some(index)
@@ -260,6 +262,7 @@ impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
             };
+
             let answer = match answer {
                 None if in_flight == 0 && !is_open => return Ok(None),
                 Some(answer) if in_flight > 0 => answer,

@@ -126,6 +126,7 @@ impl Node {
             Arc::clone(&stop_signal),
         )
         .map_err(Error::stopped)?;
+
         let verifier = verify_in_background(state.current(), Arc::clone(&stop_signal))?;
         let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(Error::stopped)?;
         let store = LogStore::new(log.clone(), machine.clone(), &options, is_sole_voter);
@@ -138,16 +139,19 @@ impl Node {
         let history = Arc::downgrade(&its_history);
         let network = Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
         let damaged_snapshot = network.damaged_snapshot.subscribe();
+
         let starting = async move {
             let machine = its_machine;
             let node_id = options.node_id;
             if let Some(peers) = &peers {
                 peers.set_consensus_threads(tokio::runtime::Handle::current());
             }
+
             let raft = Raft::new(node_id, config, network.clone(), store, machine.clone())
                 .await
                 .map_err(Error::stopped)?;
             network.metrics.get_or_init(|| raft.metrics());
+
             // Once this call returns, the metrics reflect the contents of the data directory.
             if !raft.is_initialized().await.map_err(Error::stopped)?
                 && let Some(founder) = founder
@@ -156,17 +160,20 @@ impl Node {
                     .await
                     .map_err(Error::stopped)?;
             }
+
             if is_sole_voter && !options.awaits_conversion {
                 // A sole voter has no other server to wait for, so it elects itself without waiting
                 // for the timeout.
                 raft.trigger().elect(true).await.map_err(Error::stopped)?;
             }
+
             let consensus =
                 Consensus::start(options, raft, peers, stop_signal, Arc::clone(&machine.progress));
             replica::serve(&consensus, flushed, Arc::clone(&machine.snapshots));
             members::serve(&consensus);
             consensus.spawn(event_backfill::run(Arc::clone(&consensus), its_history));
             consensus.spawn(parts.purge(Arc::clone(&consensus)));
+
             let clocks = Clocks::start(&consensus);
             Ok::<_, Error>((
                 Queue::new(&consensus, Arc::clone(&clocks)),
@@ -176,6 +183,7 @@ impl Node {
                 consensus,
             ))
         };
+
         let started = threads.run(starting).await;
         let (queue, clocks, reads, elections, consensus) =
             started.ok_or_else(|| Error::stopped("consensus panicked at its start"))??;
@@ -209,6 +217,7 @@ impl Node {
         let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
         let stopped =
             tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
+
         // openraft waits for its core but not for all of its tasks, which may hold the log and
         // state a little longer.
         let released = async {
@@ -219,6 +228,7 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
+
         tokio::time::timeout(SHUTDOWN_TIMEOUT, released).await.ok();
         let state = shared.machine.state.current();
         let events = shared.machine.events.clone();
@@ -231,6 +241,7 @@ impl Node {
             }
             events.sync().and_then(|()| state.sync())
         };
+
         let synced = tokio::task::spawn_blocking(close).await;
         match (stopped, before) {
             (_, Some(why)) => Err(Error::Stopped(why)),

@@ -164,6 +164,7 @@ impl OfflineFolder {
         if term.max(index) > u64::MAX / 2 {
             return Err(io::Error::other("no cluster reaches this term or log index"));
         }
+
         let id = LogId::new_term_index(term + 1, index + 1);
         let membership = Membership::new(
             Some(id),

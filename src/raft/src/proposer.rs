@@ -85,6 +85,7 @@ impl Queue {
             let mut answers = Box::pin(self.writer.write(vec![command])).await;
             return answers.pop().unwrap_or_else(|| Err(self.stopped()));
         }
+
         let bytes = size_of(&command);
         let (answer, answered) = oneshot::channel();
         self.queue.try_send(Waiting { command, bytes, answer }).map_err(|error| match error {
@@ -113,6 +114,7 @@ fn size_of(command: &Command) -> usize {
             Ok(())
         }
     }
+
     let mut count = Count(0);
     // A command that cannot be encoded is refused later, when the entry is written.
     rmp_serde::encode::write_named(&mut count, command).ok();
@@ -170,6 +172,7 @@ impl Grouper {
         if commands.is_empty() {
             return;
         }
+
         let abandoned = async {
             for answer in &mut waiting {
                 answer.closed().await;

@@ -45,6 +45,7 @@ impl Reads {
             *last += 1;
             number = *last;
         });
+
         let index = self
             .answered
             .subscribe()

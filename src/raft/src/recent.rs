@@ -110,10 +110,12 @@ mod tests {
         );
         assert_eq!(indexes(&recent, 6..9, 0), Some(vec![6]), "one at least");
         assert_eq!(indexes(&recent, 10..12, 9), Some(vec![]));
+
         recent.truncate(8);
         recent.push(entry(8), 100);
         recent.purge(6);
         assert_eq!(indexes(&recent, 7..99, 999), Some(vec![7, 8]));
+
         recent.push(entry(20), 100);
         assert_eq!(indexes(&recent, 7..99, 999), None, "a hole makes them begin anew");
         assert_eq!((indexes(&recent, 20..99, 999), recent.bytes), (Some(vec![20]), 100));

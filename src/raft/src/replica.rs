@@ -89,6 +89,7 @@ impl Replica {
                     .ok(),
             )
         });
+
         let answers = raft.stream_append(requests.boxed()).map(|answer| {
             frame(&match answer.map_err(io::Error::other)? {
                 Ok(last) => Appended::Matched(last.map(id_record)),
@@ -129,6 +130,7 @@ impl Replica {
         let folder = self.snapshots.unfinished();
         let index = offer.manifest.applied;
         let installed = self.install(folder.clone(), leader, offer, bytes).await;
+
         // The directory is already gone if the snapshot was installed. If this removal fails, the
         // next start removes the directory.
         tokio::fs::remove_dir_all(folder).await.ok();

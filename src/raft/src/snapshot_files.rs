@@ -44,6 +44,7 @@ pub async fn write(
         tokio::io::copy_buf(&mut (&mut bytes).take(record.size), &mut file).await?;
         file.get_ref().sync_all().await?;
     }
+
     let stored = spawn_blocking(move || {
         snapshot.verify().and_then(|()| snapshot.sync_folders()).map(|()| snapshot)
     })

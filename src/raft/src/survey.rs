@@ -47,6 +47,7 @@ impl Node {
             PeerError::Unreachable { cause, .. } | PeerError::Broken { cause, .. } => cause,
             refused => refused.to_string(),
         };
+
         Ok(Survey {
             servers,
             reports: answers

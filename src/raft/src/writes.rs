@@ -86,6 +86,7 @@ impl Writer {
             if commands.is_empty() {
                 break Vec::new();
             }
+
             // Stamps the commands while they are not shared yet, which avoids a copy. If another
             // server leads, it stamps them again.
             self.stamp(&mut commands);
@@ -106,6 +107,7 @@ impl Writer {
                 Fate::Unknown => break Vec::new(),
             }
         };
+
         let mut answers = answers.into_iter();
         let answer = |fenced: Option<Rejection>| match fenced.map(Err).or_else(|| answers.next()) {
             Some(answer) => answer.map_err(ProposeError::from),
@@ -221,6 +223,7 @@ impl TakenTickets {
         while tickets.numbers.first().is_some_and(|oldest| *oldest < tickets.first) {
             tickets.numbers.pop_first();
         }
+
         let is_new = number >= tickets.first && tickets.numbers.insert(number);
         self.0.push_front(tickets);
         self.0.truncate(RUNS_MAX);

@@ -65,6 +65,7 @@ pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info
         .env("REQUEST_METHOD", request.method().as_str())
         .env("PATH_INFO", path_info)
         .env("QUERY_STRING", request.uri().query().unwrap_or_default());
+
     // Pass on only the headers that git's back end reads. Omit the content length: if this server
     // were killed during a push, git would try to read the rest forever in a busy loop.
     let passed_on = [
@@ -73,6 +74,7 @@ pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info
         ("git-protocol", "GIT_PROTOCOL"),
         ("accept-language", "HTTP_ACCEPT_LANGUAGE"),
     ];
+
     for (header, variable) in passed_on {
         if let Some(value) = request.headers().get(header).and_then(|value| value.to_str().ok()) {
             command.env(variable, value);
@@ -124,6 +126,7 @@ where
         }
         Err(_) => return Err(GitError::TimedOut { what: "answering".to_owned(), after: idle }),
     };
+
     let running = Running { stdout, tail: Vec::new(), group, stderr, feeding, life, suspect };
     let mut response = Response::new(answer_body(running, Credit::new(client), place));
     *response.status_mut() = head.status;
@@ -179,6 +182,7 @@ where
                 return;
             }
         };
+
         let Ok(data) = frame.into_data() else { continue };
         credit.earn(data.len());
         let written = tokio::time::timeout(life.idle, stdin.write_all(&data)).await;
@@ -263,6 +267,7 @@ fn answer_body(mut running: Running, mut credit: Credit, place: Place) -> GitBod
         };
         credit.wait(sender.send(end.map_or(Ok(None), Err))).await;
     }));
+
     let frames = stream::try_unfold(
         (receiver, reading, place),
         |(mut receiver, reading, place)| async move {
@@ -305,6 +310,7 @@ impl Running {
                 ));
             }
         };
+
         drop(self.feeding);
         let said = self.stderr.await.unwrap_or_default();
         // Search the output too. For a push, git reports missing objects only to its client, and
@@ -315,6 +321,7 @@ impl Running {
         if status.success() {
             return None;
         }
+
         tracing::info!(%status, said = ?gist(&said), "git ended an exchange with an error");
         // Do not abort the response if git has told the client the cause, such as an unknown
         // commit. An aborted response may lose those last bytes.

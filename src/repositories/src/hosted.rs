@@ -94,11 +94,13 @@ impl HostedRepositories {
             places: Places::default(),
             disk_space: disk_space::of,
         };
+
         files::remove(&hosted.incoming()).await?;
         leftovers::remove_all(&hosted.root).await?;
         for folder in [hosted.incoming(), hosted.hooks()] {
             tokio::fs::create_dir_all(&folder).await.map_err(GitError::io("create", &folder))?;
         }
+
         let hook = hosted.hook();
         let new = hosted.hooks().join("pre-receive.new");
         tokio::fs::write(&new, PRE_RECEIVE).await.map_err(GitError::io("write", &new))?;
@@ -163,12 +165,14 @@ impl HostedRepositories {
                 );
             }
         };
+
         if request.method() != method {
             return cgi::plain(
                 StatusCode::METHOD_NOT_ALLOWED,
                 format!("`{sub_path}` takes {method} only"),
             );
         }
+
         let is_push = Self::is_push(sub_path, request.uri().query());
         let client = match access {
             Access::Write { pusher } => pusher,
@@ -182,6 +186,7 @@ impl HostedRepositories {
             }
             Access::Read { fetcher } => fetcher,
         };
+
         match self.answer(name, sub_path, client, is_push, request).await {
             Ok(response) => response,
             Err(error) => {
@@ -221,6 +226,7 @@ impl HostedRepositories {
             );
             return Ok(cgi::plain(StatusCode::TOO_MANY_REQUESTS, why));
         };
+
         let command = self.git.command("answering");
         let command = if is_push {
             command.writing(&git_dir).reading(&self.hook())
@@ -234,6 +240,7 @@ impl HostedRepositories {
             .env("GIT_PROJECT_ROOT", &self.root)
             .env("GIT_HTTP_EXPORT_ALL", "1");
         cgi::describe(command, &request, &format!("/{name}.git/{sub_path}"));
+
         if is_push {
             // Git only allows authenticated users to push, and any name satisfies it. The real
             // principal is passed separately.
@@ -246,6 +253,7 @@ impl HostedRepositories {
                 .env("GIT_CONFIG_KEY_1", "receive.maxInputSize")
                 .env("GIT_CONFIG_VALUE_1", self.push_bytes_max()?.to_string());
         }
+
         // A probe pushes nothing, so it needs no session.
         if sub_path == "git-receive-pack" && !is_probe(&request) {
             let session = PushSession {
@@ -325,10 +333,12 @@ impl HostedRepositories {
             // names.
             return Err(no_repository(name));
         }
+
         let cache = self.cache(name);
         if is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);
         }
+
         let hosted = self.clone();
         let repository = name.clone();
         let task = tokio::spawn(async move { hosted.catch_up(&repository, revision).await });
@@ -356,6 +366,7 @@ impl HostedRepositories {
         {
             check = Some((self.missing_objects(&git_dir).await, right));
         }
+
         let Some(_turn) = cache.turn().await else {
             return Err(GitError::TimedOut {
                 what: format!("waiting for other changes to `{name}`"),
@@ -365,6 +376,7 @@ impl HostedRepositories {
         if check.is_none() && is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);
         }
+
         cache.compare();
         // Read the state after taking the lock, so that it includes a push that was just accepted.
         let state = self
@@ -378,6 +390,7 @@ impl HostedRepositories {
             files::remove(&self.rebuilt(name)).await?;
             return Err(no_repository(name));
         };
+
         let is_broken = match &check {
             Some((missing, _right)) => self.is_broken(&git_dir, missing).await,
             None => false,
@@ -385,6 +398,7 @@ impl HostedRepositories {
         let has_new_packs = self.follow(name, &git_dir, &state).await?;
         self.update_or_rebuild(name, &git_dir, &state, is_broken).await?;
         cache.compared(state.revision);
+
         // Tidy only now that refs point to the new objects, and do so in the background.
         if has_new_packs {
             let git = self.git.clone();
@@ -408,6 +422,7 @@ impl HostedRepositories {
         if present == state.refs {
             return Ok(());
         }
+
         let changed: Vec<(&String, &CommitId)> =
             state.refs.iter().filter(|(name, id)| present.get(*name) != Some(id)).collect();
         let wanted: BTreeSet<&CommitId> = changed.iter().map(|(_, id)| *id).collect();
@@ -421,6 +436,7 @@ impl HostedRepositories {
                 });
             }
         }
+
         // Delete refs first, because an old name may conflict with a new one.
         let gone: String = present
             .keys()
@@ -429,6 +445,7 @@ impl HostedRepositories {
             .collect();
         let new: String =
             changed.iter().map(|(name, id)| format!("update {name} {id}\n")).collect();
+
         for commands in [gone, new] {
             if !commands.is_empty() {
                 let update = self
@@ -447,6 +464,7 @@ impl HostedRepositories {
         if head.trim_end() == format!("ref: refs/heads/{default_branch}") {
             return Ok(());
         }
+
         self.git.init(git_dir, "not-ready").await?;
         let settings = [
             ("core", "logAllRefUpdates = false"),
@@ -466,6 +484,7 @@ impl HostedRepositories {
             ("uploadpack", "allowAnySHA1InWant = true"),
             ("uploadpack", "allowFilter = true"),
         ];
+
         let config =
             settings.map(|(section, setting)| format!("[{section}]\n\t{setting}\n")).concat();
         files::append(&git_dir.join("config"), config).await?;

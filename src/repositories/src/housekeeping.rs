@@ -20,6 +20,7 @@ pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &
         "--auto",
         "--quiet",
     ]);
+
     if let Err(error) = gc.timeout(NETWORK_TIMEOUT).run_ok().await {
         tracing::warn!(%error, %repository, "failed to tidy the cache of a repository");
     }

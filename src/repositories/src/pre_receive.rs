@@ -108,6 +108,7 @@ impl PushSession {
         let (ours, theirs) = ours_and_theirs.map_err(GitError::Start)?;
         git.command.env("GROUNDSWELL_PUSH", SOCKET_IN_HOOK.to_string());
         git.files[SOCKET_IN_HOOK] = Some(theirs.into());
+
         let receiving = Arc::clone(&self.cache.receiving).read_owned().await;
         tokio::spawn(async move {
             let (reader, writer) = ours.into_split();
@@ -117,6 +118,7 @@ impl PushSession {
             if let Err(error) = reader.fill_buf().await {
                 tracing::debug!(%error, "push ended before the hook ran");
             }
+
             let answer = self.attend(&mut reader, writer);
             let end =
                 tokio::time::timeout(NETWORK_TIMEOUT + 2 * SINK_TIMEOUT + END_TIMEOUT, answer)
@@ -127,6 +129,7 @@ impl PushSession {
                 tracing::warn!(repository = %self.repository, "push did not end in time");
                 self.cache.forget_refs();
             }
+
             drop(receiving);
             // If other pushes are running, the last one to finish cleans up.
             if let Ok(_alone) = self.cache.receiving.try_write() {
@@ -154,10 +157,12 @@ impl PushSession {
                 return PushEnd::NotAsked;
             }
         };
+
         let updates = request.updates.len();
         let mut permit = None;
         let mut words = String::new();
         let mut bundled = None;
+
         // Do the slow work before taking the lock, so that others can fetch and push meanwhile.
         let agreed = match self.prepare(request).await {
             Ok((push, next_steps)) => {
@@ -168,6 +173,7 @@ impl PushSession {
             }
             Err(why) => Err(why),
         };
+
         let (verdict, words) = match agreed {
             Ok(()) => ("accepted", words),
             Err(why) => ("refused", why),
@@ -175,6 +181,7 @@ impl PushSession {
         tracing::info!(repository = %self.repository, pusher = %self.pusher, updates, verdict, "push answered");
         send(&mut writer, verdict, &words).await;
         drop(writer);
+
         // Git now moves the objects in and updates its refs. Hold the lock until its processes have
         // ended.
         if tokio::time::timeout(END_TIMEOUT, until_end(reader)).await.is_err() {
@@ -326,6 +333,7 @@ impl PushSession {
         let check = check.args(["cat-file", "--batch-check=%(objecttype)"]).stdin(ids);
         let types = check.run_ok().await.map_err(|error| self.broken(error))?;
         let types = String::from_utf8_lossy(&types);
+
         for ((name, id), kind) in new.iter().zip(types.lines()) {
             if name.starts_with("refs/heads/") && kind != "commit" {
                 return Err(format!(
@@ -392,6 +400,7 @@ fn check_names<'a>(
             return Err(format!("`{name}` is changed twice in one push"));
         }
     }
+
     let deleted: BTreeSet<&str> =
         updates.iter().filter(|u| u.new.is_none()).map(|u| u.name.as_str()).collect();
     let kept: Vec<&str> =

@@ -196,6 +196,7 @@ async fn fetch(
         hasher.update(&chunk);
         file.write_all(&chunk).await.map_err(StoreError::Incoming)?;
     }
+
     file.flush().await.map_err(StoreError::Incoming)?;
     let found = Digest(hasher.finalize().into());
     if found != digest {
@@ -218,6 +219,7 @@ fn next_steps(tables: &impl ReadTables, repository: &RepositoryName) -> String {
         tracing::warn!(%error, %repository, "failed to read which pipelines consider a push");
         return UNREADABLE.to_owned();
     }
+
     match names.as_slice() {
         [] => format!(
             "no pipeline builds this repository yet; create one with `swell pipeline create NAME --repo {repository}`"
@@ -319,6 +321,7 @@ mod tests {
             created_at,
             revision: 0,
         };
+
         tables.put(&record).unwrap();
         let count = SCAN_RECORDS_MAX + 1;
         for number in 0..count {
@@ -335,6 +338,7 @@ mod tests {
                 })
                 .unwrap();
         }
+
         for number in [2, 0, 1] {
             let digest = Digest([number; 32]);
             tables
@@ -346,6 +350,7 @@ mod tests {
                 })
                 .unwrap();
         }
+
         assert_eq!(state(&tables, &repository).unwrap().unwrap().refs.len(), count);
         let numbers: Vec<u64> =
             bundles(&tables, &repository).unwrap().iter().map(|bundle| bundle.number).collect();

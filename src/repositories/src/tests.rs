@@ -96,6 +96,7 @@ impl PushSink for Cluster {
                 hold.waits.notify_one();
                 hold.go.notified().await;
             }
+
             let mut repositories = self.repositories.lock().unwrap();
             let state = repositories.get_mut(request.repository.as_str()).unwrap();
             for update in &request.updates {
@@ -106,18 +107,21 @@ impl PushSink for Cluster {
                     )));
                 }
             }
+
             if let Some((digest, size)) = request.bundle {
                 let mut order = self.order.lock().unwrap();
                 let number = order.last().map_or(0, |last| last.number + 1);
                 state.next_bundle = number + 1;
                 order.push(Bundle { repository: request.repository.clone(), number, digest, size });
             }
+
             for update in &request.updates {
                 match update.new.clone() {
                     Some(new) => drop(state.refs.insert(update.name.clone(), new)),
                     None => drop(state.refs.remove(&update.name)),
                 }
             }
+
             state.revision += 1;
             self.pushes.lock().unwrap().push(request);
             Ok(())
@@ -242,6 +246,7 @@ impl World {
         .await
         .unwrap();
         change(&mut hosted);
+
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let served = hosted.clone();
@@ -328,11 +333,13 @@ async fn git(folder: &Path, args: &[&str]) -> Ended {
         .args(args)
         .envs(identity)
         .env("GIT_CONFIG_GLOBAL", "/dev/null");
+
     command
         .env("GIT_CONFIG_NOSYSTEM", "1")
         .env("GIT_TERMINAL_PROMPT", "0")
         .env("LC_ALL", "C")
         .env("GIT_COMMITTER_DATE", "1700000000 +0000");
+
     let output = command.kill_on_drop(true).output();
     let output = tokio::time::timeout(std::time::Duration::from_secs(60), output)
         .await
@@ -492,6 +499,7 @@ async fn interrupted_rebuild_goes_on_after_the_last_bundle() {
         commit(&work, file, file).await;
         ok(&work, &["push", "-q", "swell", "main"]).await;
     }
+
     world.lose_cache();
     let bundles: Vec<Digest> =
         world.cluster.order.lock().unwrap().iter().map(|bundle| bundle.digest).collect();
@@ -545,10 +553,12 @@ async fn branches_can_be_rewound_and_deleted() {
     ok(&work, &["commit", "-q", "--amend", "-m", "Another"]).await;
     fails(&work, &["push", "-q", "swell", "main"]).await;
     ok(&work, &["push", "-q", "--force", "swell", "main"]).await;
+
     let tip: CommitId = ok(&work, &["rev-parse", "HEAD"]).await.parse().unwrap();
     assert_eq!(world.refs()["refs/heads/main"], tip);
     ok(&work, &["push", "-q", "swell", ":other"]).await;
     assert_eq!(world.refs().keys().collect::<Vec<_>>(), ["refs/heads/main"]);
+
     // The conflicting name is free now, even if the cache does not know that yet.
     world.lose_cache();
     ok(&work, &["push", "-q", "swell", "main:other/below"]).await;
@@ -567,6 +577,7 @@ async fn concurrent_pushes_have_exactly_one_winner() {
         ok(world.folder.path(), &["clone", "-q", "-o", "swell", &world.url("shop"), &name]).await;
         tips.push(commit(&world.path(&name), "mine", &name).await);
     }
+
     let paths: Vec<PathBuf> = (0..4).map(|number| world.path(&format!("copy-{number}"))).collect();
     let ended =
         futures::future::join_all(paths.iter().map(|path| git(path, &["push", "swell", "main"])))
@@ -728,12 +739,14 @@ async fn mirror_that_a_power_cut_damaged_is_fetched_anew() {
     let work = world.work_tree("work").await;
     let new = commit(&work, "folder/file", "content").await;
     ok(&work, &["push", "-q", "swell", "main"]).await;
+
     let folder = world.path("mirrors");
     let mirror = world.mirrors("mirrors").await.of(&world.url("shop"), None).await.unwrap();
     let mut paths = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
     let git_dir =
         paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
     mirror.fetch().await.unwrap();
+
     // Each kind of lost object makes a different command fail.
     for lost in ["HEAD", "HEAD:folder", "HEAD:folder/file", ""] {
         let object =
@@ -755,6 +768,7 @@ async fn mirror_that_a_power_cut_damaged_is_fetched_anew() {
                     .await
                     .unwrap_or_else(|error| panic!("{lost}: {error}"))
             };
+
             assert_eq!(content, b"content", "{lost}");
             assert_eq!(
                 empty_loose_objects(&git_dir, ""),
@@ -794,6 +808,7 @@ async fn unreachable_repositories_get_distinct_errors() {
     // The socket stays bound, so that no other test's server gets the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
     let closed = socket.local_addr().unwrap();
     std::fs::create_dir(world.path("nowhere")).unwrap();
     let local_roots = vec![world.path("nowhere").display().to_string()];

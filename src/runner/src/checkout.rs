@@ -33,6 +33,7 @@ impl Run {
             self.mount_caches().await?.map_err(lost)?;
             return Ok(done.clone());
         }
+
         let is_repeated = self.record.phase(Phase::Checkout).is_some();
         let begun = self.begin(Phase::Checkout).await?;
         let started = Instant::now();
@@ -46,12 +47,14 @@ impl Run {
                 "run it as root; as it is, a stranger could do whatever the runner can",
             ));
         }
+
         let line = format!("checking out {} of {}", build.commit.short(), build.git_ref);
         self.line(
             Phase::Checkout,
             if is_repeated { "the runner restarted, so the checkout begins anew" } else { &line },
         )?;
         swell_system::crash::point("attempt::before_checkout");
+
         let source = self.job.source.clone();
         let mirrors = self.unless_stopped(self.mirrors()).await??;
         // Most pipeline files use the default disk size, so create that disk during the fetch,
@@ -64,6 +67,7 @@ impl Run {
         let (root, file, text) = fetched??;
         self.prepare_image(&file).await?;
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
+
         let granted = self.inner.options.caps.grant(&file);
         self.resize_disk(default_disk.ok(), granted.disk).await?;
         let checkout = self
@@ -72,11 +76,13 @@ impl Run {
             )
             .await??;
         self.restore_caches(&file).await?;
+
         let done = CheckedOut { committed_at_s: checkout.committed_at_s, file, text };
         swell_system::crash::point("attempt::checked_out");
         for line in capped(BuildLimits::asked_by(&done.file), granted) {
             self.line(Phase::Checkout, &line)?;
         }
+
         self.record.checkout = Some(done.clone());
         let took = Millis(started.elapsed().as_millis() as u64);
         self.end_well(PhaseRecord { ended_at: Some(now()), ..begun }, took).await?;
@@ -99,12 +105,14 @@ impl Run {
             self.inner.options.fetch_timeout,
         )
         .await?;
+
         let path = self.job.file.as_str();
         // Read the pipeline file before the checkout, so that a mistake in it is reported at once.
         let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
         let file =
             read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
         let granted = self.inner.options.caps.grant(&file);
+
         // A build that was requested by hand was scheduled without reading its file, so it may need
         // more resources.
         if !self.job.build.resources.holds(granted.resources) {
@@ -130,6 +138,7 @@ impl Run {
                 }
             }
         };
+
         let done = tokio::select! {
             done = timeout(Duration::from_millis(granted.timeout.0), checkout) => done,
             stop = disk_is_full => return Err(stop),
@@ -139,6 +148,7 @@ impl Run {
             Err(Stop::End(AttemptEnd::Lost(LossReason::Reported(why)))) => why.clone(),
             _ => String::new(),
         };
+
         // Check even if git succeeded, because git skips some files that it cannot write.
         self.check_space(granted, said).await?;
         done
@@ -167,6 +177,7 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
             String::new(),
         )
     })?;
+
     let with = |problems: &[swell_model::pipeline_file::Diagnostic]| {
         let first = problems.first().map_or_else(String::new, |problem| {
             format!(": line {}: {}", problem.line, problem.message)
@@ -176,6 +187,7 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
     };
     let file = PipelineFile::parse_with_calendar(text, schedule_mistake)
         .map_err(|problems| with(&problems))?;
+
     if !file.can_be_built() {
         let hint = "add `[package]` with a `run` that puts what is to be deployed under $OUT, and push again";
         return Err(failure(
@@ -207,6 +219,7 @@ mod tests {
             "{}",
             failure.output
         );
+
         let nothing = read_file("swell.toml", b"[build]\nrun = \"make\"\n").unwrap_err();
         assert!(
             nothing.reason.contains("nothing to deploy") && nothing.hint.contains("[package]"),

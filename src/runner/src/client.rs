@@ -116,6 +116,7 @@ impl ApiClient {
         if status.is_success() {
             return Ok(response);
         }
+
         let is_small = response.content_length().is_some_and(|length| length <= PROBLEM_BYTES_MAX);
         let problem = if is_small { response.json::<Problem>().await.ok() } else { None };
         // Retry these: a stopping server or a token rotation is not a problem with the attempt.

@@ -369,6 +369,7 @@ mod tests {
         let folder = Folder::of(dir.path(), (BuildId(1), 1));
         folder.create().unwrap();
         assert!(folder.read_record().unwrap().is_none());
+
         let artifact = StoredArtifact {
             digest: Digest::of(b"a"),
             size: ByteSize((3 << 20) + 1),
@@ -377,6 +378,7 @@ mod tests {
             lost_manifest: None,
             provenance: None,
         };
+
         let file =
             PipelineFile::parse("[build]\nmemory = \"1048577KiB\"\n[package]\nrun = \"true\"\n")
                 .unwrap();
@@ -389,6 +391,7 @@ mod tests {
             memory_peak: Some(ByteSize(1_234_567)),
             cpu_time: Some(Millis(61_001)),
         };
+
         let record = Record {
             caches: Default::default(),
             facts: Default::default(),
@@ -408,6 +411,7 @@ mod tests {
             running: Some(Running { phase: Phase::Build, segment: "002-build".into() }),
             artifact: Some(artifact.clone()),
         };
+
         folder.write_record(&record).unwrap();
         let kept = folder.read_record().unwrap().unwrap();
         assert_eq!(
@@ -415,11 +419,13 @@ mod tests {
             (record.artifact, record.phases, record.running)
         );
         assert_eq!(kept.checkout.unwrap().file.build, file.build);
+
         folder.write_end(&Ending::Succeeded { artifact, file: String::new(), log: None }).unwrap();
         assert!(
             matches!(folder.read_end().unwrap(), Some(Ending::Succeeded { .. }))
                 && folder.has_ended()
         );
+
         fs::write(folder.record_path(), "x").unwrap();
         assert!(matches!(folder.read_record(), Err(FolderError::Damaged { .. })));
         folder.remove().unwrap();

@@ -109,6 +109,7 @@ impl Follower {
             if self.found == Found::End {
                 return None;
             }
+
             // Mark before reading, so that output which arrives during the read triggers another
             // read.
             self.changes.mark_unchanged();
@@ -122,6 +123,7 @@ impl Follower {
                 }
                 (reader, chunks, found)
             });
+
             let (reader, chunks, found) = read.await.ok()?;
             let has_partial_line = reader.has_partial_line();
             (self.reader, self.pending, self.found) = (Some(reader), chunks.into_iter(), found);
@@ -131,6 +133,7 @@ impl Follower {
             if self.pending.len() > 0 || found != Found::Nothing {
                 continue;
             }
+
             let change = self.changes.changed();
             if has_partial_line {
                 let shown_in = PARTIAL_LINE_AFTER.saturating_sub(silent_since.elapsed());
@@ -162,11 +165,13 @@ mod tests {
         let mut log = LogWriter::open(folder.log());
         let mut lines = logs.follow(folder.clone(), 0);
         assert!(lines.next().now_or_never().is_none());
+
         log.line(Phase::Checkout, "one").unwrap();
         assert_eq!(lines.next().await.unwrap().text, "one\n");
         log.line(Phase::Build, "two").unwrap();
         let two = lines.next().await.unwrap();
         assert_eq!((two.text.as_str(), two.phase.as_str(), two.start), ("two\n", "build", 4));
+
         end(&folder);
         assert_eq!(lines.next().await, None);
         let mut gone = logs.follow(folder.clone(), 4);

@@ -157,6 +157,7 @@ mod tests {
                 .await;
             assert_eq!(response.unwrap().status(), status, "{path}");
         }
+
         assert_eq!(
             fetch_path(&Method::POST, &Uri::from_static("/git/../v1/renew?.git/git-upload-pack")),
             None

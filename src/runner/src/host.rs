@@ -44,6 +44,7 @@ pub(super) fn fingerprint() -> String {
     let stamps: Vec<_> =
         PACKAGE_LISTS.iter().chain(&FOLDERS).chain(&["/etc/os-release"]).map(stamp).collect();
     let mut cached = CACHED.lock().unwrap_or_else(PoisonError::into_inner);
+
     match &*cached {
         Some((known, answer)) if *known == stamps => answer.clone(),
         _ => {
@@ -68,6 +69,7 @@ fn compute() -> String {
             add(path, &bytes);
         }
     }
+
     for folder in FOLDERS {
         add(folder, names_in(Path::new(folder)).as_bytes());
     }

@@ -48,6 +48,7 @@ impl Run {
                 "run it as root, or remove [build].image",
             ));
         }
+
         let Some(image) = self.unless_stopped(self.find_image(name)).await?? else {
             let hint = "`swell image ls` lists them; an administrator adds one with `swell image import` or `swell image pull`";
             return Err(failed(format!("the cluster has no image `{name}`"), hint));
@@ -58,6 +59,7 @@ impl Run {
                 format!("image `{name}` is for {}, and the runner is {own}", image.architecture);
             return Err(failed(reason, "name another image, or choose the runner by its labels"));
         }
+
         self.line(Phase::Checkout, &format!("image {name} is {}", image.digest))?;
         self.record.facts.image = Some(image.digest);
         self.record.image = Some(image);
@@ -86,10 +88,12 @@ impl Run {
                 (0..ids.len()).filter(|index| !inner.layers.has(&ids[*index])).collect(),
             )
         });
+
         let missing = pinned.await??;
         if missing.is_empty() {
             return Ok(());
         }
+
         let size = ByteSize(missing.iter().map(|index| image.layers[*index].size).sum());
         self.line(
             Phase::Checkout,
@@ -99,6 +103,7 @@ impl Run {
                 image.layers.len()
             ),
         )?;
+
         let added =
             self.unless_stopped(timeout(READY_WITHIN, self.add_layers(&image, missing))).await?;
         added.map_err(|_| lost("the image was not unpacked within an hour"))?

@@ -90,6 +90,7 @@ impl Results {
             (false, true) => self.summary.skipped += 1,
             (false, false) => self.summary.passed += 1,
         }
+
         if case.has_failed && self.failures.len() < FAILED_TESTS_MAX {
             let FailedTest { class, name, message, details } = case.texts;
             let [class, name, message] =
@@ -188,6 +189,7 @@ mod tests {
         assert!(matches!(cut_off, Err(JunitError::Malformed(_))));
         assert_eq!(read(&"<a>".repeat(100_000)).1, Err(JunitError::TooDeep));
         assert_eq!(read("<project/>").1, Err(JunitError::NoSuite));
+
         let long = "x".repeat(DETAILS_BYTES_MAX - 8) + "hunter&amp;2000";
         let case = format!(
             "<testcase name='{long}' classname='{long}'><error message='{long}'>{long}</error></testcase>"

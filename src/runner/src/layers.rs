@@ -135,6 +135,7 @@ impl Layers {
         let written = write_layer(&self.stack(below), &layer.join("files"), scratch, move || {
             plan.apply_to_root(file, bytes_max)
         });
+
         let bytes =
             written.map_err(failed("use an overlay in", scratch))?.map_err(|error| match error
                 .kind()
@@ -145,6 +146,7 @@ impl Layers {
                 | ErrorKind::InvalidInput => LayerError::Invalid(error),
                 _ => LayerError::File(failed("write", &layer)(error)),
             })?;
+
         let sized = replace(&layer.join("size"), bytes.to_string().as_bytes(), Survives::PowerCuts);
         Ok(sized
             .and_then(|()| fs::rename(&layer, self.folder(id)))
@@ -206,6 +208,7 @@ impl Layers {
                 _ => {}
             }
         }
+
         let removed = self.scratch().join("removed");
         fs::rename(self.folder(id), &removed)?;
         drop(pins);
@@ -233,6 +236,7 @@ mod tests {
             fs::write(layers.folder(id).join("size"), "100").unwrap();
             layers.pin(&attempts.join(id.short()), &[*id]).unwrap();
         }
+
         ids[1..].iter().for_each(|id| remove_dir(&attempts.join(id.short())).unwrap());
         let layers = Layers::beside(&attempts, ByteSize(300));
         let after = |size: u64| (layers.begin(size).is_ok(), ids.map(|id| layers.has(&id)));

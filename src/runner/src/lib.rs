@@ -223,6 +223,7 @@ impl Attempts {
                 "builds are NOT isolated: their scripts run as plain processes of this user"
             );
         }
+
         let has_volumes = match swell_sandbox::volume::probe() {
             _ if unisolated.is_some() => false,
             Ok(()) => true,
@@ -232,6 +233,7 @@ impl Attempts {
             }
             Err(why) => return Err(AttemptError::NoVolumes(why)),
         };
+
         let data_dir = options.data_dir.clone();
         let prepared = spawn_blocking(move || {
             let root = data_dir.join("attempts");
@@ -240,6 +242,7 @@ impl Attempts {
         });
         let root = prepared.await.map_err(|_| AttemptError::ShuttingDown)??;
         let leftovers = root.clone();
+
         // Remove them in the background, because builds may have left many files.
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
         let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8]
@@ -249,6 +252,7 @@ impl Attempts {
             cache::layers::CacheLayers::at(root.with_file_name("caches"), options.caps.caches);
         let holds = Mutex::default();
         let logs = FollowedLogs::default();
+
         Ok(Self {
             inner: Arc::new(Inner {
                 options,

@@ -124,6 +124,7 @@ impl Cutter {
         {
             self.flush(chunks);
         }
+
         let mut rest = frame.bytes.as_slice();
         while !rest.is_empty() {
             let mut fitting = rest.iter().take(CHUNK_BYTES_MAX - self.line.len());
@@ -161,6 +162,7 @@ impl Cutter {
                 && end - last.start <= CHUNK_BYTES_MAX as u64
                 && text.ends_with('\n')
         };
+
         match chunks.last_mut().filter(goes_on) {
             Some(last) => {
                 last.text += &text;
@@ -175,6 +177,7 @@ impl Cutter {
                 text,
             }),
         }
+
         self.line.drain(..len);
         self.start = end;
         if self.line.is_empty() {
@@ -254,6 +257,7 @@ impl LogReader {
             if self.read_frame(chunks) {
                 continue;
             }
+
             // Check first and then read again. The second read sees everything that was written
             // before the end or before the next segment.
             let is_over = self.folder.has_ended() || !self.folder.exists();
@@ -265,6 +269,7 @@ impl LogReader {
             if self.read_frame(chunks) {
                 continue;
             }
+
             match next {
                 Some((number, phase, dir)) => {
                     self.cutter.flush(chunks);
@@ -291,6 +296,7 @@ impl LogReader {
                 None
             }
         };
+
         let Some(frame) = frame else { return false };
         self.raw += frame.bytes.len() as u64;
         if self.raw <= self.start {
@@ -331,10 +337,12 @@ pub(super) fn last_output(dir: &Path, bytes_max: usize) -> String {
     while let Ok(Some(frame)) = reader.next_frame() {
         bytes.extend(frame.bytes);
     }
+
     let text = String::from_utf8_lossy(&bytes);
     if text.len() <= bytes_max {
         return text.into_owned();
     }
+
     let tail = &text[text.ceil_char_boundary(text.len() - bytes_max)..];
     match tail.find('\n') {
         Some(end) if end + 1 < tail.len() => tail[end + 1..].to_owned(),
@@ -408,6 +416,7 @@ pub(super) mod tests {
         let folder = folder(root.path());
         let mut log = LogWriter::open(folder.log());
         log.line(Phase::Checkout, "checking out").unwrap();
+
         let shim = folder.log().join(log.add_shim(Phase::Build));
         make_dir(&shim).unwrap();
         let mut spool = SpoolWriter::create(&shim, log.policy()).unwrap();
@@ -421,10 +430,12 @@ pub(super) mod tests {
         ] {
             spool.append(now(), stream, bytes);
         }
+
         // After a crash, a new writer appends to the log.
         drop(log);
         LogWriter::open(folder.log()).line(Phase::Upload, "packed").unwrap();
         end(&folder);
+
         let chunks = read_all(&folder, 0);
         let lines: Vec<_> = chunks
             .iter()
@@ -438,10 +449,12 @@ pub(super) mod tests {
             ("build", false, "way \u{fffd}"),
             ("upload", false, "packed\n"),
         ];
+
         assert_eq!(lines, expected);
         for pair in chunks.windows(2) {
             assert_eq!(pair[0].end, pair[1].start);
         }
+
         let whole: String = chunks.iter().map(|chunk| chunk.text.as_str()).collect();
         let within_a_character = chunks[1].start + 4..chunks[1].end;
         for start in
@@ -474,11 +487,13 @@ pub(super) mod tests {
         let folder = folder(root.path());
         let shim = folder.log().join(LogWriter::open(folder.log()).add_shim(Phase::Build));
         make_dir(&shim).unwrap();
+
         let mut spool = SpoolWriter::create(&shim, OutputPolicy::BUILD).unwrap();
         let at = now();
         spool.append(at, Stream::Stdout, &b"no\n".repeat(1_000_000));
         (0..1000).for_each(|_| spool.append(at, Stream::Stdout, b"no\n"));
         end(&folder);
+
         let chunks = read_all(&folder, 0);
         assert!(
             chunks.len() < 300

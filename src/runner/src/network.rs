@@ -62,6 +62,7 @@ impl Run {
             self.record.facts.egress.is_incomplete = self.inner.unisolated.is_some();
             return Ok(spec);
         };
+
         let settings = self.inner.options.network.clone();
         let is_of_fork = self.job.build.is_of_fork();
         if let Some(refused) =
@@ -80,6 +81,7 @@ impl Run {
                 output: String::new(),
             })));
         }
+
         if let Some(ca_file) = settings.ca_file.clone() {
             let source = self.folder.path().join("ca.pem");
             let bundle = source.clone();
@@ -96,6 +98,7 @@ impl Run {
                 spec.env.entry(name.to_owned()).or_insert_with(|| BUNDLE.to_owned());
             }
         }
+
         let hides_names = !self.secrets.is_empty();
         let protected = self.inner.cluster.addresses();
         container.egress = Some(Box::new(EgressSpec {
@@ -104,6 +107,7 @@ impl Run {
             protected,
             hides_names,
         }));
+
         // The ledger is incomplete until the phase has ended and its traffic is counted.
         self.record.facts.egress.is_incomplete = true;
         self.keep_record().await?;

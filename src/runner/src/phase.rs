@@ -63,6 +63,7 @@ impl Run {
         }
         self.acknowledged().await?;
         swell_system::crash::point("attempt::before_phase");
+
         let begun = self.begin(phase).await?;
         let granted = self.inner.options.caps.grant(file);
         let input = PhaseInput {
@@ -71,6 +72,7 @@ impl Run {
             memory: granted.resources.memory,
             timeout: granted.timeout,
         };
+
         let dir = match self.present_segment(phase) {
             Some(dir) => dir,
             None => {
@@ -85,6 +87,7 @@ impl Run {
                 self.folder.log().join(segment)
             }
         };
+
         swell_system::crash::point("attempt::phase_recorded");
         let variables = self.variables(env, file, committed_at_s);
         let id_base = self.open_disk().await?;
@@ -98,6 +101,7 @@ impl Run {
             }
             Begun::Ended(exit) => (exit, EndedBy::Itself),
         };
+
         let ended_by = match ended_by {
             // The stop was most likely requested by this runner before it died.
             EndedBy::Itself if exit.stopped && self.was_stopped() => EndedBy::Cancel,
@@ -106,6 +110,7 @@ impl Run {
         };
         swell_system::crash::point("attempt::phase_ended");
         self.count_egress().await?;
+
         let ended = PhaseRecord {
             ended_at: Some(exit.ended_at),
             exit_code: exit_code(&exit.outcome),
@@ -119,11 +124,13 @@ impl Run {
             let output = self.run_blocking(move || last_output(&dir, OUTPUT_BYTES_MAX)).await?;
             (self.shortage(granted.disk, output.clone()).await?, output)
         };
+
         if let Some(test) =
             file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself)
         {
             self.read_test_reports(&test.reports).await?;
         }
+
         match phase_outcome(input, &exit, ended_by, shortage, output) {
             None => self.end_well(ended, exit.took).await?,
             Some(end) => {
@@ -158,6 +165,7 @@ impl Run {
             Ok(shim) => return Ok(Begun::Runs(shim)),
             Err(error) => error,
         };
+
         // The previous runner process may have died while starting this same shim, which then holds
         // the directory's lock.
         let started = Instant::now();
@@ -179,6 +187,7 @@ impl Run {
         let fenced = self.is_fenced();
         let nearly_full = reserve_reached(self.folder.path().to_owned());
         tokio::pin!(wait, stopped, fenced, nearly_full);
+
         let ended = loop {
             tokio::select! {
                 ended = &mut wait => break ended,
@@ -193,6 +202,7 @@ impl Run {
                 }
             }
         };
+
         match ended {
             Ok(Some(exit)) => Ok((exit, ended_by)),
             Ok(None) if ended_by == EndedBy::Cancel => {
@@ -225,6 +235,7 @@ impl Run {
             ("PATH", DEFAULT_PATH.to_owned()),
             ("HOME", home),
         ];
+
         let build = &self.job.build;
         let fixed = [
             ("OUT", out),
@@ -235,6 +246,7 @@ impl Run {
             ("SWELL_BRANCH", build.branch().unwrap_or_default().to_owned()),
             ("SWELL_BUILD", build.id.to_string()),
         ];
+
         let named = |(name, value): (&str, String)| (name.to_owned(), value);
         let mut variables: BTreeMap<_, _> = defaults.into_iter().map(named).collect();
         variables.extend(self.record.image.iter().flat_map(|image| image.env.clone()));
@@ -274,6 +286,7 @@ impl Run {
                 (WORKSPACE.into(), Isolation::Container(container))
             }
         };
+
         // The group's name includes the total limits, so new limits get a new group. The kernel
         // refuses some changes to a group in which builds from before a restart still run.
         let all_builds =

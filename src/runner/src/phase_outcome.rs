@@ -62,6 +62,7 @@ impl Shortage {
                 "make fewer files, or raise [build].disk: it has an inode for each 4KiB, up to the runner's `build_inodes_max`",
             ),
         };
+
         AttemptEnd::Failed(BuildFailure {
             phase,
             reason,
@@ -110,11 +111,13 @@ pub(super) fn phase_outcome(
     if ended_by == EndedBy::Cancel {
         return Some(AttemptEnd::Canceled);
     }
+
     let shortage =
         if ended_by == EndedBy::RunnerDisk { Some(Shortage::RunnerDisk) } else { shortage };
     if let Some(shortage) = shortage.filter(|_| !exit.oom_killed) {
         return Some(shortage.end(input.phase, &script, output));
     }
+
     let besides = if exit.ran_out_of_pids {
         "; it had run out of processes and threads (the runner's `build_pids_max`)"
     } else {
@@ -126,6 +129,7 @@ pub(super) fn phase_outcome(
         hint: hint.to_owned(),
         output: cut(output),
     };
+
     if ended_by == EndedBy::External {
         return Some(lost(format!(
             "{script} was asked to end from outside, and {}",
@@ -138,6 +142,7 @@ pub(super) fn phase_outcome(
             why.what, why.why, why.way_out
         )));
     }
+
     if exit.timed_out {
         return Some(AttemptEnd::TimedOut(failure(timed_out(input), TIMEOUT_HINT)));
     }
@@ -151,6 +156,7 @@ pub(super) fn phase_outcome(
             "use less memory, such as fewer parallel jobs, or raise [build].memory, up to the runner's `build_memory_max`",
         )));
     }
+
     let hint = match (&exit.outcome, input.phase) {
         (Outcome::Exited(126 | 127), _) => {
             "a command was not found or cannot be executed: install it in the image, or correct its name"
@@ -286,11 +292,13 @@ mod tests {
             reason(&exit(Outcome::Signaled(11)), EndedBy::Itself, None),
             "`make check` was killed by SIGSEGV"
         );
+
         let oom = ExitRecord { oom_killed: true, ..two.clone() };
         assert_eq!(
             reason(&oom, EndedBy::Itself, Some(Shortage::RunnerDisk)),
             "`make check` was killed: out of memory (limit 4.0GiB, peak 4.0GiB)".replace(".0", "")
         );
+
         let late = ExitRecord { timed_out: true, ..exit(Outcome::Signaled(9)) };
         assert_eq!(
             reason(&late, EndedBy::Itself, None),
@@ -313,6 +321,7 @@ mod tests {
         assert!(
             reason(&two, EndedBy::RunnerDisk, None).starts_with("lost: the runner's disk is full")
         );
+
         let failure = Failure {
             what: "create the container".into(),
             why: "no".into(),

@@ -115,6 +115,7 @@ impl Run {
         let unisolated = self.inner.unisolated.clone();
         self.reporter.report(AttemptReport::Acknowledged { unisolated }).await;
         swell_system::crash::point("attempt::acknowledging");
+
         let reported = match self.ending().await {
             Ok(ending) => self.tell(ending).await,
             Err(stop) => Err(stop),
@@ -157,6 +158,7 @@ impl Run {
             })
             .await??;
         swell_system::crash::point("attempt::begun");
+
         if let Some(record) = &kept
             && !record.is_of(&self.job.build, self.job.attempt)
         {
@@ -182,6 +184,7 @@ impl Run {
                 return Ok(None);
             }
         }
+
         self.keep_record().await?;
         if let Some(why) = self.inner.unisolated.clone() {
             self.line(
@@ -213,6 +216,7 @@ impl Run {
         let file = checkout.file;
         self.fetch_secrets(&file).await?;
         self.unpack_image().await?;
+
         let scripts = [
             (Phase::Build, file.build.run.as_deref(), None),
             (
@@ -226,6 +230,7 @@ impl Run {
                 file.package.as_ref().map(|package| &package.env),
             ),
         ];
+
         for (phase, script, env) in scripts {
             match script {
                 Some(script) => {
@@ -234,6 +239,7 @@ impl Run {
                 None => self.skip_phase(phase).await?,
             }
         }
+
         self.save_caches(&file).await?;
         let artifact = self.upload(checkout.committed_at_s).await?;
         Ok((artifact, checkout.text))
@@ -250,11 +256,13 @@ impl Run {
             .filter(|phase| phase.ended_at.is_none())
             .cloned()
             .collect::<Vec<_>>();
+
         for phase in open {
             let ended = PhaseRecord { ended_at: Some(now()), ..phase };
             self.record.set_phase(ended.clone());
             self.say_phase(ended).await;
         }
+
         let (phase, text) =
             last_line(&end, self.record.phases.last().map_or(Phase::Checkout, |phase| phase.phase));
         if let Err(error) = self.log.line(phase, &text) {
@@ -287,10 +295,12 @@ impl Run {
             }
             Ending::Ended { end, log } => AttemptReport::Ended { end, log },
         };
+
         if self.record.facts != AttemptFacts::default() {
             self.reporter.report(AttemptReport::Facts(Box::new(self.record.facts.clone()))).await;
         }
         self.reporter.report(report).await;
+
         let mut answer = self.reporter.answer(ANSWER_TIMEOUT).await;
         if answer == ReportOutcome::Refused {
             let reason =
@@ -299,6 +309,7 @@ impl Run {
             self.reporter.report(AttemptReport::Ended { end, log }).await;
             answer = self.reporter.answer(ANSWER_TIMEOUT).await;
         }
+
         swell_system::crash::point("attempt::end_told");
         match answer {
             ReportOutcome::Applied => Ok(()),
@@ -438,6 +449,7 @@ impl Run {
             Ok(Err(error)) => chain(&error),
             Err(_) => return None,
         };
+
         let (build, attempt) = self.key();
         tracing::error!(%build, attempt, error = why, "failed to store the log of an attempt");
         None

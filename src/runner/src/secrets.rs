@@ -34,6 +34,7 @@ impl Run {
             }
             return Ok(());
         }
+
         self.acknowledged().await?;
         let deadline = Instant::now() + WAIT_MAX;
         self.secrets = loop {
@@ -61,6 +62,7 @@ impl Run {
                 Err(_) => sleep(ASK_EVERY).await,
             }
         };
+
         let secrets = self.secrets.clone();
         self.scrubber = self
             .run_blocking(move || Scrubber::new(secrets.into_values().map(|value| value.0)))

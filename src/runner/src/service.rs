@@ -65,6 +65,7 @@ pub async fn run(
         is_pooled: scale_hook.is_some(),
         is_launcher,
     };
+
     let client = Arc::new(ApiClient::new(servers)?);
     let attempts = Attempts::open(options, mirrors, client.clone()).await?;
     let assignments = watch::Sender::new(None);
@@ -79,6 +80,7 @@ pub async fn run(
         assignments,
         status,
     };
+
     let tasks = TaskTracker::new();
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
@@ -86,6 +88,7 @@ pub async fn run(
         () = scale_hook::follow_advice(scale_hook, &connection) => Ok(()),
         () = keep_converging(&attempts, &connection, &tasks) => Ok(()),
     };
+
     // Wait for the aborted tasks. A task that outlived this function would mistake the errors of
     // the runtime's shutdown for the loss of its attempt.
     tasks.close();

@@ -114,6 +114,7 @@ impl Connection {
         session
             .send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: self.info.clone() })
             .await?;
+
         let frame = session.receive().await?;
         let server = session.server();
         let assigned = match session.decode(&frame)? {
@@ -124,6 +125,7 @@ impl Connection {
             }
             _ => return Err(unexpected(server, "the session does not begin with assignments")),
         };
+
         tracing::info!(%server, attempts = assigned.len(), "runner is ready");
         // Clear the status in the same update. A heartbeat that omits attempts assigned during the
         // runner's absence would mark them as lost.

@@ -89,6 +89,7 @@ impl Run {
         if with_history {
             root.mirror.add_history(&root.commit, &root.folder).await.map_err(stop_for)?;
         }
+
         // In a fork, an untrusted author chose the addresses, so use no credentials.
         let mirrors =
             &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
@@ -147,6 +148,7 @@ impl Run {
                 .await
                 .map_err(stop_for);
         };
+
         let source = self
             .source_named(tree, &url)
             .map_err(|error| failed(format!("`lfs.url`: {error}"), LFS_HINT))?;

@@ -70,6 +70,7 @@ impl Run {
             summary.failures = self.unless_stopped(self.store_failures(&failures)).await?;
             counts += &format!("; `swell tests {}` lists the failures", self.job.build.id);
         }
+
         self.record.facts.tests = Some(summary);
         self.keep_record().await?;
         remarks.iter().chain([&counts]).try_for_each(|line| self.line(Phase::Test, line))
@@ -116,6 +117,7 @@ fn collect(
             );
         }
     };
+
     let relative = |entry: &DirEntry| {
         entry.path().strip_prefix(workspace).unwrap_or(entry.path()).to_string_lossy().into_owned()
     };
@@ -131,6 +133,7 @@ fn collect(
         .max_depth(DEPTH_MAX)
         .into_iter()
         .filter_entry(|entry| may_match(relative(entry)));
+
     for entry in entries.flatten() {
         if Instant::now() >= deadline {
             remarks.push(
@@ -153,6 +156,7 @@ fn collect(
             ));
         }
     }
+
     if left == ALL_REPORTS_MAX.0 && remarks.is_empty() {
         remarks.push(
             "no file matches [test].reports; its globs are relative to the workspace".to_owned(),

@@ -97,6 +97,7 @@ impl Run {
             let path = self.folder.out().join(IMAGES_ONLY_FILE);
             self.run_blocking(move || drop(std::fs::File::create_new(path))).await?;
         }
+
         self.acknowledged().await?;
         let mut begun =
             self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
@@ -110,6 +111,7 @@ impl Run {
             .map_err(|error| lost(format!("the runner's disk: {error}")))?;
         self.check_disk().await?;
         swell_system::crash::point("attempt::packed");
+
         if self.record.phase(Phase::Upload).is_none() {
             begun = self.begin(Phase::Upload).await?;
             let files = if packed.files == 1 {
@@ -122,15 +124,18 @@ impl Run {
                 &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest),
             )?;
         }
+
         let archive = self.folder.part("artifact");
         self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset))
             .await?;
         swell_system::crash::point("attempt::artifact_stored");
+
         let digest = packed.digest;
         let size = ByteSize(packed.size);
         let unpacked_size = ByteSize(packed.unpacked_size);
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
         swell_system::crash::point("attempt::manifest_stored");
+
         let fate =
             if self.job.build.is_of_fork() { "not stored, since it is a fork's" } else { "stored" };
         self.line(Phase::Upload, &format!("{fate}; the build is done"))?;
@@ -142,6 +147,7 @@ impl Run {
             lost_manifest: None,
             provenance: None,
         };
+
         self.record.artifact = Some(stored.clone());
         let ended_at = now();
         let took = ended_at.since(begun.started_at);
@@ -179,6 +185,7 @@ impl Run {
             created_at,
             host_fingerprint,
         };
+
         let bytes = Manifest::new(packed, origin).to_bytes();
         let digest = Digest::of(&bytes);
         self.store(UploadKind::Manifest, digest, |offset| {
@@ -261,6 +268,7 @@ fn not_packed(error: PackError) -> Stop {
         PackError::TooLong { .. } => super::phase_outcome::DISK_HINT,
         _ => "change what [package].run leaves under $OUT",
     };
+
     let reason = chain(&error);
     let hint = hint.to_owned();
     Stop::End(AttemptEnd::Failed(BuildFailure {

@@ -156,6 +156,7 @@ impl Hierarchies {
                 _ => {}
             }
         }
+
         match (v1.is_empty(), v2) {
             (false, _) => Ok(Self::V1(v1)),
             (true, Some(point)) => Ok(Self::V2(point)),
@@ -239,6 +240,7 @@ impl Cgroup {
         for dir in self.all_dirs() {
             create_dir_against_removers(&dir).map_err(failed("create", &dir))?;
         }
+
         if let Hierarchies::V2(point) = &self.hierarchies {
             let mut parent = point.clone();
             for part in Path::new(&self.path).parent().into_iter().flat_map(Path::components) {
@@ -263,6 +265,7 @@ impl Cgroup {
                 write_if_there(&dir.join("memory.memsw.limit_in_bytes"), bytes)?;
             }
         }
+
         if let Some(quota) = limits.cpu_quota_us() {
             let dir = self.dir_of("cpu")?;
             if v2 {
@@ -272,6 +275,7 @@ impl Cgroup {
                 write(&dir.join("cpu.cfs_quota_us"), quota)?;
             }
         }
+
         if let Some(pids) = limits.pids {
             write(&self.dir_of("pids")?.join("pids.max"), pids)?;
         }
@@ -336,6 +340,7 @@ impl Cgroup {
         {
             return;
         }
+
         let freezer = match &self.hierarchies {
             Hierarchies::V1(_) => self.dir_of("freezer").ok().map(|dir| dir.join("freezer.state")),
             Hierarchies::V2(_) => None,
@@ -364,6 +369,7 @@ impl Cgroup {
             .ok()
             .and_then(|dir| field(dir.join("pids.events"), "max "))
             .unwrap_or(0);
+
         match &self.hierarchies {
             Hierarchies::V2(point) => {
                 let dir = point.join(&self.path);
@@ -424,6 +430,7 @@ fn tree(dir: &Path) -> Vec<PathBuf> {
     if metadata.nlink() == 2 {
         return found;
     }
+
     let mut next = 0;
     while next < found.len() {
         let children = fs::read_dir(&found[next]).into_iter().flatten().flatten();

@@ -68,6 +68,7 @@ pub fn probe() -> IsolationReport {
         volumes(),
         overlay(),
     ];
+
     let failed = checks.iter().find(|check| check.required && !check.ok);
     let level = failed.map_or(Level::Full, |check| Level::None {
         why: format!("{}: {}", check.name, check.reason),
@@ -110,6 +111,7 @@ fn user_namespaces() -> Check {
     } else {
         "inside a container, allow namespaces (`--privileged`, or `--security-opt seccomp=unconfined --cap-add SYS_ADMIN`)"
     };
+
     check(
         "user namespaces",
         true,
@@ -193,6 +195,7 @@ fn read_only_mounts() -> Check {
         };
         if changed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     });
+
     check(
         "read-only mounts",
         true,
@@ -249,6 +252,7 @@ fn overlay() -> Check {
         };
         if mounted == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     });
+
     check(
         "overlay",
         false,

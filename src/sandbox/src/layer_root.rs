@@ -46,11 +46,13 @@ fn enter(lower: &[PathBuf], layer: &Path, scratch: &Path) -> io::Result<()> {
     // disappear with the thread.
     keep_mounts_to_this_process()?;
     umask(Mode::from_bits_truncate(0o022));
+
     // An overlay needs a lower directory even for the first layer, so add an empty one.
     let [work, empty, root] = ["work", "empty", "root"].map(|name| scratch.join(name));
     [layer, work.as_path(), empty.as_path(), root.as_path()]
         .into_iter()
         .try_for_each(fs::create_dir)?;
+
     let folders = [layer, work.as_path()]
         .into_iter()
         .chain(lower.iter().chain([&empty]).map(PathBuf::as_path));
@@ -63,6 +65,7 @@ fn enter(lower: &[PathBuf], layer: &Path, scratch: &Path) -> io::Result<()> {
         paths[1],
         paths[2..].join(":")
     );
+
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("overlay"), &root, Some("overlay"), flags, Some(options.as_str()))?;
     chroot(&root)?;

@@ -108,10 +108,12 @@ impl ShiftedLayer {
         let layer = File::open(layer)?;
         let onto = File::open(&point)?;
         let empty = c"".as_ptr();
+
         // The fields of `struct mount_attr`: flags to set, flags to clear, propagation, user
         // namespace.
         let attributes = [MOUNT_ATTR_RDONLY_IDMAP, 0, 0, ids.as_raw_fd() as u64];
         let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_EMPTY_PATH;
+
         // SAFETY: descriptors and pointers outlive the calls, and nothing else owns the descriptor
         // that open_tree(2) returns.
         unsafe {
@@ -128,6 +130,7 @@ impl ShiftedLayer {
                 attributes.as_ptr(),
                 size,
             ))?;
+
             Errno::result(libc::syscall(
                 libc::SYS_move_mount,
                 fd,

@@ -204,6 +204,7 @@ impl ShimRuntime {
             }
         })
         .await?;
+
         swell_system::crash::point("runtime::before_shim");
         let mut child = Command::new(&self.executable)
             .arg0("swell")
@@ -221,6 +222,7 @@ impl ShimRuntime {
             .stderr(Stdio::null())
             .spawn()
             .map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?;
+
         let mut said = String::new();
         if let Some(stdout) = child.stdout.take() {
             // The shim closes its stdout as soon as it is ready. If it is stuck instead, its lock
@@ -231,6 +233,7 @@ impl ShimRuntime {
                 Err(_) => said = format!("no answer within {READY_TIMEOUT:?}"),
             }
         }
+
         // Wait for the shim in the background, so that it does not remain a zombie.
         tokio::spawn(async move {
             if let Err(error) = child.wait().await {
@@ -238,6 +241,7 @@ impl ShimRuntime {
             }
         });
         swell_system::crash::point("runtime::after_shim");
+
         let not_ready =
             |why: &str| RuntimeError::NotReady { dir: dir.to_owned(), why: why.trim().to_owned() };
         if said.is_empty() {
@@ -247,6 +251,7 @@ impl ShimRuntime {
         if said != READY_LINE {
             return Err(not_ready(&said));
         }
+
         let folder = dir.to_owned();
         match blocking(move || Ok(read_process(&folder, SHIM_PID_FILE)?)).await? {
             Some(shim) => Ok(ShimHandle { dir: dir.to_owned(), shim }),
@@ -301,6 +306,7 @@ impl ShimHandle {
             }
             Err(error) => return Err(failed(error)),
         };
+
         // SAFETY: plain numbers and a null pointer, as pidfd_send_signal(2) documents.
         let sent = unsafe {
             libc::syscall(
@@ -311,6 +317,7 @@ impl ShimHandle {
                 0,
             )
         };
+
         match io::Error::last_os_error() {
             _ if sent == 0 => Ok(()),
             error if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
@@ -353,6 +360,7 @@ impl ShimHandle {
             }
             Err(error) => return Err(failed(error)),
         }
+
         let dir = self.dir.clone();
         blocking(move || {
             reap(&dir)?;

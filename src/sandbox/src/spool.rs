@@ -136,6 +136,7 @@ impl SpoolWriter {
                 self.truncated_bytes += chunk.len() as u64;
                 continue;
             }
+
             let frame_len = (FRAME_HEAD_LEN + chunk.len()) as u64;
             match self.policy {
                 OutputPolicy::Head { limit_bytes } if self.len + frame_len > limit_bytes => {
@@ -155,6 +156,7 @@ impl SpoolWriter {
                 }
                 _ => {}
             }
+
             if let Err(error) = self.write_frame(at, stream, chunk) {
                 self.truncated_bytes += chunk.len() as u64;
                 tracing::warn!(%error, dir = %self.dir.display(), "failed to write output, dropping it");
@@ -275,21 +277,25 @@ impl SpoolReader {
                 self.offset = frame.next_offset;
                 return Ok(Some(frame));
             }
+
             // This is the end of the file so far. It is final only once the file has been replaced,
             // and frames may have been added before that, so read once more.
             match fs::metadata(self.dir.join(SPOOL_FILE)) {
                 Ok(now) if now.ino() != open.inode => {}
                 _ => return Ok(None),
             }
+
             if let Some(frame) = open.read_frame(self.offset)? {
                 self.offset = frame.next_offset;
                 return Ok(Some(frame));
             }
+
             let ended = open.inode;
             self.open = None;
             if !self.open_file()? {
                 return Ok(None);
             }
+
             // The rotated file ends within a frame. Its remainder is lost, so continue with the
             // current file.
             if self.open.as_ref().is_some_and(|open| open.inode == ended) {
@@ -341,6 +347,7 @@ impl OpenFile {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             Err(error) => return Err(failed(error)),
         }
+
         let (magic, base) = header.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(SpoolError::Damaged { path: path.to_owned(), position: 0 });
@@ -360,10 +367,12 @@ impl OpenFile {
         self.file
             .seek(SeekFrom::Start(position))
             .map_err(|source| SpoolError::Io { path: path.clone(), source })?;
+
         let mut head = [0; FRAME_HEAD_LEN];
         if !read(&mut self.file, &mut head)? {
             return Ok(None);
         }
+
         let len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
         let stream = match head[12] {
             1 => Stream::Stdout,
@@ -374,6 +383,7 @@ impl OpenFile {
         if len > FRAME_BYTES_MAX {
             return Err(SpoolError::Damaged { path, position });
         }
+
         let mut bytes = vec![0; len];
         if !read(&mut self.file, &mut bytes)? {
             return Ok(None);
@@ -408,6 +418,7 @@ mod tests {
         let mut writer = SpoolWriter::create(dir.path(), OutputPolicy::BUILD).unwrap();
         writer.append(Timestamp(5), Stream::Stdout, b"one\n");
         writer.append(Timestamp(6), Stream::Stderr, b"two\n");
+
         let first = reader.next_frame().unwrap().unwrap();
         assert_eq!(
             (first.at, first.stream, first.bytes.as_slice()),
@@ -415,6 +426,7 @@ mod tests {
         );
         assert_eq!(texts(&mut SpoolReader::open(dir.path(), first.next_offset)), ["two\n"]);
         assert_eq!(texts(&mut reader), ["two\n"]);
+
         writer.append(Timestamp(7), Stream::Stdout, b"three\n");
         assert_eq!(texts(&mut reader), ["three\n"]);
         assert_eq!(fs::metadata(dir.path().join(SPOOL_FILE)).unwrap().mode() & 0o777, 0o600);
@@ -429,11 +441,13 @@ mod tests {
         for text in ["one\n", "two\n", "three\n"] {
             writer.append(Timestamp(1), Stream::Stdout, text.as_bytes());
         }
+
         assert_eq!(tail(100), ["one\n", "two\n", "three\n"]);
         assert_eq!(tail(11), ["one\n", "two\n", "three\n"]);
         assert_eq!(tail(10), ["two\n", "three\n"]);
         // A frame that is larger than the requested tail is still returned.
         assert_eq!(tail(3), ["three\n"]);
+
         // Memory stays bounded however small the frames are: only the last four of a thousand are
         // kept.
         for _ in 0..1000 {
@@ -448,12 +462,14 @@ mod tests {
         let mut writer = SpoolWriter::create(dir.path(), OutputPolicy::BUILD).unwrap();
         writer.append(Timestamp(1), Stream::Stdout, b"whole");
         writer.append(Timestamp(1), Stream::Stdout, b"cut");
+
         let path = dir.path().join(SPOOL_FILE);
         let bytes = fs::read(&path).unwrap();
         for cut in 1..FRAME_HEAD_LEN + 3 {
             fs::write(&path, &bytes[..bytes.len() - cut]).unwrap();
             assert_eq!(texts(&mut SpoolReader::open(dir.path(), 0)), ["whole"]);
         }
+
         fs::write(&path, [&bytes[..bytes.len() - 4], &[9; 40]].concat()).unwrap();
         let mut reader = SpoolReader::open(dir.path(), 0);
         assert!(reader.next_frame().unwrap().is_some());
@@ -486,11 +502,13 @@ mod tests {
             writer.append(Timestamp(1), Stream::Stdout, &[b'a' + round]);
             followed.extend(texts(&mut follower));
         }
+
         assert_eq!(followed.concat(), "abcdefghijklmnopqrst");
         assert_eq!(follower.lost_bytes, 0);
         let mut late = SpoolReader::open(dir.path(), 0);
         assert_eq!(texts(&mut late).concat(), "pqrst");
         assert_eq!(late.lost_bytes, 15 * 14);
+
         let sizes = [SPOOL_FILE, ROTATED_FILE]
             .map(|name| fs::metadata(dir.path().join(name)).unwrap().len());
         assert!(sizes.iter().all(|size| *size <= 58), "{sizes:?}");

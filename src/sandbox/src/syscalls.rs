@@ -129,6 +129,7 @@ pub fn rules() -> Vec<Rule> {
         rules.push(allow(name, &[flags(NAMESPACE_FLAGS.iter().sum(), 0)]));
         rules.extend(NAMESPACE_FLAGS.map(|flag| answer(name, libc::EPERM, &[flags(flag, flag)])));
     }
+
     rules.extend(SOCKET_FAMILIES.map(|family| allow("socket", &[equal(0, family as u64)])));
     rules.push(allow("socketpair", &[equal(0, libc::AF_UNIX as u64)]));
     let core = libc::RLIMIT_CORE as u64;
@@ -138,6 +139,7 @@ pub fn rules() -> Vec<Rule> {
             allow("prlimit64", &[equal(1, resource)]),
         ]);
     }
+
     // Lowering the core dump limit to 0 would turn piped handlers back on. gpg and ssh-agent do
     // that and exit if it fails, so the call succeeds without effect.
     rules.push(allow("prlimit64", &[equal(1, core), equal(2, 0)]));
@@ -173,6 +175,7 @@ pub(crate) fn add_rules(
         let action = rule.errno.map_or(ScmpAction::Allow, ScmpAction::Errno);
         filter.add_rule_conditional(action, ScmpSyscall::from_name(rule.name)?, &comparisons)?;
     }
+
     granted.iter().try_for_each(|name| {
         filter.add_rule(ScmpAction::Allow, ScmpSyscall::from_name(name)?).map(drop)
     })

@@ -43,12 +43,14 @@ pub(crate) fn create(
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params.use_authority_key_identifier_extension = true;
+
     let root = params.self_signed(&key)?.pem();
     let mut chain = vec![root.clone()];
     if let Some(before) = before {
         chain = vec![params.signed_by(&key, &issuer(before, seal_key)?)?.pem()];
         chain.extend(before.chain.iter().take(AUTHORITIES_KEPT - 1).cloned());
     }
+
     let number = before.map_or(1, |before| before.number + 1);
     let sealed_key = seal_key.seal(SEALED_AS, key.serialized_der())?;
     Ok(Authority {
@@ -77,21 +79,25 @@ pub(crate) fn certify(
     params
         .distinguished_name
         .push(DnType::OrganizationName, format!("Groundswell generation {}", claims.generation));
+
     let now = OffsetDateTime::UNIX_EPOCH
         + std::time::Duration::from_secs((unix_ms() / 1000).clamp(EARLIEST, LATEST));
     params.not_before = now - CLOCK_SKEW;
     params.not_after = now + certificate_lifetime(claims.role).as_duration();
+
     let serial = TokenId::of(&key.hash).serial(getrandom::u64().map_err(TokensError::Random)?);
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+
     let mut issuers = String::new();
     if claims.role == Role::Server {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         issuers = authority.chain.concat();
     }
+
     let leaf = params
         .signed_by(&SubjectPublicKeyInfo::from_der(&key.der)?, &issuer(authority, seal_key)?)?
         .pem();

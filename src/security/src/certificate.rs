@@ -86,11 +86,13 @@ pub(crate) fn verify_server(
         .ok_or(CertificateError::UnknownIssuer)?;
     let mut roots = RootCertStore::empty();
     roots.add(issuers[trusted].clone())?;
+
     let (_, parsed) = parse_x509_certificate(leaf).map_err(|_| CertificateError::BadEncoding)?;
     let issued_at = UnixTime::since_unix_epoch(Duration::from_secs(
         parsed.validity().not_before.timestamp().unsigned_abs(),
     ));
     let algorithms = default_provider().signature_verification_algorithms.all;
+
     // This requires the usage `serverAuth`, which the CA gives only to servers.
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(leaf)?,

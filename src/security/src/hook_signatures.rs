@@ -44,6 +44,7 @@ pub fn verify<'h>(
         }
         Provider::BitbucketCloud | Provider::BitbucketDc => prefixed("x-hub-signature"),
     };
+
     signature
         .and_then(|text| hex::decode(text).ok())
         .is_some_and(|given| are_equal(&given, hmac_sha256(secret, &[body]).as_ref()))
@@ -109,6 +110,7 @@ mod tests {
             "It's a Secret to Everybody\n",
             0
         ));
+
         assert!(!holds(
             Provider::Github,
             &headers,

@@ -42,6 +42,7 @@ impl FromStr for JoinToken {
         if !secret.starts_with("swell_") || !servers.split(',').all(has_port) {
             return Err(IdentityError::JoinToken);
         }
+
         Ok(Self {
             secret: secret.to_owned(),
             authority,

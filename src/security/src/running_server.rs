@@ -26,6 +26,7 @@ pub fn announce(folder: &Path, listen: SocketAddr) -> io::Result<impl Send + use
         .truncate(false)
         .mode(0o600)
         .open(folder.join(FILE))?;
+
     fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())).map_err(|errno| match errno {
         Errno::EAGAIN | Errno::EACCES => io::Error::other(
             "another server is using this directory; stop it, or name another with --data",

@@ -149,6 +149,7 @@ mod tests {
             key.open_envelope("b", &envelope).is_err()
                 && other.open_envelope("a", &envelope).is_err()
         );
+
         for place in 0..envelope.len() {
             let mut flipped = envelope.clone();
             flipped[place] ^= 1;

@@ -55,6 +55,7 @@ impl SiteCertificate {
             .flatten()
             .into_iter()
             .flat_map(|found| &found.value.general_names);
+
         let name = |name: &GeneralName<'_>| {
             if let GeneralName::DNSName(name) = name {
                 Some(name.to_ascii_lowercase())
@@ -66,6 +67,7 @@ impl SiteCertificate {
         if names.is_empty() {
             return Err(SiteError::NoNames);
         }
+
         let times = [leaf.validity().not_before, leaf.validity().not_after];
         let [not_before, not_after] = times.map(|time| {
             Timestamp(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000))

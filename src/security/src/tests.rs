@@ -76,6 +76,7 @@ fn nobody_passes_for_a_server_or_for_a_machine_without_its_key() {
         handshake(&key.client_config(authority.hash).unwrap(), server.identity.clone()),
         Ok(Some(key.public()))
     );
+
     let agent = agent(&server, &authority, key);
     let pinned = tls::pinned_client_config(authority.hash);
     assert_eq!(handshake(&pinned, server.identity.clone()), Ok(None));
@@ -84,6 +85,7 @@ fn nobody_passes_for_a_server_or_for_a_machine_without_its_key() {
     let with_real_issuers =
         |own: CertifiedKey| CertifiedKey::new([&own.cert[..], &real.cert[1..]].concat(), own.key);
     let copied = CertifiedKey::new(real.cert.clone(), Arc::clone(&stranger.key));
+
     for impostor in [
         stranger.clone(),
         with_real_issuers(stranger.clone()),
@@ -92,6 +94,7 @@ fn nobody_passes_for_a_server_or_for_a_machine_without_its_key() {
     ] {
         assert!(handshake(&pinned, SingleCertAndKey::from(impostor)).is_err());
     }
+
     let mut thief = pinned;
     thief.client_auth_cert_resolver =
         Arc::new(SingleCertAndKey::from(CertifiedKey::new(certified(&agent).cert, stranger.key)));
@@ -113,6 +116,7 @@ fn machine_follows_rotations_that_it_missed_and_then_distrusts_the_former_ca() {
             "{rotations}"
         );
     }
+
     agent
         .renewed(server.certify(&authority, &agent.public_key(), &agent.claims()).unwrap())
         .unwrap();
@@ -129,11 +133,13 @@ fn identity_keeps_its_key_and_names_a_damaged_file() {
     let data = tempdir().unwrap();
     let key = MachineKey::open(data.path()).unwrap().public();
     assert!(key.is_certifiable() && Identity::load(data.path()).unwrap().is_none());
+
     let joined = agent(&server, &authority, MachineKey::open(data.path()).unwrap());
     assert!(
         joined.renewed(server.identity.credentials()).is_err(),
         "the certificate of another key"
     );
+
     let loaded = Identity::load(data.path()).unwrap().unwrap();
     assert_eq!(
         (loaded.public_key(), loaded.claims().role, loaded.is_renewal_due()),
@@ -155,6 +161,7 @@ fn sealed_secret_opens_only_unchanged_with_its_key_and_purpose() {
         key.open("other", &sealed).is_err()
             && SealKey::generate().unwrap().open("test", &sealed).is_err()
     );
+
     for at in 0..sealed.len() {
         let mut flipped = sealed.clone();
         flipped[at] ^= 1;

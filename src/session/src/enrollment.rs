@@ -77,6 +77,7 @@ pub async fn join(
                 Err(error) => failed = Some(error.or(failed)),
             }
         }
+
         match failed.ok_or(IdentityError::JoinToken)? {
             error if error.needs_change() => return Err(JoinError::Refused(error)),
             error if Instant::now() >= deadline => return Err(JoinError::Unavailable(error)),

@@ -233,6 +233,7 @@ impl Shared {
                     _ => saved = Some(learned),
                 }
             }
+
             for server in self.present_first() {
                 if identity.is_renewal_due()
                     && let Err(error) = renew(&self.http, identity.clone(), &server).await
@@ -240,6 +241,7 @@ impl Shared {
                     tracing::warn!(%error, "failed to renew the certificate, trying again");
                 }
             }
+
             tokio::select! {
                 _ = changes.changed() => {}
                 () = sleep(UPKEEP_EVERY.mul_f64(0.5 + fastrand::f64())) => {}

@@ -126,6 +126,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         let request = format!("ws://{server}{}", client.path).into_client_request();
         let mut request = request.map_err(|error| configured(error.to_string()))?;
         request.headers_mut().extend(credential.headers().map_err(configured)?);
+
         let secured = timeout(client.step_timeout, credential.secure(stream, client.role)).await;
         let stream = secured.map_err(|_| SessionError::timed_out(server, "the TLS handshake"))?;
         let stream = stream.map_err(|error| SessionError::of_handshake(server, error))?;
@@ -138,6 +139,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         let opened = opened.map_err(|_| SessionError::timed_out(server, "opening the session"))?;
         let (socket, _) =
             opened.map_err(|error| SessionError::connecting(server, token_role, error))?;
+
         Ok(Self {
             server: server.to_owned(),
             socket,

@@ -50,6 +50,7 @@ async fn wrong_token_is_reported_as_such_to_agents_and_gateways() {
             .ends_with("give this gateway its own: `swell token create NAME --role gateway`"),
         "{error}"
     );
+
     let error = refused("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await;
     assert!(
         error.needs_change()
@@ -112,12 +113,14 @@ async fn messages_are_carried_both_ways_until_the_server_ends_the_session() {
         socket.send(Message::binary("no message")).await.unwrap();
         socket.close(None).await.unwrap();
     });
+
     let mut session =
         Sayings::connect(&Client::AGENT, &server, &Credential::Token("swell_agent_1".into()))
             .await
             .unwrap();
     let said = Said("hello".to_owned());
     assert!(session.send(&said).await.unwrap() > 5);
+
     let frame = session.receive().await.unwrap();
     assert_eq!(session.decode(&frame).unwrap(), said);
     assert_eq!(session.decode_blocking(frame).await.unwrap(), said);

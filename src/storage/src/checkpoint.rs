@@ -70,6 +70,7 @@ impl SnapshotDir {
             .files
             .iter()
             .find(|file| Path::new(&file.name).file_name() != Some(file.name.as_ref()));
+
         match outside {
             _ if manifest.format != FORMAT => {
                 Err(StorageError::damaged(&file, format!("unknown format {}", manifest.format)))
@@ -298,6 +299,7 @@ impl SnapshotStore {
             files::sync(&path)?;
             records.push(FileRecord { name, size, sha256 });
         }
+
         SnapshotDir::create(unfinished, &Manifest { format: FORMAT, applied, files: records })?
             .sync_folders()?;
         self.publish(unfinished, applied)
@@ -322,10 +324,12 @@ impl SnapshotStore {
         if path == unfinished {
             return SnapshotDir::open(&path);
         }
+
         files::remove(&path)?;
         swell_system::crash::point("storage::before_snapshot");
         files::rename(unfinished, &path)?;
         swell_system::crash::point("storage::after_snapshot");
+
         let mut finished: Vec<_> = files::entries(&self.dir)?
             .into_iter()
             .filter(|path| index_of(path).is_some())

@@ -90,6 +90,7 @@ impl RaftLog {
             rocks::families(&options, [ENTRIES, META, FENCE]),
         );
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
+
         let shared = Shared {
             db: OpenDatabase::new(db),
             path: path.to_owned(),
@@ -99,6 +100,7 @@ impl RaftLog {
             #[cfg(feature = "testing")]
             gate: gate::WriterGate::default(),
         };
+
         let mut state = State { vote: shared.meta(VOTE)?, ..State::default() };
         if let Some(value) = shared.meta(PURGED)? {
             let (first, id) = value
@@ -107,10 +109,12 @@ impl RaftLog {
             state.first = shared.index_of(first)?;
             state.purged = Some(id.to_vec());
         }
+
         let held = shared.verify(state.first)?;
         (state.first, state.next) = (held.start, held.end);
         shared.flushed.set_end(state.next);
         *shared.state() = state;
+
         let shared = Arc::new(shared);
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let writing = Arc::clone(&shared);

@@ -109,6 +109,7 @@ mod tests {
             has_begun.recv().unwrap();
             std::process::exit(0);
         }
+
         for _ in 0..5 {
             let folder = tempfile::tempdir().unwrap();
             let name = thread::current().name().unwrap().to_owned();

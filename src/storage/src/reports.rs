@@ -76,6 +76,7 @@ mod tests {
             output,
             output_blob: None,
         };
+
         let report = Report {
             pipeline: if has(0) { "shop" } else { "shop-2" }.parse().unwrap(),
             environment: "production".parse().unwrap(),
@@ -86,6 +87,7 @@ mod tests {
             instances: Vec::new(),
             failure: has(3).then_some(failure),
         };
+
         let origin = ReportOrigin {
             agent: AgentId(format!("agent-{target}")),
             incarnation: 1,

@@ -27,22 +27,26 @@ pub(super) fn options() -> Options {
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
     options.set_write_buffer_size(WRITE_BUFFERS_BYTES / 4);
+
     // Each column family takes at least one arena block, and most families hold only a few records.
     options.set_arena_block_size(64 << 10);
     // Without this limit, a column family that is seldom written would keep old write-ahead logs
     // alive.
     options.set_max_total_wal_size(WAL_BYTES_MAX);
+
     // There is only one writer. Without concurrent writes, RocksDB inserts a key that follows the
     // previous key without a search.
     options.set_allow_concurrent_memtable_write(false);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
+
     // A lost write-ahead log is noticed when the database is opened. A damaged table file is
     // noticed at the latest when it is read.
     options.set_paranoid_checks(true);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
+
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     // Outside the cache, index and filter blocks would take memory for every record on disk.

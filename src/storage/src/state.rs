@@ -141,6 +141,7 @@ impl StateDb {
             rocks::options().get_options_from_string(flush_trigger).map_err(failed)?;
         options.add_compact_on_deletion_collector_factory(TOMBSTONES_MAX, TOMBSTONES_MAX / 4, 0.0);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+
         let others = Table::ALL
             .iter()
             .filter(|table| !APPENDED.contains(table))
@@ -150,6 +151,7 @@ impl StateDb {
         let mut merging = options.clone();
         merging.set_compaction_style(DBCompactionStyle::Universal);
         families.extend(rocks::families(&merging, APPENDED.map(Table::name)));
+
         let db = Arc::new(OpenDatabase::new(
             DB::open_cf_descriptors(&options, path, families).map_err(failed)?,
         ));
@@ -330,6 +332,7 @@ impl StateStore {
                 None => files::remove(&path)?,
             }
         }
+
         let present = generations.iter().copied().max().unwrap_or(1);
         for old in generations.into_iter().filter(|old| *old < present) {
             files::remove(&folder(dir, old))?;

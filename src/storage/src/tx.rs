@@ -89,6 +89,7 @@ impl<'a> StateTx<'a> {
                 Write::Delete => batch.delete_cf(family, key),
             }
         }
+
         self.db.put_applied(&mut batch, applied)?;
         swell_system::crash::point("storage::before_state_commit");
         self.db.write(batch, &WriteOptions::default(), Some(applied.clone()))?;

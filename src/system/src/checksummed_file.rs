@@ -53,6 +53,7 @@ pub fn load<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Result<Option<T>
     if bytes.len() < HEAD_BYTES || !bytes.starts_with(magic) {
         return Err(damaged(format!("it does not begin with {}", String::from_utf8_lossy(magic))));
     }
+
     let (head, body) = bytes.split_at(HEAD_BYTES);
     if head[magic.len()..] != *Sha256::digest(body) {
         return Err(damaged("its checksum does not match".to_owned()));
@@ -109,6 +110,7 @@ mod tests {
         save(&path, MAGIC, &vec![1_u64]).unwrap();
         let whole = fs::read(&path).unwrap();
         assert_eq!(reason(&path, b"SWELLXX2"), "it does not begin with SWELLXX2");
+
         for index in MAGIC.len()..whole.len() {
             let mut bytes = whole.clone();
             bytes[index] ^= 1;
@@ -116,6 +118,7 @@ mod tests {
             assert_eq!(reason(&path, MAGIC), "its checksum does not match");
             assert_eq!(fs::read(&path).unwrap(), bytes);
         }
+
         for bytes in 0..whole.len() {
             fs::write(&path, &whole[..bytes]).unwrap();
             reason(&path, MAGIC);

@@ -74,6 +74,7 @@ pub fn window_at(
             .filter(|(from, until)| *until > now_ms.max(*from))
             .ok_or(CronError::Past);
     }
+
     let now =
         Timestamp::from_second((now_ms / 1000).cast_signed()).map_err(|_| CronError::Never)?;
     let last = parse(from)?
@@ -132,6 +133,7 @@ mod tests {
         {
             assert_eq!(weekend(now), spring, "{now}");
         }
+
         assert_eq!(
             weekend("2027-03-29T06:00Z"),
             Ok((ms("2027-04-02T16:00Z"), ms("2027-04-05T06:00Z")))
@@ -140,6 +142,7 @@ mod tests {
             weekend("2027-11-01T06:30Z"),
             Ok((ms("2027-10-29T16:00Z"), ms("2027-11-01T07:00Z")))
         );
+
         // 02:30 does not exist in the night of the spring change, and occurs twice in the night of
         // the autumn change.
         let night = |now: &str| window_at("30 2 * * *", "0 5 * * *", "Europe/Berlin", ms(now));
@@ -151,6 +154,7 @@ mod tests {
             night("2027-10-31T01:10Z"),
             Ok((ms("2027-10-31T00:30Z"), ms("2027-10-31T04:00Z")))
         );
+
         let once =
             |now: &str| window_at("2027-03-27T12:00", "2027-03-28T12:00", "Europe/Berlin", ms(now));
         assert_eq!(

@@ -117,6 +117,7 @@ mod tests {
         assert_eq!(error.needed, Some(u64::MAX));
         assert!(error.available <= of(dir.path()).unwrap().capacity);
         assert!(error.to_string().contains("free some space"), "{error}");
+
         let full = no_space(&Errno::ENOSPC.into(), dir.path(), None).unwrap().to_string();
         assert!(
             full.contains("is full")

@@ -77,6 +77,7 @@ pub fn replace(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> 
     if survives == Survives::PowerCuts {
         file.sync_all()?;
     }
+
     fs::rename(&beside, path)?;
     if survives == Survives::PowerCuts {
         File::open(parent(path))?.sync_all()?;

@@ -93,10 +93,12 @@ impl Scrape {
             bucket.set_cumulative_count(cumulative);
             buckets.push(bucket);
         }
+
         let mut histogram = proto::Histogram::default();
         histogram.set_bucket(buckets);
         histogram.set_sample_count(counts.iter().sum());
         histogram.set_sample_sum(sum);
+
         let mut sample = proto::Metric::default();
         sample.set_histogram(histogram);
         self.push(metric, metric.kind == HISTOGRAM, labels, sample);
@@ -117,6 +119,7 @@ impl Scrape {
             "a sample of {} does not match its declaration",
             metric.name
         );
+
         let Some(family) = family else { return };
         let pairs = metric.labels.iter().zip(labels).map(|(name, value)| {
             let mut pair = proto::LabelPair::default();

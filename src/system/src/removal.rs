@@ -94,6 +94,7 @@ fn flatten(root: &OwnedFd, name: &CStr, moved: &mut u64) -> nix::Result<()> {
             }
         }
     }
+
     // Anything that was written into the directory in the meantime is found on the next pass over
     // the root.
     remove_entry(root, name).map(drop)
@@ -186,6 +187,7 @@ mod tests {
             assert!(fs::remove_dir_all(&tree).is_err(), "modes do not bind this user");
             remove_tree(&tree).map(|()| tree.exists())
         });
+
         assert!(!removed.unwrap());
         assert_eq!(fs::read_to_string(kept.join("file")).unwrap(), "x");
         assert_eq!(

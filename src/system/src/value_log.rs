@@ -47,6 +47,7 @@ impl ValueLog {
             File::open(parent(path))?.sync_all()?;
             Ok(file)
         };
+
         Ok(Self {
             path: path.to_owned(),
             file: create().map_err(failed("create", path))?,
@@ -126,6 +127,7 @@ mod tests {
             log.append(&value).unwrap();
             ends.push(log.bytes() as usize);
         }
+
         let whole = fs::read(&path).unwrap();
         assert_eq!(load::<String>(&path).unwrap(), ["one", "two", "three"]);
         let before = |byte: usize| ends[1..].iter().filter(|end| **end <= byte).count();

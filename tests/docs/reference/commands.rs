@@ -27,6 +27,7 @@ pub fn page() -> Vec<String> {
             describe(root.find_subcommand(name).unwrap(), "###", &mut blocks);
         }
     }
+
     let globals = root.get_arguments().filter(|argument| argument.is_global_set());
     blocks
         .extend(["## Global options".to_owned(), table(&["Option", "Meaning"], globals.map(row))]);
@@ -49,6 +50,7 @@ fn describe(command: &Command, level: &str, blocks: &mut Vec<String>) {
         blocks.push(format!("```text\n{}\n```", lines.join("\n")));
         blocks.push(table(&["Argument", "Meaning"], arguments.into_iter().map(row)));
     }
+
     for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
         describe(below, "####", blocks);
     }
@@ -62,6 +64,7 @@ fn row(argument: &Arg) -> Vec<String> {
     if !values.is_empty() {
         meaning += &format!(" Values: {}.", values.join(", "));
     }
+
     let defaults: Vec<String> =
         argument.get_default_values().iter().map(|value| code(value.to_string_lossy())).collect();
     if !defaults.is_empty()
@@ -70,6 +73,7 @@ fn row(argument: &Arg) -> Vec<String> {
     {
         meaning += &format!(" Default: {}.", defaults.join(", "));
     }
+
     if let Some(variable) = argument.get_env() {
         meaning += &format!(" Variable: `{}`.", variable.to_string_lossy());
     }

@@ -32,6 +32,7 @@ pub fn page() -> Vec<String> {
             routine.to_owned(),
         ]);
     }
+
     let mut blocks = vec![INTRODUCTION.to_owned()];
     for (noun, rows) in by_noun {
         blocks.extend([

@@ -69,6 +69,7 @@ pub fn page() -> Vec<String> {
         &globals,
         KEYS.iter().map(|key| key.name.to_owned()).collect(),
     ));
+
     for (role, title) in ROLES.into_iter().zip(&titles[1..]) {
         let flags = role_file::flags(&root, role);
         let flagless = role_file::flagless_keys(role).iter().map(|key| (*key).to_owned());
@@ -97,6 +98,7 @@ fn describe(role: &str, flags: &[Arg], keys: BTreeSet<String>) -> Vec<String> {
         keys,
         "{file} must show every key that the code reads, and no other"
     );
+
     let rows = tables[0].settings.iter().map(|setting| {
         let mut cells = row(&file, setting);
         cells.insert(1, flag_and_variable(role, flags, &setting.key));
@@ -184,6 +186,7 @@ fn accepted_keys(table: &Table) -> BTreeSet<String> {
         "webhook" => refusal::<Vec<swell_integrations::webhooks::WebhookSettings>>(value),
         _ => panic!("add the type of `{name}` to `accepted_keys`"),
     };
+
     let (_, expected) = refusal
         .split_once("`unknown`, expected")
         .unwrap_or_else(|| panic!("{}: {refusal}", table.header));

@@ -56,6 +56,7 @@ fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>
             None => rows.push(row(root, schema, key)),
         }
     }
+
     blocks.push(table(&["Key", "Type", "Default", "Meaning"], rows));
     for (inner, header) in sections {
         // Some descriptions begin with the table's header.
@@ -78,6 +79,7 @@ fn row(root: &Value, parent: &Value, key: &str) -> Vec<String> {
     {
         meaning += &format!("<br>{}: {}", form(root, choice), prose(description(choice)));
     }
+
     let is_required = parent["required"]
         .as_array()
         .is_some_and(|keys| keys.iter().any(|other| other.as_str() == Some(key)));

@@ -45,6 +45,7 @@ fn one_target_is_enough_for_a_canary_and_the_old_release_stops_after_its_warm_ti
     let users = users(dev.gateway);
     shop.assert_rolled_back(&dev, &users, FAILS_HALF, CANARY, "failed");
     shop.assert_deployed(&dev, &users, &format!("{CANARY}\nkeep_warm = \"3s\""));
+
     let failures = users.so_far().failures.len();
     dev.wait_until(
         "the old release has stopped",
@@ -82,6 +83,7 @@ fn six_targets_behind_two_gateways_end_right_though_the_leader_is_killed_during_
             rollout["traffic"]["share"].as_f64() > Some(0.0)
         });
         servers.kill(leader);
+
         let rollout = shop.ended(&client);
         if behavior.failing > 0.0 {
             assert_failed_first_bake(&rollout, "failed");
@@ -145,6 +147,7 @@ fn user_changes_release_once_and_only_testers_choose_theirs() {
     }
     let (dev, mut shop) = Shop::on_targets(2);
     shop.push(&dev, GOOD, "sticky = { header = \"x-user-id\" }");
+
     let mut met: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     let mut on_new = Vec::new();
     for share in [5.0, 25.0, 50.0] {
@@ -172,6 +175,7 @@ fn user_changes_release_once_and_only_testers_choose_theirs() {
         );
         dev.ok(&["promote", id(&rollout)]);
     }
+
     assert!(
         on_new.is_sorted() && on_new[0] < 30 && (60..140).contains(&on_new[2]),
         "of 200 users: {on_new:?}"
@@ -195,11 +199,13 @@ fn silent_gateway_pauses_the_rollout_and_is_named() {
         gateway: true,
         ..Setup::default()
     });
+
     let client = servers.at(servers.leader());
     let second = free_port();
     servers.add_gateway_at("second-gateway", second, None);
     let mut shop = Shop::deployed(&client);
     shop.wait_until_served(&client, second);
+
     let users = users(client.gateway);
     servers.pause("second-gateway");
     shop.push(&client, GOOD, CANARY);
@@ -210,6 +216,7 @@ fn silent_gateway_pauses_the_rollout_and_is_named() {
         "{paused:#}"
     );
     assert_eq!(paused["traffic"]["share"], 5.0);
+
     servers.resume("second-gateway");
     client.ok(&["resume", id(&paused)]);
     assert_eq!(shop.ended(&client)["state"], "deployed");
@@ -225,6 +232,7 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
     let users = users(dev.gateway);
     shop.push(&dev, GOOD, "");
     shop.on_trial(&dev);
+
     let (_, canary) = instances(&dev).into_iter().find(|(release, _)| release == "shop@2").unwrap();
     dev.without_server(|| {
         let before = users.so_far();
@@ -244,6 +252,7 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
         assert_all_get(&dev, &users, "shop 1");
         shop.assert_gone(&dev, &users);
     });
+
     assert_failed_first_bake(&shop.ended(&dev), "gateway");
     let failures = users.stop().failures.len();
     assert!(failures < 30, "{failures} requests failed");

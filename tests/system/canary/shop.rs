@@ -49,6 +49,7 @@ impl Shop {
         }
         client.ok(&["repo", "create", "shop"]);
         client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
+
         let source = client.folder.path().join("shop-source");
         std::fs::create_dir(&source).unwrap();
         std::fs::write(source.join("shop.py"), include_str!("shop.py")).unwrap();

@@ -76,6 +76,7 @@ impl Fleet {
                 &self.servers.data(name).to_string_lossy(),
             ]);
         }
+
         let place = format!("--region={region} --zone={zone}");
         let token =
             self.swell(&format!("cluster token --role=agent {place} --label=role=* --cache"));
@@ -127,6 +128,7 @@ impl Fleet {
             {settings}
             "#
         );
+
         let out = client.folder.path().join("out");
         let mut noise = vec![0; size as usize];
         getrandom::fill(&mut noise).unwrap();
@@ -137,6 +139,7 @@ impl Fleet {
         self.swell(&format!(
             "artifact push {pipeline} out --file=swell.toml --commit={number:040x}"
         ));
+
         let release = client.get(&format!("/v1/pipelines/{pipeline}"))["newest_release"]
             .as_str()
             .unwrap()

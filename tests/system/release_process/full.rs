@@ -42,6 +42,7 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
     let file = |more: &str| {
         format!("{IDLE}{}{more}\n[deploy.production]\nbefore = 'migrate'", ledger.task("migrate"))
     };
+
     let resolve = |rollout: &str, decision: &str| {
         let waiting = assert_reaches(&client, rollout, "task-unknown");
         assert_eq!(changed(&waiting), 0);
@@ -54,6 +55,7 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
             "--why=checked",
         ]);
     };
+
     let ends = |rollout: &str| {
         assert_reaches(&client, rollout, "deployed");
         ledger.assert_no_call();
@@ -110,6 +112,7 @@ fn scheduled_job_runs_once_for_each_due_time_on_six_targets_across_a_change_of_l
         "{IDLE}{}cron = '*/4 * * * * *'\n[deploy.production]\nbake = '0s'",
         ledger.task("report")
     ));
+
     let mut called = Vec::new();
     for number in 0..9 {
         let call = ledger.next();
@@ -120,6 +123,7 @@ fn scheduled_job_runs_once_for_each_due_time_on_six_targets_across_a_change_of_l
             servers.kill(leader);
         }
     }
+
     let listed = client.get("/v1/pipelines/shop/tasks");
     let runs: Vec<&Value> = listed["items"].as_array().unwrap().iter().rev().take(9).collect();
     assert_eq!(Vec::from_iter(runs.iter().map(|run| run["id"].as_str().unwrap())), called);
@@ -138,10 +142,12 @@ fn release_that_fails_only_in_the_second_region_never_reaches_the_third_and_all_
     for (number, region) in (0..).zip(["ap-south", "us-east", "us-east", "eu-west", "eu-west"]) {
         servers.add_agent_with(number, &[&format!("--region={region}")], None);
     }
+
     client.wait_for_agents(5);
     let shop = Project::create(&client, "shop");
     let file = format!("{IDLE}[deploy.production]\nbake = '1s'\norder = ['eu-west', 'us-*']");
     shop.deployed(&file);
+
     let bad = shop.deploy(&file.replace(
         "['sleep', '9999']",
         "['sh', '-c', 'test ${region} != us-east && exec sleep 9999']",

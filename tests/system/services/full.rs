@@ -39,6 +39,7 @@ fn frozen_instances_serve_again_without_a_person_and_one_after_the_other() {
     shop.assert_deployed(&shop.deploy(&format!(
         "[service.web]\ncommand = ['python3', 'app.py']\n{quick}\n[deploy.production]\nbake = '0s'"
     )));
+
     for name in ["web-1", "web-2"] {
         let port = dev.get(&format!("/v1/targets/{name}"))["observations"][0]["instances"][0]["ports"]["http"].as_u64().unwrap();
         write!(
@@ -47,6 +48,7 @@ fn frozen_instances_serve_again_without_a_person_and_one_after_the_other() {
         )
         .unwrap();
     }
+
     for serving in 1..=3 {
         dev.wait_until(&format!("{serving} serve"), |dev| targets_of(dev, "web").len() == serving);
     }
@@ -66,6 +68,7 @@ fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects(
     shop.assert_deployed(&shop.deploy(&format!(
         "[service.web]\ncommand = ['sh', '-c', 'python3 app.py; true']\n{quick}"
     )));
+
     let mut visitor = TcpStream::connect(dev.gateway).unwrap();
     write!(visitor, "GET /freeze HTTP/1.0\r\nHost: {HOST}\r\n\r\n").unwrap();
     for serving in [0, 1] {

@@ -64,6 +64,7 @@ impl Report {
             );
             return Ok(());
         }
+
         ensure!(self.versions.is_some(), "a row came before `{{\"versions\": …}}`: `{line}`");
         self.rows.push(row(&value).with_context(|| format!("`{line}` is no row"))?);
         Ok(())
@@ -82,6 +83,7 @@ impl Report {
             ("runs", Align::Right),
             ("note", Align::Left),
         ]);
+
         for row in &self.rows {
             let peer = row.peer.map_or_else(|| "–".to_owned(), number);
             let ratio = row.ratio.map_or_else(|| "–".to_owned(), |ratio| format!("{ratio:.2}"));
@@ -149,6 +151,7 @@ fn number(value: f64) -> String {
         }
         grouped.push(digit);
     }
+
     if fraction.is_empty() {
         format!("{sign}{grouped}")
     } else {

@@ -42,6 +42,7 @@ impl Place {
             kib.div_ceil(1 << 20),
             kernel.trim()
         );
+
         let modified = !printed(Command::new("git").args([
             "status",
             "--porcelain",
@@ -50,6 +51,7 @@ impl Place {
             ":!docs/internals/benchmark-tables.md",
         ]))?
         .is_empty();
+
         let commit = printed(Command::new("git").args(["rev-parse", "--short=12", "HEAD"]))?;
         let commit = if modified { format!("{commit}-modified") } else { commit };
         Ok(Self { machine, commit, date: printed(Command::new("date").args(["-u", "+%Y-%m-%d"]))? })
@@ -110,6 +112,7 @@ pub fn replace(file: &str, name: &str, text: &str) -> String {
         }
         parts.last_mut().unwrap_or(&mut Vec::new()).push(line);
     }
+
     let mut parts: Vec<String> =
         parts.into_iter().map(|lines| lines.join("\n").trim_end().to_owned()).collect();
     let text = text.trim_end().to_owned();

@@ -52,10 +52,12 @@ impl Cluster {
                 );
             }
         }
+
         if folder.exists() {
             std::fs::remove_dir_all(folder)
                 .with_context(|| format!("cannot empty {}", folder.display()))?;
         }
+
         std::fs::create_dir_all(folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
         let log = File::create(folder.join("swell-dev.log")).context("cannot write the log")?;
@@ -76,6 +78,7 @@ impl Cluster {
             .stderr(log)
             .spawn()
             .context("`swell dev` cannot be started")?;
+
         let mut cluster = Self {
             program: program.to_owned(),
             folder: folder.to_owned(),
@@ -85,6 +88,7 @@ impl Cluster {
             developer_token: String::new(),
             child: Some(child),
         };
+
         cluster.wait_until("the agents are connected", |cluster| {
             let targets = cluster.get("/v1/targets?limit=100").unwrap_or_default();
             let connected = |target: &&Value| target["state"] == "connected";
@@ -93,6 +97,7 @@ impl Cluster {
                 .map_or(0, |targets| targets.iter().filter(connected).count())
                 >= usize::from(agents))
         })?;
+
         let created = cluster.json(&["token", "create", "ada", "--role", "developer"])?;
         cluster.developer_token =
             created["token"].as_str().context("`swell token create` printed no token")?.to_owned();
@@ -268,6 +273,7 @@ pub fn ask(address: SocketAddr, host: &str, path: &str, token: &str) -> Result<(
         stream,
         "GET {path} HTTP/1.0\r\nHost: {host}\r\n{authorization}Connection: close\r\n\r\n"
     )?;
+
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;
@@ -279,6 +285,7 @@ pub fn ask(address: SocketAddr, host: &str, path: &str, token: &str) -> Result<(
             break;
         }
     }
+
     let mut body = String::new();
     reader.read_to_string(&mut body)?;
     Ok((status, body))

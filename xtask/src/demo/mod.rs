@@ -234,6 +234,7 @@ fn roll_out_without_leader(cluster: &mut Cluster) -> Result<Value> {
     println!("    rollout {}: {}{}", text(&rollout, "id"), text(&rollout, "state"), wave(&rollout));
     ensure!(rollout["ended"] == false, "the rollout ended before the leader could be killed");
     cluster.kill_leader()?;
+
     let deployed = expect(cluster, "deployed", 1)?;
     cluster.wait_until("the killed server is back", |cluster| {
         Ok(cluster.get("/v1/cluster/servers")?["failure_tolerance"] == 1)
@@ -251,6 +252,7 @@ fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
     let serving =
         instances.find(|instance| instance["state"] == "serving").context("no instance serves")?;
     ask(format!("127.0.0.1:{}", serving["ports"]["http"]).parse()?, HOST, "/break", "")?;
+
     let is = |state| {
         move |cluster: &Cluster| {
             Ok(cluster.get("/v1/deployments")?["items"][0]["health"]["state"] == state)
@@ -264,6 +266,7 @@ fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
     ] {
         println!("{}\n", indent(&cluster.ok(arguments)?, 4));
     }
+
     cluster.wait_until("production is healthy again", is("healthy"))?;
     println!("{}", indent(&cluster.ok(&["status"])?, 4));
     Ok(())
@@ -279,6 +282,7 @@ fn show_placement(cluster: &Cluster, versions: &[(String, Value)], met: &Met) ->
         let rollout = format!("{} {}", text(rollout, "id"), text(rollout, "state"));
         released.push(Released { release, artifact, rollout, page: page.clone() });
     }
+
     let fleet = cluster.json(&["fleet", "ls"])?;
     let names = fleet["items"].as_array().into_iter().flatten().map(|target| text(target, "name"));
     let targets =
@@ -320,6 +324,7 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
             None if build.is_null() => String::new(),
             None => format!("build {}: {}", text(build, "id"), text(build, "state")),
         };
+
         if now != last {
             println!("    {now}");
             last = now;
@@ -330,6 +335,7 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
         }
         Ok(rollouts.len() > before && rollouts[0]["ended"] == true)
     })?;
+
     let rollouts = cluster.get("/v1/rollouts?limit=1")?;
     let rollout = rollouts["items"][0].clone();
     ensure!(
@@ -371,6 +377,7 @@ fn isolation(cluster: &Cluster) -> Vec<String> {
             .to_owned(),
         format!("Why: {why}"),
     ];
+
     // Only the checks that `doctor` makes of the machine matter here, whether or not it can
     // authenticate to the server.
     let report = cluster.swell(&["--json", "doctor"]).map(|(_, text)| text).unwrap_or_default();

@@ -35,6 +35,7 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
         ("PORT", Align::Right),
         ("HEALTH", Align::Left),
     ]);
+
     let mut targets: Vec<&Value> = targets.iter().collect();
     targets.sort_by_key(|target| text(&target["name"]));
     for target in targets {
@@ -54,6 +55,7 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
                 .concat(),
             );
         }
+
         for seen in observations {
             let row = |service: String, release: String, port: String, health: String| {
                 let artifact =
@@ -64,6 +66,7 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
                 ]
                 .concat()
             };
+
             let progress = text(&seen["progress"]);
             let instances = items(&seen["instances"]);
             if instances.is_empty() {
@@ -74,6 +77,7 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
                     progress.clone(),
                 ));
             }
+
             for instance in instances {
                 // The target's progress describes the assigned release. An instance of any other
                 // release is being retired.
@@ -116,6 +120,7 @@ pub fn who_answered(released: &[Released], met: &Met) -> Table {
         let page = released.page.clone();
         table.push(vec![release, short(&released.artifact), rollout, page, requests]);
     }
+
     let unknown = met
         .pages
         .iter()
@@ -161,6 +166,7 @@ mod tests {
                 "observations": seen(vec![instance("hello@1", 31_020, "unhealthy", 3)]) }),
             json!({ "name": "web-3", "zone": "a", "state": "connected", "observations": [] }),
         ];
+
         let artifacts =
             [("hello@1", "sha256:0123456789abcdef"), ("hello@2", "sha256:fedcba9876543210")];
         let artifacts =
@@ -174,6 +180,7 @@ mod tests {
              web-2   b     hello     web      hello@1  0123456789ab  31020  unhealthy, restarts 3, agent lost\n\
              web-3   a     -         -        -        -                 -  nothing runs\n"
         );
+
         assert!(
             text.lines().all(|line| line.len() <= 98),
             "a line and its indent are wider than 100 columns:\n{text}"

@@ -64,6 +64,7 @@ impl Repository {
             .current_dir(&self.path)
             .env("GIT_TERMINAL_PROMPT", "0")
             .output()?;
+
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "git {} failed: {said}", arguments[0]);
         for line in said.lines().filter(|line| line.starts_with("remote: ")) {

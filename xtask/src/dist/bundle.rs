@@ -50,6 +50,7 @@ pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Res
     let name = format!("swell-{version}-{}", std::env::consts::ARCH);
     let folder = out.join(&name);
     steps::empty_folder(&folder)?;
+
     let inside = |line: &str| steps::command_in(&folder, line);
     steps::run(inside("install -D -m 755").arg(binary).arg("bin/swell"))?;
     steps::run(inside("cp -r -t .").args(SHIPPED.map(|name| steps::root().join(name))))?;
@@ -59,6 +60,7 @@ pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Res
     fs::write(folder.join("sbom.cdx.json"), format!("{sbom:#}\n"))?;
     fs::write(folder.join(licenses::FILE), licenses::create(&sbom, contents)?)?;
     steps::run(inside("openssl pkey -pubout -out release.pub -in").arg(key))?;
+
     let files = steps::output(&mut inside(r"find . -type f -printf %P\n"))?;
     let mut files: Vec<&str> = files.lines().collect();
     files.sort_unstable();

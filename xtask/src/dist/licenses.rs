@@ -36,6 +36,7 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
             [&component["name"], &component["version"], &component["licenses"][0]["expression"]]
                 .map(|text| text.as_str().unwrap_or(""));
         writeln!(all, "{name} {version}: {license}")?;
+
         let purl = component["purl"].as_str().unwrap_or("");
         let is_this = |package: &&Value| package["name"] == name && package["version"] == version;
         let (folder, files) = if purl.starts_with("pkg:cargo/") {
@@ -53,6 +54,7 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
                     .map(|file| folder.join(file))
                     .filter(|file| file.is_file()),
             );
+
             package["repository"]
                 .as_str()
                 .map_or(Ok(()), |address| writeln!(all, "    {address}"))?;
@@ -83,6 +85,7 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
             writeln!(all, "    https://github.com/seccomp/libseccomp")?;
             (Path::new("/usr/share"), LIBSECCOMP.map(PathBuf::from).to_vec())
         };
+
         for file in files {
             let text = fs::read(&file).with_context(|| {
                 format!("failed to read the terms of {name} in {}", file.display())
@@ -94,6 +97,7 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
                 .insert(origin);
         }
     }
+
     for (text, origins) in texts {
         writeln!(
             all,

@@ -86,6 +86,7 @@ pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
         ))
         .into());
     }
+
     let out = options.out.clone().unwrap_or(steps::target_dir()?.join("dist"));
     let key = options.key.clone().map_or_else(|| trial_key(&steps::target_dir()?), Ok)?;
     let tree = format!(

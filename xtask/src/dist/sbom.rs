@@ -22,6 +22,7 @@ pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) ->
             json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licenses }),
         );
     };
+
     for line in contents.crates.lines() {
         let mut fields = line.split('|');
         let parsed = fields.next().and_then(|package| package.split_once(" v")).zip(fields.next());
@@ -32,6 +33,7 @@ pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) ->
             add("cargo", name, version.split(' ').next().unwrap_or(version), license);
         }
     }
+
     for package in &contents.npm_packages {
         let text = |field: &str| {
             package[field]
@@ -40,6 +42,7 @@ pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) ->
         };
         add("npm", text("name")?, text("version")?, text("license")?);
     }
+
     if let Some(version) = libseccomp {
         add("generic", "libseccomp", &version, "LGPL-2.1-only");
     }

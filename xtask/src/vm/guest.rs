@@ -64,6 +64,7 @@ pub fn run(image: &Image, folder: &Path) -> Result<()> {
             .map_while(Result::ok)
             .try_for_each(|line| sender.send(line))
     });
+
     let start = Instant::now();
     let why = loop {
         match lines.recv_timeout(SILENCE_MAX) {
@@ -82,6 +83,7 @@ pub fn run(image: &Image, folder: &Path) -> Result<()> {
             }
         }
     };
+
     let console = fs::read(folder.join("console.log")).unwrap_or_default();
     let console = String::from_utf8_lossy(&console);
     let console: Vec<&str> = console.lines().collect();

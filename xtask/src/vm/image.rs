@@ -46,6 +46,7 @@ pub fn find_or_create(cache: &Path, scratch: &Path) -> Result<Image> {
     let script_text =
         fs::read(&script).with_context(|| format!("failed to read {}", script.display()))?;
     (&sources, script_text, include_str!("image.rs")).hash(&mut key);
+
     let folder = cache.join(format!("image-{:016x}", key.finish()));
     if folder.exists() {
         println!("   made before: {}", folder.display());
@@ -67,6 +68,7 @@ fn create(sources: &BTreeSet<String>, script: &Path, folder: &Path) -> Result<()
         folder.join("apt.conf"),
         steps::output(&mut inside(&format!("apt-config dump {APT_SETTINGS}")))? + "\n",
     )?;
+
     // mmdebstrap runs in a mount namespace, so its mounts disappear no matter how it exits.
     let mut mmdebstrap = inside(
         "unshare --mount mmdebstrap --mode=root --variant=apt --aptopt=apt.conf --dpkgopt=force-unsafe-io",
@@ -75,6 +77,7 @@ fn create(sources: &BTreeSet<String>, script: &Path, folder: &Path) -> Result<()
         mmdebstrap.args(["--include", PACKAGES, SUITE, "root"]).args(sources).env("INITRD", "No"),
     )?;
     steps::run(inside("sh").arg(script).arg("root"))?;
+
     let image = Image::at(folder);
     steps::run(inside("cp --dereference root/vmlinuz").arg(&image.kernel))?;
     create_disk(&folder.join("root"), &image.disk)?;
@@ -101,10 +104,12 @@ fn sources() -> Result<BTreeSet<String>> {
         ]);
         steps::output(&mut apt).map(|lines| of_suite(&lines))
     };
+
     // apt knows the origin of a source only after it has fetched that source's package lists.
     if listed()?.is_empty() {
         steps::run(Command::new("apt-get").args(["-q", "update"]))?;
     }
+
     Some(listed()?)
         .filter(|sources| !sources.is_empty())
         .with_context(|| format!("apt has no source of Debian {SUITE}; add one"))

@@ -148,6 +148,7 @@ fn create_checks_disk(binary: &Path, is_short: bool, folder: &Path) -> Result<()
         // The package is deleted with `folder`.
         allows_planted_bugs: true,
     };
+
     let (_, package) = dist::run(&options)?;
     steps::run(inside("mv").arg(package).arg("checks/swell.deb"))?;
     if !is_short {

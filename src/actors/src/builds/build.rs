@@ -52,6 +52,7 @@ impl Reconciler for BuildReconciler {
         if build.state.is_end() {
             return Ok(Requeue::Done);
         }
+
         // A build without an attempt waits for the scheduler. The assignment is an event that wakes
         // this actor.
         let Some(attempt) = build.live_attempt() else { return Ok(Requeue::OnChange) };
@@ -61,6 +62,7 @@ impl Reconciler for BuildReconciler {
             _ => now,
         };
         self.watched = Some((attempt.number, since));
+
         let heartbeat = context.runners.last_heartbeat(&attempt.runner, (self.id, attempt.number));
         let watched = Millis(now.saturating_sub(since).as_millis() as u64);
         let Some(reason) = lost(attempt, heartbeat, watched) else {

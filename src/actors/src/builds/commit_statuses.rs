@@ -53,6 +53,7 @@ impl Reconciler for StatusReconciler {
         if let Some(left) = self.retry_at.checked_duration_since(Instant::now()) {
             return Ok(Requeue::After(left));
         }
+
         let scan = Scan { after: self.after.take(), ..Scan::prefix(by_name) };
         let mut done: Vec<PendingStatus> = context.node.view().scan(&scan, READ_AT_ONCE)?;
         let Some(status) = done.first().cloned() else {
@@ -62,6 +63,7 @@ impl Reconciler for StatusReconciler {
                 Requeue::OnChange
             });
         };
+
         self.after = Some(status.key());
         let failure = context.remotes.send(&forge, &repository, &status).await.err();
         if failure.as_ref().is_none_or(|failure| failure.is_final) {
@@ -72,6 +74,7 @@ impl Reconciler for StatusReconciler {
             self.retry_at = Instant::now() + self.retry_delay;
             self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
         }
+
         let failure = failure.map(|failure| failure.why);
         if let Some(error) = &failure {
             tracing::warn!(build = %status.build, error, "failed to send a commit status");

@@ -75,6 +75,7 @@ impl CronReconciler {
             // this wait.
             return Ok(Served::Yes(Requeue::After(Duration::from_millis(due - now))));
         }
+
         let late = Duration::from_millis(now - due);
         let FoundCommit { commit, git_ref } =
             match context.commits.resolve(&pipeline, cron.git_ref.clone()).await {
@@ -83,6 +84,7 @@ impl CronReconciler {
             };
         let cause = Cause::Schedule(Some(Timestamp(due)));
         let resources = expected_resources(&context.node.view(), &self.0)?;
+
         let request = BuildAction::Request {
             pipeline: self.0.clone(),
             commit,
@@ -91,6 +93,7 @@ impl CronReconciler {
             again: true,
             resources,
         };
+
         let _permit = context.build_requests.acquire().await;
         match context.propose(Self::NAME, request).await {
             Ok(_) => Ok(Served::Yes(Requeue::After(Duration::ZERO))),

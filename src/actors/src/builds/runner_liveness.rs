@@ -104,6 +104,7 @@ impl RunnerLiveness {
             });
             !servers.is_empty()
         });
+
         for (runner, RelayedHeartbeat { age, attempts, accepts_work }) in runners {
             let heartbeat = Heartbeat {
                 at: now.saturating_sub(age),
@@ -219,11 +220,13 @@ mod tests {
         leader.mirror(2, follower.status());
         assert_eq!((leader.other_server(&runner), leader.available().len()), (Some(2), 1));
         assert!(leader.status().is_empty(), "hearsay is not passed on");
+
         leader.mirror(2, BTreeMap::new());
         assert_eq!((leader.other_server(&runner), leader.available().len()), (None, 0));
         assert!(
             matches!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::Missing(silent) if silent < RUNNER_GRACE)
         );
+
         leader.mirror(3, follower.status());
         leader.mirror(2, BTreeMap::new());
         assert_eq!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);

@@ -163,6 +163,7 @@ impl RunnerSessions {
         if let Err(server) = check_version(version) {
             return refuse(link, RunnerRefusal::Version { server }).await;
         }
+
         let (logs, mut log_requests) = LogRelay::new();
         let session = Connected {
             assignments_changed: Arc::default(),
@@ -173,6 +174,7 @@ impl RunnerSessions {
         let Some(_registration) = self.register(name, &session) else {
             return refuse(link, RunnerRefusal::NameInUse).await;
         };
+
         // Once this command is applied here, so are all earlier ones. That matters because a runner
         // deletes any attempt that is missing from its assignments, as it could be with stale
         // state.
@@ -182,6 +184,7 @@ impl RunnerSessions {
             .await?;
         machine_versions::record(&self.node, Machine::Runner(name.clone()), version).await?;
         tracing::info!(runner = %name, "runner connected");
+
         let mut assigned = self.send_assignments(name, link).await?;
         let mut received_at = Instant::now();
         loop {

@@ -54,6 +54,7 @@ impl SchedulerReconciler {
             .filter(|name| !connected.contains(*name))
             .map(since)
             .collect();
+
         let gone = self
             .absent
             .iter()
@@ -80,6 +81,7 @@ impl Reconciler for SchedulerReconciler {
             }
             projections.queue.scheduler_input(at, |runner| available.contains(runner))
         };
+
         if is_queue_held(&context.node.view())? {
             return Ok(Requeue::After(TICK));
         }
@@ -89,6 +91,7 @@ impl Reconciler for SchedulerReconciler {
         };
         let mut assigned = stream::iter(assign).map(propose).buffer_unordered(ASSIGN_AT_ONCE);
         let mut applied = 0;
+
         while let Some((build, outcome)) = assigned.next().await {
             match outcome {
                 Ok(outcome) => applied = applied.max(outcome.last_event.index),
@@ -99,6 +102,7 @@ impl Reconciler for SchedulerReconciler {
                 Err(error) => return Err(error.into()),
             }
         }
+
         // Without this wait, the next reconciliation would assign the same builds again.
         context.wait_until_applied(applied).await;
         Ok(Requeue::After(TICK))

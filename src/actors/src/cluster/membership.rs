@@ -39,6 +39,7 @@ impl Reconciler for MembershipReconciler {
         if next_step(&servers, &as_model(&node.local_members(), node.id()), &healthy).is_none() {
             return Ok(if is_changing { Requeue::After(FOLLOW_EVERY) } else { Requeue::OnChange });
         }
+
         // Read the latest state again: a step must be based on committed state, and the survey may
         // have taken seconds.
         let servers = Servers::load(&node.linearizable_view().await?)?;
@@ -60,10 +61,12 @@ async fn take_step(
     if members.term != context.epoch.0 {
         return Err(MembersError::Changed);
     }
+
     let Some(step) = next_step(servers, &as_model(&members, node.id()), healthy) else {
         return Ok(());
     };
     tracing::info!(?step, "changing the members");
+
     let change = match step {
         MembershipStep::AddLearner { server, address } => {
             MembersChange::AddLearner { server, address }
@@ -84,6 +87,7 @@ async fn take_step(
                 .map_err(MembersError::Unavailable);
         }
     };
+
     let point = if matches!(change, MembersChange::Promote(_)) {
         "membership::promoted"
     } else {
@@ -140,6 +144,7 @@ impl PeriodicTask for ChainsTask {
         {
             tracing::error!(%at, ?heads, "servers have different chains of events");
         }
+
         for server in diverged(&heads, servers.members.len(), node.id()) {
             if is_trusted(&server) {
                 context.propose(Self::NAME, ServerAction::RecordDivergence { server, at }).await?;

@@ -77,6 +77,7 @@ impl Mesh {
             let actors = accepting.clone();
             async move { mesh.keep_session(&actors, server, stream, true).await }
         });
+
         // In each pair of servers, the one with the lower id dials.
         let id = peers.id();
         let members = peers.clone();
@@ -158,6 +159,7 @@ impl Mesh {
         if let Some(older) = self.sessions().insert(server, session) {
             older.ended.cancel();
         }
+
         let opened = |actor| {
             if let Some(session) =
                 self.sessions().get_mut(&server).filter(|_| !ended.is_cancelled())

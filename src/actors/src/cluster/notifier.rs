@@ -132,6 +132,7 @@ impl PeriodicTask for NotifierTask {
             self.record(context, newest, newest).await?;
             return Ok(READ_EVERY);
         };
+
         let Some(notification) = self.unsent.values().next() else {
             return self.next_batch(context, &cursor).await;
         };
@@ -149,10 +150,12 @@ impl PeriodicTask for NotifierTask {
                 return Ok(delay);
             }
         }
+
         self.unsent.remove(&topic);
         if !self.unsent.is_empty() {
             return Ok(Duration::ZERO);
         }
+
         self.record(context, cursor.batch_end, cursor.batch_end).await?;
         tracing::info!(%receiver, up_to = %cursor.batch_end, "batch of notifications ended");
         Ok(BATCH_EVERY)

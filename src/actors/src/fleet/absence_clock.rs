@@ -92,6 +92,7 @@ mod tests {
         let none = RoaringBitmap::new();
         absences.update(RoaringBitmap::from([0]), Duration::ZERO);
         assert_eq!(absences.gone(&RoaringBitmap::from([0]), &none, Duration::ZERO), none);
+
         let all = RoaringBitmap::from([0, 1]);
         assert_eq!(absences.gone(&all, &none, hour), none, "its presence is not recorded yet");
         assert_eq!(absences.gone(&all, &none, hour + GRACE), none);
@@ -101,6 +102,7 @@ mod tests {
             RoaringBitmap::from([1]),
             "it never connected"
         );
+
         absences.update(RoaringBitmap::from([1]), late);
         assert_eq!(absences.gone(&all, &none, late + GRACE), none);
         assert_eq!(absences.gone(&all, &none, late + GRACE + MOMENT), RoaringBitmap::from([0]));

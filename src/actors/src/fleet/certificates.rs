@@ -41,6 +41,7 @@ impl PeriodicTask for CertificatesTask {
             }
             self.unrecorded = None;
         }
+
         if let (None, Some(orders)) = (&self.running, &context.certificates) {
             let all: Vec<HostCertificate> =
                 context.node.view().scan(&Scan::all(), CERTIFICATES_MAX)?;

@@ -51,6 +51,7 @@ pub(crate) async fn run(context: Arc<LeaderContext>, server: u64, sessions: Sess
         removed: RoaringBitmap::new(),
         time_asked: None,
     };
+
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Err(error) = check.check().await {
@@ -127,6 +128,7 @@ impl FleetCheck {
         if targets.is_empty() {
             return Ok(());
         }
+
         let count = targets.len();
         match self.context.propose("leader", FleetAction::DeclareLost { targets }).await {
             Ok(_) => tracing::info!(count, "targets declared lost"),
@@ -146,6 +148,7 @@ impl FleetCheck {
         {
             return Ok(());
         }
+
         self.time_asked = Some(Instant::now());
         match self.context.propose("leader", ClusterAction::ConfirmTime).await {
             Ok(_) => tracing::warn!("this server's clock was ahead steadily, adopting it"),

@@ -250,6 +250,7 @@ impl GatewaySessions {
             send(link, ServerToGateway::Refused(refusal)).await.ok();
             return;
         }
+
         let Some(session) = Session::open(Arc::clone(&self.0), &hello) else {
             tracing::warn!(gateway = %hello.name, gateways = GATEWAYS_MAX, "gateway turned away, there are too many");
             send(link, ServerToGateway::Busy { retry_after: RETRY_AFTER }).await.ok();
@@ -352,6 +353,7 @@ impl Shared {
         let mut gateways = self.gateways();
         let published = *self.published.borrow();
         let lowest = gateways.lowest(awake_clock::now());
+
         // Routes from an earlier generation of the cluster do not count as applied.
         let now =
             lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
@@ -389,6 +391,7 @@ impl Session {
             }
             number
         };
+
         shared.measured().open(number, hello);
         shared.publish_applied_routes();
         Some(Self { shared, number })

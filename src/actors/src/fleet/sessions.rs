@@ -128,6 +128,7 @@ impl Sessions {
             fetches: Default::default(),
             answering: Default::default(),
         });
+
         let awaited_routes = AwaitedRoutes::new(gateways.applied_routes());
         let agents = Arc::new(Shared {
             node: node.clone(),
@@ -140,6 +141,7 @@ impl Sessions {
             lease,
             others: Arc::clone(&others),
         });
+
         let this = Self { agents, gateways: gateways.clone(), runners: Arc::clone(&runners) };
         let mut tasks = vec![
             threads.enter(|| {
@@ -182,6 +184,7 @@ impl Sessions {
                 keep_running("heartbeats", move || recorder::turn_wheel(Arc::clone(&sessions)))
             },
         ];
+
         if let Some(peers) = node.peers().cloned() {
             tasks
                 .push(threads.enter(|| {

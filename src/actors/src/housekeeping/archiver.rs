@@ -149,6 +149,7 @@ impl Archiver {
         if let Err(ArchiveError::Events(EventsError::Gone { resume_after, .. })) = &sealed {
             self.gap_end = Some(*resume_after);
         }
+
         let sealed = sealed
             .inspect_err(|_| self.seal_events_at = Some(Instant::now() + SEAL_AGAIN_AFTER))?;
         let (SealedEvents { sealed, up_to, head }, lost_up_to) = match sealed {
@@ -159,6 +160,7 @@ impl Archiver {
             }
             Due::Nothing => return Ok(false),
         };
+
         let segment = self.store(sealed).await?;
         tracing::info!(%up_to, count = segment.count, bytes = segment.bytes, segment = %segment.digest, "events sealed");
         propose(
@@ -182,6 +184,7 @@ impl Archiver {
             }
             Some(DueRecords::Sealed(entries, sealed)) => (entries, sealed),
         };
+
         let segment = self.store(sealed).await?;
         tracing::info!(kind = %segment.kind, count = segment.count, bytes = segment.bytes, "records archived");
         propose(ArchiveAction::ArchiveRecords { entries, segment }.into()).await?;
@@ -203,6 +206,7 @@ impl Archiver {
                 SegmentReader::new(Arc::clone(&self.content), Limits::of_background_work());
             records::merge(&mut reader, kind, &latest_first).await?
         };
+
         let into = self.store(sealed).await?;
         tracing::info!(%kind, level, count = into.count, bytes = into.bytes, "segments of the archive merged");
         propose(ArchiveAction::MergeSegments { level, numbers, into }.into()).await?;
@@ -250,6 +254,7 @@ fn due_events(
         page => (cluster.events_archived_to, page?),
     };
     let Some(oldest) = page.first() else { return Ok(Due::Nothing) };
+
     // An event from a wrong clock counts as old. It would otherwise hold back all later events.
     let age_from = |at| if cluster.clock.is_mistaken(at) { Default::default() } else { at };
     let Some(mut wanted) = events_to_seal(view, cluster.clock.now, age_from(oldest.at), settings)?
@@ -261,6 +266,7 @@ fn due_events(
         tracing::warn!(after = %wanted.after, up_to = %start, "no server has these events, archiving those after them");
         wanted.previous = oldest.previous;
     }
+
     let mut writer = EventsWriter::new(wanted.previous);
     let mut cursor = start;
     'read: while writer.count() < wanted.count_max {
@@ -285,6 +291,7 @@ fn due_events(
             writer.push(event)?;
         }
     }
+
     if writer.count() < wanted.count_min && !writer.is_full() {
         return Ok(Due::Wait);
     }
@@ -309,6 +316,7 @@ fn due_records(
         }
         Some(RecordStep::Seal(kind, entries)) => (kind, entries),
     };
+
     let mut entries = Vec::new();
     let mut sealed = Vec::new();
     for entry in due {

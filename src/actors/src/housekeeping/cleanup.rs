@@ -38,6 +38,7 @@ impl Reconciler for CleanupReconciler {
         if cleanups.is_empty() {
             return Ok(Requeue::OnChange);
         }
+
         let mut pause = RETRY_AFTER;
         for Cleanup { subject, .. } in cleanups {
             if let Subject::Repository(name) = &subject
@@ -48,6 +49,7 @@ impl Reconciler for CleanupReconciler {
             context.propose(Self::NAME, ClusterAction::CleanUp { subject }).await?;
             pause = Duration::ZERO;
         }
+
         // Delete the artifacts that these steps have expired right away, because the pipeline may
         // have been removed to free disk space.
         RetentionTask.run(context).await?;

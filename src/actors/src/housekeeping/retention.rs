@@ -77,6 +77,7 @@ pub(crate) async fn delete_artifacts(
         return Ok(());
     }
     propose(ArtifactAction::Delete { digests: digests.clone() }.into()).await?;
+
     let unshared = {
         let view = node.view();
         without_layers(&view, deleted_among(&view, digests)?)?
@@ -127,6 +128,7 @@ mod tests {
         };
         let content: Arc<dyn ContentStore> =
             Arc::new(Embedded::open(dir.join("content"), options).await.unwrap());
+
         let create = PipelineAction::Create {
             name: name("shop"),
             source: Source::Remote("https://git.example/shop".into()),
@@ -135,6 +137,7 @@ mod tests {
             supersede: false,
             retention: Retention { age: Millis(0), ..Retention::default() },
         };
+
         apply(&node, create.into()).await;
         for number in 0..count {
             let stored = content.put(stream_of(vec![number]), None).await.unwrap();

@@ -66,6 +66,7 @@ impl PeriodicTask for SweepTask {
         if self.last.is_some_and(|(at, then)| at.elapsed() < interval(then)) {
             return Ok(POLL_INTERVAL);
         }
+
         match sweep_unnamed(&context.node, &context.content, UNNAMED_KEPT).await {
             Ok(0) => {}
             Ok(deleted) => tracing::info!(deleted, "deleted unreferenced content"),
@@ -79,6 +80,7 @@ impl PeriodicTask for SweepTask {
                 return Ok(Self::FIRST_AFTER);
             }
         }
+
         context.task_failures.clear(Self::NAME, Subject::Archive);
         context.sweeps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         self.last = Some((Instant::now(), forgotten));
@@ -136,6 +138,7 @@ pub(crate) async fn sweep_unnamed(
                 cache_indexes(&view)?,
             ))
         };
+
         let (unnamed, lists, indexes) = tokio::task::spawn_blocking(read).await??;
         let mut reader = SegmentReader::new(Arc::clone(content), Limits::of_background_work());
         let mut listed: BTreeSet<Digest> =
@@ -151,6 +154,7 @@ pub(crate) async fn sweep_unnamed(
                 }
             }
         }
+
         for digest in unnamed.into_iter().filter(|digest| !listed.contains(digest)) {
             // Build caches need no extra delay. They turn over by the gigabyte, and are referenced
             // before their lease ends.
@@ -240,6 +244,7 @@ mod tests {
             .await
             .unwrap()
             .unwrap();
+
         // As if all of this had been stored long ago.
         let old = EmbeddedOptions {
             lease: Millis(0),
@@ -278,6 +283,7 @@ mod tests {
             },
         )
         .await;
+
         apply(&node, request(1)).await;
         apply(&node, BuildAction::Assign { build, runner: name("r1") }).await;
         apply(
@@ -290,6 +296,7 @@ mod tests {
             },
         )
         .await;
+
         let put =
             async |object: Vec<u8>| content.put(stream_of(object), None).await.unwrap().digest;
         let shared = put(header(owner)).await;

@@ -35,6 +35,7 @@ impl PeriodicTask for BundlesTask {
                 .view()
                 .for_each(Scan::all(), |repository: Repository| self.left.push(repository.name))?;
         }
+
         let Some(name) = self.left.pop() else { return Ok(POLL_INTERVAL) };
         match context.repositories.merge_bundles(&name).await {
             Ok(false) => {}

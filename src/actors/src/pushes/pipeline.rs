@@ -88,6 +88,7 @@ impl PipelineReconciler {
                 (of_pipeline, Some(present.min(since.up_to))),
             ));
         }
+
         let refs: Vec<Ref> =
             tables.scan(&Scan::prefix(key(repository.as_str())), SCAN_RECORDS_MAX)?;
         let considered: Vec<ConsideredRef> =
@@ -140,6 +141,7 @@ impl PipelineReconciler {
             }
             considered_all &= self.steps.consider(context, pipeline, other).await?;
         }
+
         if considered_all {
             self.considered = Some(revisions);
         }
@@ -186,6 +188,7 @@ impl Reconciler for PipelineReconciler {
         for action in actions {
             context.propose(Self::NAME, action).await?;
         }
+
         let mut warm_for = None;
         if let Some((at, stop)) = next_warm_stop(&context.node.view(), &self.name)? {
             let left = at.since(Timestamp(swell_system::clock::unix_ms())).as_duration();
@@ -194,6 +197,7 @@ impl Reconciler for PipelineReconciler {
             }
             warm_for = Some(left);
         }
+
         Ok(match considered? {
             _ if is_more_expected => Requeue::After(STRAGGLERS_EVERY),
             true => warm_for.map_or(Requeue::OnChange, Requeue::After),
@@ -272,11 +276,13 @@ mod tests {
         let (moved, revisions) =
             reconciler.moved(&world.tables, &pipeline, &name("code"), all).unwrap();
         assert_eq!(moved.len(), 1);
+
         reconciler.considered = Some(revisions);
         // This change would be found if all refs were read.
         let found: Ref = world.get(key("code").then("refs/heads/a"));
         world.tables.put(&Ref { name: "refs/heads/b".into(), ..found }).unwrap();
         world.ok(push("c"));
+
         let pushed = world.index;
         world.ok(push("d"));
         let since = |revision| {
@@ -304,12 +310,14 @@ mod tests {
             reconciler.considered = Some(revisions);
             moved.len()
         };
+
         world.ok(push("a"));
         assert_eq!(moved(&world), 1);
         // This change would be found if any refs were read.
         let found: Ref = world.get(key("code").then("refs/heads/a"));
         world.tables.put(&Ref { name: "refs/heads/b".into(), ..found }).unwrap();
         assert_eq!(moved(&world), 0);
+
         world.ok(push("c"));
         assert_eq!(moved(&world), 3);
         world.ok(PipelineAction::Remove { name: name("shop") });

@@ -124,6 +124,7 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
                 read
             })
         };
+
         let found = read.clone().await;
         if let Err(error) = &found {
             let mut reads = self.reads();
@@ -222,6 +223,7 @@ mod tests {
             };
             reads.of(&push(number), read).await
         };
+
         let failed = futures::future::join_all((0..2000).map(|_| ask(1, true))).await;
         assert!(failed.iter().all(Result::is_err));
         assert_eq!(count.load(Ordering::Relaxed), 1);
@@ -229,6 +231,7 @@ mod tests {
             let found = futures::future::join_all((0..2000).map(|_| ask(number, false))).await;
             assert!(found.iter().all(Result::is_ok));
         }
+
         assert_eq!(count.load(Ordering::Relaxed), 3);
         for number in 0..=u8::MAX {
             ask(number, false).await.unwrap();

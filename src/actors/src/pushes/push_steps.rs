@@ -71,6 +71,7 @@ async fn consider_once(
         Some(decision) => Some(decision),
         None => context.pushes.decision(&push, pipeline, others).await.ok(),
     };
+
     match read.or_else(|| decide_unreadable_push(failures)) {
         None => return Ok(false),
         Some(PushDecision::Build(resources)) => {

@@ -135,6 +135,7 @@ impl Remotes {
             pipeline.source_login().map(|login| login.secret.clone()),
             trigger.settings.forks,
         );
+
         let listing = {
             let mut listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
             listings.retain(|_, listing| listing.begun_at.elapsed() < SHARED_FOR);
@@ -152,6 +153,7 @@ impl Remotes {
             listings.insert(key, Arc::clone(&listing));
             listing
         };
+
         let patterns: &[&str] = if trigger.settings.forks { &PULL_REQUEST_REFS } else { &[] };
         let list = || async {
             let _place = self.listing.enter(url, listing.requested.notified()).await;

@@ -56,6 +56,7 @@ impl SkippedPushes {
             .entry(moved_to.clone())
             .or_default()
             .insert(pipeline.clone(), Waiting { reason, answer });
+
         // The caller that proposed for this pipeline has failed, so the push must be considered
         // again.
         let lost = |_| Err(ProposeError::NoLeader);
@@ -65,6 +66,7 @@ impl SkippedPushes {
             turn = self.turn.acquire() => turn,
         };
         let taken = self.take(&pipeline, &moved_to);
+
         if !taken.is_empty() {
             let (git_ref, commit) = moved_to;
             let pipelines = taken
@@ -94,6 +96,7 @@ impl SkippedPushes {
                 taken.insert(pipeline, other);
             }
         }
+
         if of_push.is_empty() {
             waiting.remove(moved_to);
         }
@@ -124,6 +127,7 @@ mod tests {
             // Fail one of the commands, as a busy cluster would.
             if commands.len() == 2 { Err(ProposeError::Busy) } else { Ok(()) }
         };
+
         let skips = (0..2000).map(|number| {
             let moved_to = ("refs/heads/main".to_owned(), Some(commit(1)));
             pushes.skip(name(&format!("p{number}")), moved_to, SkipReason::NoMatchingPath, propose)

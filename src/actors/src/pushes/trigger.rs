@@ -101,6 +101,7 @@ impl TriggerReconciler {
             .remotes
             .list(pipeline, url, trigger, applied, self.listed.map(|(at, _)| at), requested)
             .await;
+
         match listed {
             Ok(listing) => {
                 let considered: Vec<ConsideredRef> = context
@@ -162,6 +163,7 @@ impl TriggerReconciler {
             {
                 return Ok(RETRY_DELAY_FIRST);
             }
+
             match self.steps.consider(context, pipeline, moved).await {
                 Ok(true) => drop(self.moved.pop_front()),
                 // The forge may be down, which must not count as a failure of each push. List the

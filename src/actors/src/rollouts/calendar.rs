@@ -45,6 +45,7 @@ impl CalendarTask {
                 );
             }
         }
+
         if self.schedules_due.is_none_or(|due| due <= Instant::now()) {
             let mut wait = SCHEDULES_EVERY;
             for history in tables.scan::<TaskHistory>(&Scan::all(), SCAN_RECORDS_MAX)? {

@@ -42,6 +42,7 @@ impl PeriodicTask for FailingRequestsTask {
                 );
             })?,
         }
+
         let mut failing = BTreeSet::new();
         for (pipeline, environment) in candidates {
             let Some(deployment) =

@@ -49,6 +49,7 @@ impl InstancesTask {
                     pipeline: pipeline.clone(),
                 });
             }
+
             let members = match environments.entry(name.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(members(tables, &name)?),
@@ -61,6 +62,7 @@ impl InstancesTask {
                 members,
                 now,
             )?;
+
             if !targets.is_empty() && healing::next_round(&deployment, now).is_some() {
                 actions.push(EnvironmentAction::Heal { name, pipeline, targets });
             }

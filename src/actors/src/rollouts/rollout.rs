@@ -114,6 +114,7 @@ impl RolloutReconciler {
         {
             return Ok(Step::Wait(Requeue::After(left.as_duration())));
         }
+
         let rollout = Rollout::with_head(tables, head)?;
         let step = self.step(tables, &rollout, presence, clocks)?;
         self.cooldown = match &step {
@@ -149,12 +150,14 @@ impl RolloutReconciler {
                 Step::Plan(Box::new(rollout.head.clone()))
             });
         }
+
         if decision.waits_for == Some(WaitReason::Upgrade) {
             return Ok(Step::Wait(Requeue::After(PLAN_AGAIN_AFTER)));
         }
         if matches!(decision.waits_for, Some(WaitReason::Blocked(BlockReason::Promotion(_)))) {
             return Ok(Step::Promotion(Box::new(rollout.head.clone())));
         }
+
         let due = next_due(tables, rollout, &seen, &decision)?;
         if let Some(record) = self.clock.due_record(rollout, elapsed, due) {
             return Ok(Step::Propose(record));
@@ -181,6 +184,7 @@ impl Reconciler for RolloutReconciler {
                 context.propose(Self::NAME, action).await?;
                 continue;
             }
+
             let (presence, view) = context.presence_and_view();
             let clocks = (now(), context.absence_clock.watched_for());
             match self.step_unless_cooling(&view, presence, clocks)? {
@@ -281,12 +285,14 @@ mod tests {
         let release = world.rollout(id).release.clone();
         let next = world.start(&release, Purpose::Deploy).unwrap();
         assert_eq!(idle_hour(&mut world, next), (0, 0), "blocked");
+
         world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
         assert_eq!(idle_hour(&mut world, id), (0, 0), "paused");
         world.ok(RolloutAction::Resume { rollout: id });
         let all = world.members();
         world.connect(1, &RoaringBitmap::new());
         world.ok(FleetAction::DeclareLost { targets: all });
+
         // The reconciler first leaves the canary out.
         let mut left_out = RolloutReconciler::new(id);
         let presence = (RoaringBitmap::new(), world.members());
@@ -304,6 +310,7 @@ mod tests {
         let release = world.release(1, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
         world.change_wave(id);
+
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, millis| {
             let tables = CountedReads::new(&world.tables);
@@ -312,10 +319,12 @@ mod tests {
                 reconciler.step_unless_cooling(&tables, presence, (Millis(millis), HOUR)).unwrap();
             (step, tables.reads())
         };
+
         assert!(matches!(at(&world, 0), (Step::Wait(_), reads) if reads > 1));
         world.report(0, Some(&release), Progress::Healthy, true);
         assert_eq!(at(&world, 5), (Step::Wait(Requeue::After(Duration::from_millis(15))), 1));
         assert!(matches!(at(&world, 20), (Step::Wait(_), reads) if reads > 1));
+
         world.report(1, Some(&release), Progress::Failed, false);
         let (step, _) = at(&world, 21);
         assert!(
@@ -337,6 +346,7 @@ mod tests {
             .iter()
             .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
         world.judge(id, Verdict::Pass).unwrap();
+
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, secs| {
             let presence = (world.members(), RoaringBitmap::new());
@@ -345,6 +355,7 @@ mod tests {
                 .unwrap()
         };
         assert_eq!(at(&world, 0), Step::Wait(Requeue::After(Duration::from_secs(5))));
+
         let Step::Propose(record @ RolloutAction::RecordElapsed { .. }) = at(&world, 5) else {
             panic!("not recorded")
         };

@@ -63,6 +63,7 @@ impl Stragglers {
                 next.is_more_expected = true;
                 continue;
             }
+
             if let Some(restart) = deployment.open_restart() {
                 let mut clock = self.batches.remove(&there.environment).unwrap_or_default();
                 let step =
@@ -71,12 +72,14 @@ impl Stragglers {
                 next.is_more_expected = true;
                 batches.insert(there.environment.clone(), clock);
             }
+
             if !deployment.is_catching_up() {
                 continue;
             }
             next.is_more_expected |= !deployment.holds_stragglers()
                 && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?
                     .is_empty();
+
             let mut clock = self.steps.remove(&there.environment).unwrap_or_default();
             next.actions.extend(stragglers::next(
                 tables,
@@ -85,6 +88,7 @@ impl Stragglers {
             )?);
             steps.insert(there.environment, clock);
         }
+
         // Restarts go last, because when they are applied they use whatever part of the limit the
         // stragglers have left.
         next.actions.extend(restarts);

@@ -112,6 +112,7 @@ impl LeaderContext {
             certificates,
             archive,
         } = arguments;
+
         Ok(Self {
             absence_clock: AbsenceClock::new(),
             pushes: PushReads::new(repositories.clone(), Arc::clone(&remotes)),
@@ -256,6 +257,7 @@ pub(crate) mod tests {
             proposer: Arc::new(node.clone()),
             content: Arc::clone(&content),
         };
+
         LeaderArguments {
             epoch: Epoch(term),
             server: 1,
@@ -312,6 +314,7 @@ pub(crate) mod tests {
             released.recv().unwrap();
         });
         is_held.recv().unwrap();
+
         let reader = thread::spawn(move || context.presence_and_view().1.applied());
         let reported = apply(&node, FleetAction::Join { info: info(0) }).await;
         release.send(()).unwrap();
@@ -326,6 +329,7 @@ pub(crate) mod tests {
         let arguments = arguments(dir.path()).await;
         let node = arguments.node.clone();
         apply(&node, FleetAction::Join { info: info(0) }).await;
+
         let connected_before = RoaringBitmap::from([0]);
         let none = RoaringBitmap::new();
         apply(
@@ -337,6 +341,7 @@ pub(crate) mod tests {
             },
         )
         .await;
+
         let (leader, ended) = Actor::spawn(None, Leader, arguments).await.unwrap();
         assert_eq!(connected(&node.view()).unwrap(), none);
         leader.stop(None);

@@ -78,11 +78,13 @@ impl LeaderProjections {
         });
         self.rollouts.update(batch);
         self.moved_refs.update(batch);
+
         let mut pushed = BTreeSet::new();
         for change in &batch.changes {
             self.add_affected(change, &mut affected);
             pushed.extend(moved_by(change).map(|(repository, _)| Source::Hosted(repository)));
         }
+
         let of_pushed = pushed.iter().filter_map(|repository| self.pipelines.get(repository));
         affected.pipelines.extend(of_pushed.flat_map(|pipelines| pipelines.keys().cloned()));
         let changed = ChangedInputs::of(&batch.changes, affected.presence.clone());

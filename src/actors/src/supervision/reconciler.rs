@@ -153,6 +153,7 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
         state.is_due.store(false, Ordering::Release);
         state.timer = None;
         swell_system::crash::panic_point(R::NAME);
+
         let (Some(mut reconciler), context) = (state.reconciler.take(), Arc::clone(&state.context))
         else {
             return Ok(());
@@ -168,6 +169,7 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
             return Ok(());
         };
         state.reconciler = Some(reconciler);
+
         match span.in_scope(|| requeue(outcome, &mut state.rejections))? {
             Requeue::OnChange => {}
             Requeue::Done => myself.stop(None),

@@ -105,6 +105,7 @@ mod tests {
             handle.spawn(async move { sender.send(()).unwrap() });
             thread::sleep(Duration::from_micros(50));
         }
+
         assert_eq!(done.iter().count(), 1_000);
         let metrics = handle.metrics();
         let parks = (0..metrics.num_workers())

@@ -68,10 +68,12 @@ pub(in super::super) fn instance_state(
         return (instance.role != Role::Leaving).then_some(InstanceState::Unhealthy);
     };
     let health = &instance.settings.settings.health;
+
     // An instance that died and has no probe must first show that it stays up.
     let must_last = matches!(health.probe(), Probe::Alive) && observed.deaths > 0;
     let answers = passing_since
         .is_some_and(|since| !must_last || since.saturating_add(health.min_healthy.0) <= view.now);
+
     // A single failed probe does not change the state, unless no probe has ever passed.
     let answers = answers || (passed && !must_last && failures < UNHEALTHY_AFTER_FAILURES);
     Some(match instance.role {
@@ -148,15 +150,18 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         return (if gone { Progress::Stopped } else { Progress::Stopping }, None);
     };
     let mut alarm = Alarm::new(view);
+
     // This only sets the alarm, for the time at which a slow start is reported.
     for instance in view.assigned() {
         is_slow_to_start(view, instance, &mut alarm);
     }
+
     // This too only sets the alarm: the state of a warm instance that died and has no probe changes
     // once it has stayed up long enough.
     for warm in view.staying().filter(|instance| instance.role == Role::Warm) {
         is_proven(view, warm, &mut alarm);
     }
+
     if view.is_switched_to(release) {
         let current = view.assigned().filter(|instance| instance.role == Role::Current);
         let unhealthy: Vec<&Instance> =
@@ -173,6 +178,7 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         };
         return (progress, alarm.at);
     }
+
     let progress = match (view.has_failed(release), view.has_files(release) && !view.lacks_secrets)
     {
         (true, _) => Progress::Failed,

@@ -62,6 +62,7 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
     if with_worker {
         services.insert("worker".parse().unwrap(), service(Start::InPlace, &[9]));
     }
+
     DesiredRelease {
         release: format!("shop@{number}").parse().unwrap(),
         environment: "test".parse().unwrap(),
@@ -273,6 +274,7 @@ impl World {
                 (self.now + 60_000, observed.failed_steps + 1);
             return self.steps.push(step);
         }
+
         let was_serving = self.serving_api();
         let needed = self.needed_apis();
         // An instance that was taken back and is no longer desired yields to the current instance,
@@ -373,6 +375,7 @@ impl World {
             }
             Step::Remove(digest) => assert!(self.on_disk.remove(&digest)),
         }
+
         // A serving api may be lost only by stopping something that is no longer wanted.
         let may_stop = self.desired == Desired::Nothing || matches!(step, Step::Stop(_)) || yields;
         assert!(
@@ -445,6 +448,7 @@ impl World {
                 (*passing_since, *passed, *failures) = (passing_since.or(Some(self.now)), true, 0);
             }
         }
+
         let stopping: Vec<u64> = (self.observed.iter())
             .filter(|(_, observed)| matches!(observed.process, Process::Up { stopping: true, .. }))
             .map(|(id, _)| *id)

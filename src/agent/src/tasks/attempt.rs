@@ -74,6 +74,7 @@ impl Attempt {
             let report = TaskReport { exit, output: self.console.output.borrow().clone() };
             call::<()>(&self.context, self.key, "end", &report).await.ok();
         }
+
         self.context.consoles.close(self.key);
         let Self { context, key, folder, console } = self;
         drop(console);
@@ -98,6 +99,7 @@ impl Attempt {
         };
         let images = spec.release.images().flat_map(layers::names).collect();
         self.context.layers.keep(&format!("task/{}-{}", self.key.0, self.key.1), images);
+
         let id = spec.release.deployment_id();
         let mut refused =
             self.context.exclusive.hold(&id, Some(self.key), &[], Some(&spec.release));
@@ -108,12 +110,14 @@ impl Attempt {
             self.watch(None).await;
             return Some(TaskExit::Vanished);
         }
+
         if spec.is_started {
             return Some(self.watch(runtime::adopt(&shim).await.ok().flatten()).await);
         }
         if let Some((_, Refusal { reason, hint, .. })) = refused.pop_first() {
             return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
         }
+
         let prepared = tokio::select! {
             prepared = self.prepare(&spec) => prepared,
             () = self.until_unwanted(false) => return None,
@@ -124,6 +128,7 @@ impl Attempt {
                 return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
             }
         };
+
         crash::point("agent::task_prepared");
         if call::<()>(&self.context, self.key, "start", &fastrand::u64(..)).await.is_err() {
             // The start may have been applied, its answer lost, and the attempt canceled before the
@@ -132,6 +137,7 @@ impl Attempt {
                 "it was canceled before its command began".to_owned(),
             ));
         }
+
         crash::point("agent::task_committed");
         let handle = self.context.runtime.start_with_secrets(&shim, &shim_spec, &secrets).await;
         crash::point("agent::task_started");
@@ -174,6 +180,7 @@ impl Attempt {
             let hint = "name another target, or ask its operator for `allow_run = true` under `[policy]` in the agent's file";
             return Err(Refusal::new("this target's policy forbids `swell run`", hint));
         }
+
         let (service, settings) = release
             .services
             .first_key_value()
@@ -194,6 +201,7 @@ impl Attempt {
             is_outdated: false,
             has_run: false,
         };
+
         let id = release.deployment_id();
         let files = self.folder.join("release");
         let unpacked = context.layout().release_dir(&id, release.artifact);
@@ -207,6 +215,7 @@ impl Attempt {
             })
         })
         .await?;
+
         while let Err(error) = deliver(
             &context.distributor,
             &context.layers,
@@ -222,6 +231,7 @@ impl Attempt {
             tracing::warn!(task = %self.key.0, %error, "failed to fetch the release of a task, trying again");
             sleep(FETCH_AGAIN_AFTER).await;
         }
+
         let values = call::<AttemptSecrets>(context, self.key, "secrets", &()).await;
         let values = values.map_err(|refused| {
             Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
@@ -237,6 +247,7 @@ impl Attempt {
             Ok(Launch::of(&id, &instance, &files, &context.host)?.spec(isolation))
         })
         .await?;
+
         let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..shim };
         shim.cgroup += &format!("-task-{}", self.key.1);
         if matches!(spec.input, Some(Input::Terminal { .. })) {
@@ -271,6 +282,7 @@ impl Attempt {
                 _ = async { tokio::join!(stop, read) } => {}
             }
         }
+
         while self.read(&mut reader) {}
         match runtime::status(&shim).await {
             Ok(ShimStatus::Exited(record)) => exit_of(record),

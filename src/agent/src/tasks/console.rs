@@ -59,6 +59,7 @@ impl Console {
             );
             input.path = None;
         }
+
         let rest = bytes
             .get(usize::try_from(input.taken.checked_sub(offset)?).ok()?..)
             .unwrap_or_default();

@@ -86,6 +86,7 @@ of each ten seconds.
 | scenario | judge: false alarms | judge: needless pauses | {plain}: false alarms | {kayenta}: false alarms |
 | --- | ---: | ---: | ---: | ---: |"
     );
+
     for (name, [judge, plain, kayenta]) in good {
         let cells = [
             judge.rolled_back_percent,
@@ -95,6 +96,7 @@ of each ten seconds.
         ];
         println!("| {name} | {} |", cells.map(|percent| format!("{percent:.1} %")).join(" | "));
     }
+
     println!(
         "
 **Bad releases**, {BAD_RUNS} rollouts each. A cell gives the share of rollouts that were stopped, the median time until then, and the median
@@ -103,6 +105,7 @@ number of users who got an error or a slow answer because of the release.
 | scenario | judge | {plain} | {kayenta} |
 | --- | --- | --- | --- |"
     );
+
     for (name, scores) in bad {
         let cells = scores.each_ref().map(|score| {
             let paused = if score.paused_percent > 0.0 {
@@ -119,6 +122,7 @@ number of users who got an error or a slow answer because of the release.
         });
         println!("| {name} | {} |", cells.join(" | "));
     }
+
     println!(
         "
 The judge gains most where a release is badly broken. It is slower than the simpler rules on a defect near the limit, on a slow tail and with few
@@ -127,6 +131,7 @@ users. That is the price of counting users and of ignoring short stalls.
 The scenarios:
 "
     );
+
     for scenario in GOOD.iter().chain(&BAD).filter(|scenario| !scenario.description.is_empty()) {
         println!("- *{}*: {}", scenario.name, scenario.description);
     }

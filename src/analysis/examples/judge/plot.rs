@@ -66,6 +66,7 @@ pub fn svg(good: &[Row], bad: &[Row]) -> String {
             (percent, format!("{percent:.1} %"))
         },
     );
+
     svg += &chart(
         480.0,
         ["Users harmed by a bad release", "Median, until the release was stopped"],

@@ -77,6 +77,7 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             .iter()
             .for_each(|request| baseline.record(request.outcome));
     }
+
     let mut endings = [Ending::default(); 3];
     let mut harmed = BTreeSet::new();
     let mut now = BASELINE_SECONDS;
@@ -91,6 +92,7 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             std::mem::take(&mut baseline),
             now * 1000,
         );
+
         let mut new = Series::default();
         let mut control = Series::default();
         round += 1;
@@ -108,6 +110,7 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
                     baseline.record(request.outcome);
                 }
             }
+
             now += 1;
             let report = recorder.report();
             let finding = |sequential| {
@@ -127,12 +130,14 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
                     .then_some(Stop::RolledBack),
                 (is_minute && new.is_worse_than(&control)).then_some(Stop::RolledBack),
             ];
+
             for (ending, stop) in
                 endings.iter_mut().zip(stops).filter(|(ending, _)| ending.stop.is_none())
             {
                 *ending =
                     Ending { stop, seconds: now - BASELINE_SECONDS, harmed_users: harmed.len() };
             }
+
             if endings.iter().all(|ending| ending.stop.is_some()) {
                 return endings;
             }

@@ -172,11 +172,13 @@ impl<'a> Traffic<'a> {
         if self.scenario.noise == Noise::UnequalHosts && target == 0 {
             (error_rate, latency_ms) = (3.0 * error_rate, 1.6 * latency_ms);
         }
+
         latency_ms *= person.latency_factor * libm::exp(0.4 * bell(random));
         let mut failed = person.always_fails || random.f64() < error_rate;
         let stalled_ms =
             self.stalled_until_ms[target][usize::from(arm == Arm::New)].saturating_sub(at_ms);
         failed |= stalled_ms > 0 && random.u32(..3) == 0;
+
         let is_harmed = match self.scenario.defect {
             Defect::Errors(share) if arm == Arm::New && !failed && random.f64() < share => {
                 failed = true;
@@ -188,6 +190,7 @@ impl<'a> Traffic<'a> {
             }
             _ => false,
         };
+
         let outcome =
             Outcome { failed, latency_us: Some((latency_ms * 1000.0) as u64 + stalled_ms * 1000) };
         Request { user: person.user, outcome, at_ms, is_harmed }

@@ -47,6 +47,7 @@ impl Bake {
             Recorder::new(self.rules.shares, self.rules.limits, 0, baseline, START_MS)
         });
         let mut finding = Finding::Fine;
+
         for second in 0..self.seconds {
             for request in 0..100 {
                 let user = User(random.choice(&users).copied().unwrap_or_else(|| random.u64(..)));
@@ -260,6 +261,7 @@ fn hostile_report_and_rules_cause_no_panic() {
         });
         list("new_users", &|n| serde_json::json!([n[0], [n[1], n[2]]]));
         list("control_users", &|n| serde_json::json!([n[0], [n[1], n[2]]]));
+
         let mut report: Report = serde_json::from_value(report).unwrap();
         report.merge(&report.clone());
         report.is_full();

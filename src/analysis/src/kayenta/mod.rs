@@ -43,6 +43,7 @@ pub fn compare(experiment: &[f64], control: &[f64], direction: Direction) -> Com
     if experiment.len().min(control.len()) < POINTS_MIN {
         return Comparison::NoData;
     }
+
     let effect = Effects { decrease: 1.0 / EFFECT_MIN, increase: EFFECT_MIN };
     // If a mean is negative, the ratio does not show the direction of the change. The ranks alone
     // decide in that case.
@@ -162,6 +163,7 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
             Config { is_critical, .. } => untested(Class::NoData, *is_critical),
         };
     }
+
     if experiment == control {
         return Classification {
             reason: Some(Reason::IdenticalData),
@@ -171,6 +173,7 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
     if experiment.iter().chain(&control).all(|value| *value == control[0]) {
         return untested(Class::Pass, false);
     }
+
     let (is_higher, is_lower, effect) = match config.algorithm {
         Algorithm::MannWhitney => {
             let shift = Shift::between(&experiment, &control, config.confidence);
@@ -185,6 +188,7 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
             (mean(&experiment) > mean(&control), mean(&experiment) < mean(&control), f64::NAN)
         }
     };
+
     // An effect that cannot be measured, such as errors where there were none, counts as large.
     let rises_to = |effects: Effects| effect.is_nan() || effect >= effects.increase;
     let falls_to = |effects: Effects| effect.is_nan() || effect <= effects.decrease;
@@ -196,6 +200,7 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
         } else {
             (Class::Pass, false)
         };
+
     Classification {
         class,
         reason: (class != Class::Pass).then_some(Reason::Shifted),

@@ -80,6 +80,7 @@ fn config(case: &Value) -> Config {
         decrease: effect(format!("{name}_decrease")),
         increase: effect(format!("{name}_increase")),
     };
+
     Config {
         algorithm: if case["algorithm"] == "mean_inequality" {
             Algorithm::MeanInequality
@@ -158,6 +159,7 @@ fn cases_of_kayenta_get_their_expected_results() {
         );
         return;
     };
+
     let mut tried = 0;
     let mut wrong = Vec::new();
     for path in files

@@ -78,16 +78,19 @@ fn counts_in_lists_are_those_of_the_targets() {
         assert_eq!(counts, Counts::of(&rollout, &rollout.plan.targets()));
         seen.push(counts);
     };
+
     compare(&world);
     world.change_wave(id);
     world.report(world.wave_targets(id).min().unwrap(), Some(&release), Progress::Healthy, true);
     (0..2).for_each(|_| drop(world.judge(id, Verdict::Pass).unwrap()));
     world.change_wave(id);
+
     let failed =
         (world.wave_targets(id) & world.rollout(id).plan.waves[1].targets.clone()).min().unwrap();
     world.report(failed, Some(&release), Progress::Failed, false);
     compare(&world);
     world.ok(RolloutAction::Abort { rollout: id, why: None });
+
     let touched = world.rollout(id).touched();
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: touched.clone() });
     compare(&world);

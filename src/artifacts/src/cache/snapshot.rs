@@ -74,6 +74,7 @@ impl Listing {
                 ByteSize(self.disk_bytes_max)
             )));
         }
+
         if self.entries.len() as u64 > ENTRIES_MAX || self.names_bytes > NAMES_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "it has more than {ENTRIES_MAX} files, or their names are too long"
@@ -112,6 +113,7 @@ impl Listing {
             top.match_indices('/')
                 .try_for_each(|(slash, _)| self.add(top[..slash].into(), Entry::Folder))?;
         }
+
         while let Some(folder) = folders.pop() {
             for found in Dir::openat(
                 root.folder(&folder)?.as_fd(),
@@ -168,6 +170,7 @@ impl Snapshot {
         for entry in listing.entries.iter().map(Some).chain([None]) {
             rmp_serde::encode::write(&mut head, &entry).map_err(io::Error::other)?;
         }
+
         Ok(Self {
             disk_bytes: listing.disk_bytes,
             root,
@@ -217,6 +220,7 @@ pub fn extract(stream: impl Read, folder: &Path, disk_bytes_max: u64) -> io::Res
     {
         listing.add(path, entry)?;
     }
+
     for (path, entry) in listing.entries {
         let mut content =
             stream.by_ref().take(if let Entry::File { size, .. } = entry { size } else { 0 });
@@ -273,10 +277,12 @@ mod tests {
             fs::create_dir_all(at(path).parent().unwrap()).unwrap();
             fs::write(at(path), path).unwrap();
         }
+
         fs::set_permissions(at("from/a/deps/tool"), fs::Permissions::from_mode(0o4755)).unwrap();
         symlink(at("outside"), at("from/a/deps/link")).unwrap();
         symlink(at("outside"), at("from/b")).unwrap();
         nix::unistd::mkfifo(&at("from/a/deps/pipe"), Mode::S_IRWXU).unwrap();
+
         let paths = ["a/deps", "a/deps/tool", "b/key", "none"].map(String::from);
         let snapshot = Snapshot::of(&at("from"), &paths, 5 * BLOCK_BYTES).unwrap();
         extract(joined(chunks(Digest::default(), snapshot)), &at("to"), 5 * BLOCK_BYTES).unwrap();
@@ -284,6 +290,7 @@ mod tests {
         assert_eq!(fs::read_to_string(at("to/a/deps/old")).unwrap(), "to/a/deps/old");
         assert_eq!(fs::read_to_string(at("to/a/deps/tool")).unwrap(), "from/a/deps/tool");
         assert_eq!(fs::read_link(at("to/a/deps/link")).unwrap(), at("outside"));
+
         let [from, to] =
             ["from/a/deps/tool", "to/a/deps/tool"].map(|path| at(path).metadata().unwrap());
         assert_eq!((to.mode() & 0o7777, to.modified().unwrap()), (0o755, from.modified().unwrap()));
@@ -304,12 +311,14 @@ mod tests {
             extract(&stream[..], tempfile::tempdir_in(outside.path()).unwrap().path(), 1 << 20)
                 .is_ok()
         };
+
         let file = |size| Entry::File { size, mode: 0o644, modified: (0, 0) };
         assert!(extracts(vec![
             ("up", Entry::Link(b"..".to_vec())),
             ("up/file", file(0)),
             ("up/folder", Entry::Folder)
         ]));
+
         for entry in [("../file", file(0)), ("huge", file(u64::MAX)), ("cut", file(1))] {
             assert!(!extracts(vec![entry]));
         }

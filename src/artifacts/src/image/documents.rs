@@ -145,10 +145,12 @@ pub(super) async fn assemble(
     if rootfs.diff_ids.len() != stored.len() {
         return Err(invalid("its configuration has another number of layers than its manifest"));
     }
+
     let mut layers = Vec::new();
     for (&stored, diff_id) in stored.iter().zip(rootfs.diff_ids) {
         layers.push(describe_layer(store, stored, diff_id).await?);
     }
+
     config.unwrap_or_default().add_to(Image {
         digest: first.digest,
         architecture,
@@ -175,6 +177,7 @@ async fn describe_layer(
     while let Some(chunk) = chunks.try_next().await? {
         hasher.update(&chunk).map_err(|error| wrong(&error))?;
     }
+
     let Content { piece_length, pieces, .. } = hasher.finish();
     let packed = Packed {
         digest,
@@ -185,6 +188,7 @@ async fn describe_layer(
         unpacked_size,
         files: 0,
     };
+
     let pipeline = "image".parse().map_err(invalid)?;
     let origin = Origin {
         pipeline,
@@ -194,6 +198,7 @@ async fn describe_layer(
         created_at: Timestamp(0),
         host_fingerprint: None,
     };
+
     let manifest =
         store.put(stream_of(Manifest::new(packed, origin).to_bytes()), None).await?.digest;
     Ok(Layer { digest, size, diff_id, manifest, unpacked_size })
@@ -212,6 +217,7 @@ impl Execution {
                 "its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte"
             )));
         }
+
         let pairs = variables
             .iter()
             .filter_map(|variable| variable.split_once('='))

@@ -42,6 +42,7 @@ impl Read for Metered {
             self.total += padding as u64;
             return Ok(padding);
         }
+
         self.total += count as u64;
         let left = self
             .allowed
@@ -70,6 +71,7 @@ pub(super) fn for_each<E: From<io::Error>>(
         total: 0,
         hash: Sha256::new(),
     });
+
     for entry in archive.entries()? {
         let mut entry = entry?;
         let is_header = entry.header().entry_type().is_pax_global_extensions();
@@ -82,6 +84,7 @@ pub(super) fn for_each<E: From<io::Error>>(
         }
         allowed.set(HEADER_BYTES_MAX);
     }
+
     let mut rest = archive.into_inner();
     io::copy(&mut rest, &mut io::sink())?;
     Ok(Digest(rest.hash.finalize().into()))

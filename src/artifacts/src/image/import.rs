@@ -138,6 +138,7 @@ fn choose<T>(
             )));
         }
     }
+
     // A layout may have only a tag, such as `latest`.
     let own = names.first().filter(|own| own.contains([':', '/'])).and_then(|own| own.parse().ok());
     name.or(own).ok_or_else(|| invalid("the archive has no name for it; give one"))

@@ -69,6 +69,7 @@ impl LayerPlan {
             path_bytes += path.as_os_str().len();
             plan.disk_bytes =
                 plan.disk_bytes.saturating_add(entry.size()).saturating_add(new * INODE_BYTES);
+
             if plan.disk_bytes > CONTENT_BYTES_MAX
                 || inodes > INODES_MAX
                 || path_bytes > PATH_BYTES_MAX
@@ -77,6 +78,7 @@ impl LayerPlan {
                     "it unpacks to more than 64 GiB or {INODES_MAX} files"
                 )));
             }
+
             if let Some(name) = hidden_by(&path) {
                 if [&b""[..], b".", b".."].contains(&name) {
                     return Err(io::Error::other(format!("the whiteout {path:?} names no file")));
@@ -86,6 +88,7 @@ impl LayerPlan {
             previous = path;
             Ok(())
         })?;
+
         if found != diff_id {
             return Err(io::Error::other(format!(
                 "its tar is {found}, but the image's configuration says {diff_id}"
@@ -175,10 +178,12 @@ impl Writer {
             return Ok(());
         };
         fs::create_dir_all(parent)?;
+
         let kind = entry.header().entry_type();
         if !(kind.is_dir() && path.symlink_metadata().is_ok_and(|found| found.is_dir())) {
             remove(path)?;
         }
+
         let target = entry.link_name()?.unwrap_or_default().into_owned();
         let time = TimeSpec::new(entry.header().mtime().unwrap_or(0).try_into().unwrap_or(0), 0);
         match kind {
@@ -227,6 +232,7 @@ fn set_attributes(path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
     if header.entry_type().is_symlink() {
         return Ok(());
     }
+
     let allowed = if header.entry_type().is_dir() { 0o3777 } else { 0o777 };
     fs::set_permissions(path, Permissions::from_mode(header.mode()? & allowed))?;
     for extension in entry.pax_extensions()?.into_iter().flatten().flatten() {

@@ -72,6 +72,7 @@ pub async fn pull(
             registry.host
         )));
     }
+
     let remote = &Remote { client: client(registry).await?, auth: auth(login)?, reference };
     let top = remote.document(remote.reference.clone()).await?;
     let read = move |digest: Digest| {
@@ -96,6 +97,7 @@ async fn client(registry: &RegistrySettings) -> Result<Client, ImageError> {
         let data = tokio::fs::read(path).await.map_err(failed("read", path)).map_err(not_pulled)?;
         extra_root_certificates.push(Certificate { encoding: CertificateEncoding::Pem, data });
     }
+
     let config = ClientConfig {
         protocol: if registry.plain_http { ClientProtocol::Http } else { ClientProtocol::Https },
         extra_root_certificates,
@@ -145,6 +147,7 @@ impl Remote {
         {
             return Ok(stored);
         }
+
         // Fetch by digest only. URLs that a manifest lists for a layer are not followed.
         let text = digest.to_string();
         let content = self
@@ -153,6 +156,7 @@ impl Remote {
             .await
             .map_err(not_pulled)?
             .stream;
+
         let mut left = size;
         let bounded = content.map(move |chunk| -> io::Result<bytes::Bytes> {
             let chunk = chunk?;

@@ -78,10 +78,12 @@ async fn saved_image_is_chosen_by_name_and_held_to_its_configuration() {
         file("forged", file("a", "2")),
         file("manifest.json", list.to_string()),
     ];
+
     let run = |name: &str, architecture: &'static str| {
         import(store.clone(), stream_of(tar.concat()), name.parse().ok(), architecture)
     };
     assert_eq!(run("good", "arm64").await.unwrap().1.digest, Digest::of(config.as_bytes()));
+
     for (name, architecture, words) in [
         ("", "arm64", "several images"),
         ("good", "amd64", "is for linux/arm64"),

@@ -83,10 +83,12 @@ fn entry_that_cannot_be_packed_is_named() {
         let error = error_of(|dir| link(target, dir.join("out")).unwrap());
         assert!(error.contains("`out`") && error.contains(target), "{error}");
     }
+
     let error = error_of(|dir| nix::unistd::mkfifo(&dir.join("pipe"), Mode::S_IRWXU).unwrap());
     assert!(error.contains("`pipe` is a fifo"), "{error}");
     let error = error_of(|dir| drop(UnixListener::bind(dir.join("sock")).unwrap()));
     assert!(error.contains("`sock` is a socket"), "{error}");
+
     let error = error_of(|dir| fs::remove_file(dir.join("file")).unwrap());
     assert!(error.contains("holds no file"), "{error}");
     let error = error_of(|dir| {
@@ -119,6 +121,7 @@ fn names_beyond_memory_bound_are_refused() {
     fs::write(dir.path().join("file"), "x").unwrap();
     fs::create_dir(dir.path().join("n".repeat(200))).unwrap();
     std::os::unix::fs::symlink("t".repeat(1000), dir.path().join("link")).unwrap();
+
     let top = Root::open(dir.path()).unwrap().folder(b"").unwrap();
     let collect = |bytes_max| {
         let mut nodes = Vec::new();
@@ -127,6 +130,7 @@ fn names_beyond_memory_bound_are_refused() {
             .map(|()| nodes)
     };
     assert_eq!(collect(1208).unwrap().len(), 3, "file, link and its target, and a directory");
+
     for short in [100, 208, 1207] {
         let Err(PackError::TooManyNames(_)) = collect(short) else { panic!("{short}") };
     }

@@ -120,6 +120,7 @@ pub fn find_index(segment: Digest, size: u64, end: &[u8]) -> Result<IndexPlace> 
     if magic != MAGIC {
         return Err(damaged("it does not end as one does"));
     }
+
     let number = |bytes: &[u8]| u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     let end = size - TAIL_BYTES as u64;
     let start = end.checked_sub(number(bytes).into()).filter(|start| *start >= HEAD_BYTES as u64);
@@ -179,6 +180,7 @@ fn decompress(
     if raw_bytes > PART_BYTES_MAX {
         return Err(damaged(format!("a part of {raw_bytes} bytes is too large")));
     }
+
     let raw = zstd::bulk::decompress(compressed, raw_bytes as usize)
         .map_err(|error| damaged(error.to_string()))?;
     if raw.len() == raw_bytes as usize {

@@ -143,11 +143,13 @@ impl EventsWriter {
         if self.block_events == 0 {
             (self.block_first, self.block_previous) = (event.seq, self.head);
         }
+
         let bare = Event { previous: Digest::default(), ..event.clone() };
         let bytes = rmp_serde::to_vec_named(&bare)
             .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
         self.block.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
         self.block.extend_from_slice(&bytes);
+
         let number = self.blocks.len() as u32;
         let about = self.subjects.entry(event.subject.to_string()).or_default();
         for blocks in [about].into_iter().chain(event.is_audited().then_some(&mut self.people)) {
@@ -155,6 +157,7 @@ impl EventsWriter {
                 blocks.push(number);
             }
         }
+
         if self.count == 0 || event.at < self.first_at {
             self.first_at = event.at;
         }
@@ -195,15 +198,18 @@ impl EventsWriter {
         if self.block_events > 0 {
             self.end_block()?;
         }
+
         let subjects = self.subjects.into_iter().collect();
         let index =
             EventsIndex { blocks: self.blocks, head: self.head, subjects, people: self.people };
         let bytes = self.output.finish(&index)?;
+
         // The next segment's first event may have the same log index as this segment's last event.
         let range =
             (self.numbers.min().unwrap_or_default(), self.numbers.max().unwrap_or_default());
         let mut numbers = NumberRanges::default();
         numbers.add(range.0, range.1);
+
         let summary = SegmentSummary {
             kind: ArchiveKind::Events,
             is_index: false,
@@ -238,6 +244,7 @@ fn decode(segment: Digest, raw: &[u8], previous: Digest, head: Digest) -> Result
         events.push(event);
         rest = after;
     }
+
     if chain == head {
         Ok(events)
     } else {
@@ -399,6 +406,7 @@ pub async fn events_before(
         }
         Ok(())
     };
+
     match read.await {
         Err(SegmentError::OverLimit { .. }) if !events.is_empty() => Ok(events),
         read => read.map(|()| events),

@@ -84,6 +84,7 @@ impl SegmentReader {
             }
             Ok(bytes)
         };
+
         match tokio::time::timeout(left, read).await {
             Ok(read) => read,
             Err(_) => Err(SegmentError::OverLimit {
@@ -107,6 +108,7 @@ impl SegmentReader {
         let size = segment.bytes;
         let head = self.range(digest, 0..container::head_bytes().min(size)).await?;
         container::check_head(digest, &head)?;
+
         let start = size.saturating_sub(END_BYTES);
         let mut end = self.range(digest, start..size).await?;
         let place = container::find_index(digest, size, &end)?;
@@ -117,6 +119,7 @@ impl SegmentReader {
         } else {
             end.drain(..(place.start - start) as usize);
         }
+
         blocking(move || {
             let compressed = &end[..(place.end - place.start) as usize];
             read(container::read_index(digest, &place, compressed)?)

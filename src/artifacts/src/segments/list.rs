@@ -28,6 +28,7 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let kind = segments.first().ok_or_else(none)?.kind;
     let mut numbers = NumberRanges::default();
     segments.iter().for_each(|segment| numbers.add_all(&segment.numbers));
+
     let subjects =
         segments.iter().map(|segment| segment.subjects.as_ref()).collect::<Option<Vec<_>>>();
     let subjects = subjects.map(|all| {
@@ -41,6 +42,7 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let bytes = Writer::new().finish(&ListIndex { kind, segments })?;
     let digest = Digest::of(&bytes);
     let size = bytes.len() as u64;
+
     let summary = SegmentSummary {
         kind,
         is_index: true,

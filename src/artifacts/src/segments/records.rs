@@ -141,6 +141,7 @@ impl RecordsWriter {
             }
             _ => self.pipelines.push((pipeline.clone(), number, number)),
         }
+
         self.block_first.get_or_insert_with(|| (pipeline.clone(), number));
         let head = (pipeline, number, record.created_at);
         let head = rmp_serde::to_vec(&head)
@@ -149,11 +150,13 @@ impl RecordsWriter {
             self.block.extend_from_slice(&(part.len() as u32).to_be_bytes());
             self.block.extend_from_slice(part);
         }
+
         if self.kind != ArchiveKind::Releases {
             self.numbers.insert(number, self.blocks.len() as u32);
         }
         self.ranges.add(number, number);
         self.count += 1;
+
         let at = record.created_at;
         self.times =
             Some(self.times.map_or((at, at), |(first, last)| (first.min(at), last.max(at))));
@@ -185,6 +188,7 @@ impl RecordsWriter {
                 .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
             numbers.push(NumberBlock { place: self.output.block(&raw)?, first: chunk[0].0 });
         }
+
         let kind = self.kind;
         let blocks = self.blocks;
         let pipelines = self.pipelines;
@@ -228,6 +232,7 @@ fn decode(segment: Digest, raw: &[u8]) -> Result<Vec<ArchivedRecord>> {
         *rest = after;
         Ok(part.to_vec())
     };
+
     while !rest.is_empty() {
         let head = next(&mut rest)?;
         let (pipeline, number, created_at) =
@@ -321,6 +326,7 @@ impl<'s> Opened<'s> {
                 found.ok().map(|place| numbers[place].1 as usize)
             }
         };
+
         let Some(block) = block else { return Ok(None) };
         let records = self.block(reader, block).await?;
         Ok(records.into_iter().find(|record| {
@@ -343,6 +349,7 @@ impl<'s> Opened<'s> {
         {
             return Ok(found);
         }
+
         let start = match (before, pipeline) {
             (Some(before), _) => self.block_of(before),
             (None, Some(pipeline)) => self.block_of((pipeline.as_str(), u64::MAX)),
@@ -386,6 +393,7 @@ impl<'s> Opened<'s> {
                 break;
             }
         }
+
         places.truncate(limit);
         let mut blocks: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         places.iter().for_each(|(number, block)| blocks.entry(*block).or_default().push(*number));
@@ -457,6 +465,7 @@ pub async fn page<R: DeserializeOwned>(
         segment.numbers.min().is_some_and(|first| first < below)
     })
     .await?;
+
     // Remember each segment's position, newest first. If two segments have the same record, the
     // newer one wins.
     let mut segments: Vec<(usize, SegmentSummary)> = segments.into_iter().enumerate().collect();
@@ -464,6 +473,7 @@ pub async fn page<R: DeserializeOwned>(
     if in_order {
         segments.sort_by_key(|(_, segment)| Reverse(segment.numbers.max()));
     }
+
     let mut found: BTreeMap<Reverse<(String, u64)>, Found> = BTreeMap::new();
     for (age, segment) in &segments {
         // Stop once all remaining segments have only lower numbers than the records found.
@@ -472,6 +482,7 @@ pub async fn page<R: DeserializeOwned>(
         if in_order && least.is_some_and(is_beyond) {
             break;
         }
+
         let opened = Opened::new(reader, segment).await?;
         // Read one extra record to learn whether more follow.
         let records = match order {
@@ -493,6 +504,7 @@ pub async fn page<R: DeserializeOwned>(
                 opened.before_key(reader, None, before, limit + 1).await?
             }
         };
+
         for record in records {
             let name = if in_order { String::new() } else { record.pipeline.to_string() };
             let new = Found { age: *age, segment: segment.digest, record };
@@ -502,10 +514,12 @@ pub async fn page<R: DeserializeOwned>(
                 *kept = new;
             }
         }
+
         while found.len() > limit + 1 {
             found.pop_last();
         }
     }
+
     let has_more = found.len() > limit;
     let kept: Vec<Found> = found.into_values().take(limit).collect();
     let last = kept.last().filter(|_| has_more).map(|found| &found.record);

@@ -112,6 +112,7 @@ async fn sealed_events_are_read_in_order_from_any_cursor() {
         assert_eq!(read.events, expected, "after {cursor}");
         assert_eq!(read.up_to, expected.last().unwrap().seq);
     }
+
     let after_all =
         events_after(&mut reader(&store), segments, seq(3009, 1), Wanted::All, 300).await.unwrap();
     assert_eq!((after_all.events, after_all.up_to), (Vec::new(), seq(3009, 1)));
@@ -130,6 +131,7 @@ async fn sealed_events_of_a_subject_are_found_without_reading_the_others() {
             .unwrap();
     assert_eq!(read.events, of_it);
     assert_eq!(read.up_to, seq(3009, 1), "everything was looked at");
+
     let before = reader.read_bytes();
     let other = Subject::Build(BuildId(9));
     let none =
@@ -142,6 +144,7 @@ async fn sealed_events_of_a_subject_are_found_without_reading_the_others() {
         segments[0].bytes.min(container::END_BYTES) + 9,
         "only the last index"
     );
+
     let window = (Timestamp(0), Timestamp(u64::MAX));
     let newest = newest_about(&mut reader, segments.clone(), &subject, window, 50).await.unwrap();
     assert_eq!((&newest.events[..], newest.is_truncated), (&of_it[of_it.len() - 50..], true));
@@ -154,12 +157,14 @@ async fn sealed_events_of_a_subject_are_found_without_reading_the_others() {
         (Vec::new(), before),
         "summaries say that there is none"
     );
+
     let none =
         newest_about(&mut reader, segments.clone(), &Subject::Cluster, window, 50).await.unwrap();
     assert_eq!((none.events, none.is_truncated), (Vec::new(), false));
     let ends: u64 =
         segments.iter().map(|segment| segment.bytes.min(container::END_BYTES) + 9).sum();
     assert_eq!(reader.read_bytes() - before, ends, "only the indexes");
+
     let early = newest_about(&mut reader, segments, &subject, (Timestamp(0), Timestamp(1000)), 50)
         .await
         .unwrap();
@@ -178,6 +183,7 @@ async fn sealed_events_of_people_are_found_without_reading_the_others() {
             events_after(&mut reader, segments.clone(), seq(0, 0), wanted, 10_000).await.unwrap();
         (read, reader.read_bytes())
     };
+
     let (found, bytes) = read(Wanted::Audited).await;
     assert_eq!((found.events.len(), found.up_to), (3, seq(3009, 1)));
     assert_eq!(found.events, of_people);
@@ -200,6 +206,7 @@ async fn newest_events_of_a_subject_are_returned_without_reading_beyond_their_li
         assert_eq!(found.is_truncated, found.events.len() < of_it.len());
         (found.events, reader.read_bytes())
     };
+
     let (found, latest_segment) = newest(5, u64::MAX).await;
     assert_eq!(found, of_it[of_it.len() - 5..]);
     assert!(latest_segment < segments[1].bytes.min(container::END_BYTES), "{latest_segment} bytes");
@@ -254,6 +261,7 @@ async fn builds(store: &Arc<dyn ContentStore>) -> Vec<SegmentSummary> {
             &"x".repeat(700),
         ));
     }
+
     let mut segments = Vec::new();
     for records in by_segment {
         segments.insert(0, put(store, write(ArchiveKind::Builds, records).unwrap()).await);
@@ -270,6 +278,7 @@ async fn records_are_found_by_number_and_listed_by_pipeline_newest_first() {
         let found: Option<Read> = find(&mut reader, segments.clone(), None, number).await.unwrap();
         assert_eq!(found.unwrap().1, number);
     }
+
     let found: Option<Read> =
         find(&mut reader, segments.clone(), Some(&pipeline("b")), 1).await.unwrap();
     assert_eq!(found.unwrap().1, 1);
@@ -278,6 +287,7 @@ async fn records_are_found_by_number_and_listed_by_pipeline_newest_first() {
         None
     );
     assert_eq!(find::<Read>(&mut reader, segments.clone(), None, 3000).await.unwrap(), None);
+
     for (of, step) in [(None, 1), (Some("shop"), 3)] {
         let expected: Vec<u64> =
             (0..3000).rev().filter(|number| of.is_none() || number % 3 == 2).collect();
@@ -311,6 +321,7 @@ async fn releases_are_listed_by_pipeline_then_number() {
         let records = [of("a"), of("b")].concat();
         segments.insert(0, put(&store, write(ArchiveKind::Releases, records).unwrap()).await);
     }
+
     let mut seen = Vec::new();
     let mut before = None;
     loop {
@@ -323,11 +334,13 @@ async fn releases_are_listed_by_pipeline_then_number() {
             None => break,
         }
     }
+
     let expected: Vec<_> = ["b", "a"]
         .into_iter()
         .flat_map(|name| (0..30).rev().map(move |n| (name.to_owned(), n)))
         .collect();
     assert_eq!(seen, expected);
+
     let found: Option<Read> =
         find(&mut reader(&store), segments, Some(&pipeline("b")), 17).await.unwrap();
     assert_eq!(found.unwrap().1, 17);
@@ -351,6 +364,7 @@ async fn record_that_two_segments_hold_is_read_once_and_as_it_was_later() {
     let merged =
         put(&store, merge(&mut reader, ArchiveKind::Builds, &segments).await.unwrap()).await;
     assert_eq!(merged.count, 3);
+
     for roots in [segments, vec![merged]] {
         let found: Option<Read> = find(&mut reader, roots.clone(), None, 1).await.unwrap();
         assert_eq!(found.unwrap().2, "late");
@@ -372,15 +386,18 @@ async fn listed_segments_are_read_as_if_state_named_them() {
         (root.count, root.first_at, root.last_at),
         (3000, Timestamp(0), Timestamp(2_999_000))
     );
+
     let mut reader = reader(&store);
     let found: Option<Read> = find(&mut reader, vec![root.clone()], None, 1234).await.unwrap();
     assert_eq!(found.unwrap().1, 1234);
     let mut kept = list::below(&mut reader, vec![root.clone()]).await.unwrap();
     kept.sort();
+
     let mut expected: Vec<Digest> =
         segments.iter().chain([&upper, &lower]).map(|segment| segment.digest).collect();
     expected.sort();
     assert_eq!(kept, expected);
+
     store.delete(lower.digest).await.unwrap();
     assert!(
         list::below(&mut reader, vec![root.clone()]).await.is_err(),
@@ -412,6 +429,7 @@ async fn segment_that_is_cut_or_changed_is_refused() {
         store.put(stream_of(bytes), None).await.unwrap();
         SegmentSummary { digest, bytes: size, ..whole.summary.clone() }
     };
+
     let summary = stored(whole.bytes.clone()).await;
     assert_eq!(read_all(&store, summary).await.unwrap(), 400);
     let length = whole.bytes.len();
@@ -427,6 +445,7 @@ async fn segment_that_is_cut_or_changed_is_refused() {
         let error = read_all(&store, summary).await.unwrap_err();
         assert!(matches!(error, SegmentError::Damaged { .. }), "changed at {place}: {error}");
     }
+
     let mut newer = whole.bytes.clone();
     newer[8] = 2;
     let summary = stored(newer).await;
@@ -445,6 +464,7 @@ async fn read_beyond_its_limits_is_refused() {
     let mut reader = SegmentReader::new(Arc::clone(&store), few);
     let read = page::<Read>(&mut reader, segments.clone(), &order, 10).await;
     assert!(matches!(read, Err(SegmentError::OverLimit { .. })));
+
     let mut late = SegmentReader::new(
         Arc::clone(&store),
         Limits { time: Duration::ZERO, ..Limits::default() },

@@ -74,6 +74,7 @@ async fn one_range_is_served() {
         );
         assert_eq!(headers[header::CONTENT_LENGTH], body.len().to_string());
     }
+
     for asked in ["bytes=1000-", "bytes=1000-2000", "bytes=-0"] {
         let (status, headers, _) = fixture.ask(Method::GET, &[(header::RANGE, asked)]).await;
         assert_eq!(status, StatusCode::RANGE_NOT_SATISFIABLE, "{asked}");
@@ -104,6 +105,7 @@ async fn conditional_request_is_answered_by_digest() {
         assert_eq!((status, body.len()), (StatusCode::NOT_MODIFIED, 0), "{tags}");
         assert_eq!(headers[header::ETAG], etag);
     }
+
     let (status, ..) = fixture.ask(Method::GET, &[(header::IF_NONE_MATCH, "\"other\"")]).await;
     assert_eq!(status, StatusCode::OK);
     let range = (header::RANGE, "bytes=0-1");

@@ -206,10 +206,12 @@ impl Bucket {
             .bucket(&self.name)
             .key(self.key(folder, digest))
             .range(header_of(&range));
+
         let object = request.send().boxed().await.map_err(|error| self.failed(error))?;
         if object.content_length.map(i64::unsigned_abs) != Some(range.end - range.start) {
             return Err(self.lacks("the range that was asked for"));
         }
+
         let chunks = stream::try_unfold(object.body, |mut body| async move {
             let chunk = body.try_next().await;
             chunk.map(|chunk| chunk.map(|chunk| (chunk, body))).map_err(io::Error::other)
@@ -250,6 +252,7 @@ impl Bucket {
             }
             parts.push(part);
         }
+
         let request =
             self.client.complete_multipart_upload().bucket(&self.name).key(key).upload_id(&id);
         let request = request
@@ -264,6 +267,7 @@ impl Bucket {
         if let Some(upload) = known {
             return Ok(upload);
         }
+
         let begun =
             self.client.create_multipart_upload().bucket(&self.name).key(key).send().boxed().await;
         let id = begun

@@ -126,6 +126,7 @@ impl Embedded {
             file.seek(SeekFrom::Start(range.start)).map_err(io_error("seek in", &path))?;
             Ok(Reading { file, left: range.end - range.start })
         };
+
         async move {
             let reading = self.reads.run(open).await?;
             let reads = Arc::clone(&self.reads);

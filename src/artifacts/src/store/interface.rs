@@ -280,11 +280,13 @@ pub async fn read_small(store: &dyn ContentStore, digest: Digest, bytes_max: u64
     if stored.size > bytes_max {
         return Err(StoreError::TooLarge(bytes_max));
     }
+
     let mut stream = store.get_range(digest, 0..stored.size).await?;
     let mut whole = BytesMut::with_capacity(stored.size as usize);
     while let Some(chunk) = stream.next().await {
         whole.extend_from_slice(&chunk.map_err(StoreError::Incoming)?);
     }
+
     let found = Digest::of(&whole);
     if found != digest {
         // Quarantine the damaged copy, so that the next read finds another one.

@@ -126,6 +126,7 @@ impl Layout {
             count: Mutex::default(),
             damaged: AtomicU64::new(0),
         };
+
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
         let shards = (0..=255).map(|shard| layout.shard(shard));
@@ -133,6 +134,7 @@ impl Layout {
         for folder in folders.into_iter().chain(shards) {
             builder.create(&folder).map_err(io_error("create", &folder))?;
         }
+
         sync_folder(&dir.join("objects"))?;
         sync_folder(dir)?;
         layout.remove_where(&dir.join("partial"), |name, _| name.starts_with(PUT_PREFIX))?;
@@ -369,6 +371,7 @@ impl Layout {
         } else if found == digest {
             return Ok(Scrubbed::Intact);
         }
+
         let aside = self.dir.join("corrupt").join(digest.hex());
         {
             let mut count = self.count();
@@ -381,6 +384,7 @@ impl Layout {
             count.change(digest, Some(size), None);
             self.damaged.fetch_add(1, Ordering::Relaxed);
         }
+
         sync_folder(&self.shard(digest.0[0]))?;
         sync_folder(&self.dir.join("corrupt"))?;
         tracing::error!(%digest, %found, size, aside = %aside.display(), "damaged content set aside");

@@ -136,6 +136,7 @@ pub(super) fn answer_copies(peers: &Peers, disk: &Embedded) {
         &LIST,
         |disk, _, (after, limit)| async move { disk.list(after, limit).await },
     );
+
     answer(peers, disk, &DELETE, |disk, _, deletion| delete_here(disk, deletion));
     let sources = peers.clone();
     let turns = Arc::new(Turns::default());

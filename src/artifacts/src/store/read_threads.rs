@@ -57,6 +57,7 @@ impl ReadThreads {
             path: PathBuf::new(),
             source: io::Error::other(reason),
         };
+
         // The semaphore is never closed.
         let place = Arc::clone(&self.places)
             .acquire_owned()

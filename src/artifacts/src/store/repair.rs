@@ -130,6 +130,7 @@ impl Repair {
         if !has_work {
             return Ok(counted_in);
         }
+
         while let Some(page) = self.next_page(&mut after).await? {
             let (repaired, _) = self.repair(page).await;
             self.servers.backlog.send_modify(|backlog| {
@@ -163,6 +164,7 @@ impl Repair {
         let mut after = None;
         let mut took = Duration::ZERO;
         let mut began = Instant::now();
+
         while let Some(page) = self.next_page(&mut after).await? {
             took += began.elapsed();
             for Copies { stored: Stored { digest, .. }, holders } in self.find_copies(page).await {
@@ -175,6 +177,7 @@ impl Repair {
             }
             began = Instant::now();
         }
+
         let last_copies = topology.is_leaving.then_some(last_copies);
         self.servers.backlog.send_modify(|backlog| {
             (backlog.missing_replicas, backlog.last_copies, backlog.counted_for) =
@@ -210,6 +213,7 @@ impl Repair {
             let settled = self.settle(&placement, &mut copies).await;
             (before, placement.missing(&copies.holders), settled)
         };
+
         let mut outcomes = stream::iter(self.find_copies(objects).await)
             .map(settle)
             .buffer_unordered(COPIED_AT_ONCE);
@@ -218,6 +222,7 @@ impl Repair {
             left += u64::from(missing > 0);
             failure = settled.err().or(failure);
         }
+
         if let Some(error) = failure {
             tracing::warn!(%error, repaired, left, "failed to repair content, trying again");
         }
@@ -233,6 +238,7 @@ impl Repair {
                 Err(error) => Err(error.to_string()),
             };
         }
+
         let mut settled = Ok(());
         for server in placement.repairs(digest, &copies.holders) {
             let copied = copy_to(&self.servers.peers, server, copies.stored).await;

@@ -76,6 +76,7 @@ impl Replicated {
         };
         let mut copies = Answers::<()>::new();
         let mut spares = Vec::new();
+
         for (rank, candidate) in placement.ranked(stored.digest).into_iter().enumerate().rev() {
             match candidate.server {
                 server if server == id => {}
@@ -85,6 +86,7 @@ impl Replicated {
                 server => spares.push(server),
             }
         }
+
         let mut holders = BTreeSet::from([id]);
         let mut failures = Vec::new();
         while placement.voters_among(&holders) < placement.quorum() {
@@ -102,6 +104,7 @@ impl Replicated {
                 }
             }
         }
+
         if placement.missing(&holders) > 0 {
             self.repair.note(stored);
         }
@@ -160,6 +163,7 @@ impl Replicated {
                 "too many reads from other servers are under way",
             )
         };
+
         let place = Arc::clone(&self.remote_reads).try_acquire_owned().map_err(busy)?;
         let bytes =
             protocol::read_from(&self.servers.peers, server, Part { digest, upload: None, range })
@@ -182,6 +186,7 @@ impl Replicated {
                 silent.remove(&server);
             }
         }
+
         let placement = self.servers.placement();
         if placement.voters_among(&silent) >= placement.quorum() {
             return Err(StoreError::unavailable(

@@ -39,6 +39,7 @@ pub(super) async fn read_resuming(
                 reopens += 1;
                 source = open(range.clone()).await.map_err(io::Error::other)?;
             }
+
             // Read to the end. An HTTP stream that is dropped earlier is reset, which in HTTP/1
             // also closes its connection.
             drop(tokio::time::timeout(STALL, source.next()).await);

@@ -121,11 +121,13 @@ impl S3Store {
             self.servers.backlog.send_modify(|backlog| {
                 (backlog.missing_replicas, backlog.last_copies) = (left, left)
             });
+
             let page =
                 if last_failed.is_some() { disk.list(last_failed, PAGE).await? } else { page };
             if page.is_empty() {
                 return Ok(());
             }
+
             for Stored { digest, .. } in page {
                 if let Err(error) = self.move_leftover(digest).await {
                     tracing::warn!(%digest, %error, "failed to move an object to the bucket");
@@ -365,6 +367,7 @@ impl ContentStore for S3Store {
             {
                 hash.update(&chunk);
             }
+
             let found = Digest(hash.finalize().into());
             if found == digest {
                 return Ok(Scrubbed::Intact);
@@ -375,6 +378,7 @@ impl ContentStore for S3Store {
                     "it may have been replaced while it was read",
                 ));
             }
+
             self.set_aside(stored, CORRUPT).await?;
             tracing::error!(%digest, %found, "damaged content set aside in the bucket");
             Ok(Scrubbed::Corrupt { found })

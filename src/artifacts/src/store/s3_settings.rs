@@ -76,6 +76,7 @@ impl S3Settings {
                 && reqwest::Url::parse(url)
                     .is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
         };
+
         let (key, expected) = match () {
             () if self.bucket.is_empty() || !is_plain(&self.bucket) => {
                 ("bucket", "only its name, such as `swell`")
@@ -105,6 +106,7 @@ impl S3Settings {
                 _ => Err(S3SettingsError::Credentials { path: path.clone(), key }),
             }
         };
+
         Ok(Credentials::new(
             value("aws_access_key_id")?,
             value("aws_secret_access_key")?,
@@ -136,6 +138,7 @@ impl S3Settings {
                     .operation_attempt_timeout(ATTEMPT_TIMEOUT)
                     .build(),
             );
+
         if let Some(endpoint) = &self.endpoint {
             config = config.endpoint_url(endpoint.trim_end_matches('/')).force_path_style(true);
         }

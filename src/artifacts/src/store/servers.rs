@@ -103,6 +103,7 @@ impl Servers {
             backlog: watch::Sender::default(),
             contacts: Mutex::default(),
         });
+
         let reporting = Arc::clone(&servers);
         let leaving = Arc::clone(&servers);
         servers.peers.answer(&REPORT, move |_, ()| Arc::clone(&reporting).report());
@@ -207,6 +208,7 @@ impl Servers {
         if with_this_server || voters.iter().all(|voter| *voter == id) {
             members.push(id);
         }
+
         let contacts = self.contacts();
         let candidate = |server| {
             let (reach, level) = match contacts.get(&server) {
@@ -323,6 +325,7 @@ impl Servers {
             backlog.leaving_until = Some(Instant::now() + LEAVING_FOR);
             backlog.last_copies = backlog.last_copies.filter(|_| was_leaving);
         });
+
         let mut backlog = self.backlog.subscribe();
         drop(
             tokio::time::timeout(
@@ -331,6 +334,7 @@ impl Servers {
             )
             .await,
         );
+
         let last_copies = backlog.borrow().last_copies;
         match last_copies {
             Some(0) => Ok(()),

@@ -127,6 +127,7 @@ async fn unsynced_content_is_stored_and_never_replaces_what_is_there() {
     let before = inode(synced.digest);
     assert_eq!(store.put_unsynced(stream_of("manifest")).await.unwrap(), synced);
     assert_eq!(inode(synced.digest), before);
+
     let evidence = store.put_unsynced(stream_of("panic")).await.unwrap();
     assert_eq!(read_small(&store, evidence.digest, 10).await.unwrap(), "panic");
     assert_eq!(store.put(stream_of("panic"), None).await.unwrap(), evidence);
@@ -153,12 +154,14 @@ async fn leftovers_of_a_crash_are_removed() {
     for name in [".put-123-0", "old", "young"] {
         fs::write(partial.join(name), "half").unwrap();
     }
+
     age(&partial.join("old"), 25 * HOUR);
     let store = store(dir.path()).await;
     assert_eq!(store.list(None, 10).await.unwrap(), []);
     assert_eq!(store.upload_offset("young".parse().unwrap()).await.unwrap(), 4);
     assert_eq!(store.upload_offset("old".parse().unwrap()).await.unwrap(), 0);
     assert_eq!(files_in(&partial), 1);
+
     // Simulate a crash between the rename and the response. The object exists, and putting it again
     // succeeds.
     fs::write(
@@ -235,6 +238,7 @@ async fn upload_has_one_sender_at_a_time() {
             async move { store.put_resumable(upload, 0, content, Digest::of(b"ab")).await },
         )
     };
+
     // Once the first chunk has left the channel, the first sender holds the upload.
     sender.send(Ok(Bytes::from_static(b"a"))).await.unwrap();
     sender.send(Ok(Bytes::from_static(b"b"))).await.unwrap();
@@ -313,6 +317,7 @@ async fn damaged_object_is_found_and_healed() {
     assert_eq!(store.stat(digest).await.unwrap(), None);
     assert_eq!(fs::read(dir.path().join("corrupt").join(digest.hex())).unwrap(), b"evil");
     assert_eq!(store.scrub(digest).await.unwrap(), Scrubbed::Missing);
+
     store.put(stream_of("good"), Some(digest)).await.unwrap();
     fs::write(&object, "rotten").unwrap();
     store.put(stream_of("good"), Some(digest)).await.unwrap();
@@ -327,6 +332,7 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
     for number in 0..5 {
         digests.push(store.put(stream_of(format!("object {number}")), None).await.unwrap().digest);
     }
+
     digests.sort();
     let damaged = digests.remove(3);
     fs::write(
@@ -334,6 +340,7 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
         "evil",
     )
     .unwrap();
+
     let mut after = None;
     let mut steps = 0;
     loop {
@@ -343,11 +350,13 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
             break;
         }
     }
+
     assert_eq!(
         (steps, store.stat(damaged).await.unwrap()),
         (6, None),
         "one object a step, and the end"
     );
+
     let left: Vec<Digest> =
         store.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
     assert_eq!(left, digests);
@@ -385,6 +394,7 @@ async fn pages_list_each_object_once() {
     for number in 0..40u8 {
         expected.push(store.put(stream_of(vec![number; 3]), None).await.unwrap());
     }
+
     expected.sort_by_key(|stored| stored.digest);
     let mut all = Vec::new();
     let mut after = None;

@@ -100,6 +100,7 @@ impl Sink {
         if have < offset {
             return Err(StoreError::Offset { upload: claim.1.clone(), have, given: offset });
         }
+
         file.set_len(offset).map_err(io_error("shorten", &path))?;
         let mut hash = Sha256::new();
         let mut buffer = vec![0; offset.min(BATCH_BYTES as u64) as usize];
@@ -165,6 +166,7 @@ impl Drop for Sink {
                 tracing::warn!(%error, "failed to remove an unfinished upload, the next start will");
             }
         };
+
         // Removing a large file is slow, and a canceled caller drops the sink on an async thread.
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(remove)),
@@ -194,6 +196,7 @@ pub(super) async fn drain(mut sink: Sink, mut content: ByteStream, stall: Millis
                 Err(_) => ended = Some(Err(StoreError::Stalled(stall))),
             }
         }
+
         sink = run_blocking(move || match sink.write(&batch) {
             Ok(()) => Ok(sink),
             Err(error) => Err(sink.give_up(error)),

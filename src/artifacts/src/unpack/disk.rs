@@ -68,6 +68,7 @@ impl Place for Layout<'_> {
         each_chunk(content, header.size, |chunk| {
             file.write_all(chunk).map_err(|error| self.io("write", path, error))
         })?;
+
         let mode = if header.executable { 0o755 } else { 0o644 };
         file.set_permissions(fs::Permissions::from_mode(mode))
             .map_err(|error| self.io("set the mode of", path, error))?;
@@ -96,6 +97,7 @@ impl Place for Layout<'_> {
         if !is_file {
             return Err(refused(path, NO_FILE));
         }
+
         let (folder, name) = self.parent(path)?;
         self.made(
             path,
@@ -150,6 +152,7 @@ impl Layout<'_> {
                 fsync(folder.as_fd()).map_err(|error| self.io("sync", &path, error.into()))?;
             }
         }
+
         if sync_all {
             let top = self.root.folder(b"").map_err(|error| self.io("open", b"", error))?;
             syncfs(top.as_fd()).map_err(|error| self.io("sync", b"", error.into()))?;

@@ -28,10 +28,12 @@ fn entry(kind: EntryType, path: &str, link: &str, mode: u32, content: &[u8]) -> 
     header.set_gid(0);
     header.set_mtime(0);
     header.set_size(content.len() as u64);
+
     let fields = header.as_old_mut();
     fields.name[..path.len()].copy_from_slice(path.as_bytes());
     fields.linkname[..link.len()].copy_from_slice(link.as_bytes());
     header.set_cksum();
+
     let mut bytes = [header.as_bytes(), content].concat();
     bytes.resize(bytes.len().next_multiple_of(512), 0);
     bytes
@@ -129,6 +131,7 @@ fn link_that_leaves_the_root_is_refused() {
         let error = refused(&archive(&[file("ok"), folder("d/"), link("l", "ok"), hard]));
         assert!(matches!(error, UnpackError::Refused { .. }), "{target}: {error}");
     }
+
     // The link is safe two directories down, but escapes when it is hard-linked at the top.
     let moved = [
         folder("a/"),
@@ -137,6 +140,7 @@ fn link_that_leaves_the_root_is_refused() {
         entry(EntryType::Link, "h", "a/b/l", 0o644, b""),
     ];
     assert!(matches!(refused(&archive(&moved)), UnpackError::Refused { .. }));
+
     // Each step looks as if it stayed inside.
     let chain =
         [folder("a/"), folder("a/b/"), link("a/b/up", "../.."), link("out", "a/b/up/../victim")];
@@ -151,6 +155,7 @@ fn entry_is_not_written_through_a_link() {
     ] {
         assert!(matches!(refused(&archive(&way)), UnpackError::Refused { .. }));
     }
+
     assert!(matches!(
         refused(&archive(&[file("d"), link("l", "d"), file("l")])),
         UnpackError::Duplicate(_)
@@ -187,6 +192,7 @@ fn device_or_set_id_bit_is_refused() {
             "{kind:?}"
         );
     }
+
     for kind in [EntryType::XHeader, EntryType::XGlobalHeader] {
         let pax = entry(kind, "pax", "", 0o644, b"18 path=../victim\n");
         assert!(
@@ -194,6 +200,7 @@ fn device_or_set_id_bit_is_refused() {
             "{kind:?}"
         );
     }
+
     for mode in [0o4755, 0o2755, 0o1755] {
         let error = refused(&archive(&[entry(EntryType::Regular, "su", "", mode, b"x")]));
         assert!(error.to_string().contains("set-user-id"), "{error}");
@@ -212,6 +219,7 @@ fn decompression_bomb_is_stopped() {
     assert!(matches!(refused(&archive(&[zeros])), UnpackError::TooLarge(_)));
     let many: Vec<_> = (0..101).map(|number| file(&number.to_string())).collect();
     assert!(matches!(refused(&archive(&many)), UnpackError::TooMany(100)));
+
     let long = |number: u32| {
         let name = format!("{}/{number:03}{}", vec!["d"; 45].join("/"), "n".repeat(200));
         [entry(EntryType::GNULongName, "././@LongLink", "", 0o644, name.as_bytes()), file("cut")]
@@ -220,6 +228,7 @@ fn decompression_bomb_is_stopped() {
     let folders = (1..=45).map(|depth| folder(&format!("{}/", vec!["d"; depth].join("/"))));
     let names: Vec<_> = folders.chain((0..30).map(long)).collect();
     assert!(matches!(refused(&archive(&names)), UnpackError::TooManyNames(10_000)));
+
     // A name of 4 MiB is not read into memory.
     let name = entry(EntryType::GNULongName, "././@LongLink", "", 0o644, &vec![b'n'; 4 << 20]);
     assert!(matches!(refused(&archive(&[name, file("f")])), UnpackError::Refused { .. }));

@@ -160,6 +160,7 @@ async fn let_in(
         Some(reason) => format!("it does not begin yet, because {reason}"),
         None => format!("follow it with `swell status {id} --watch`"),
     };
+
     context
         .output
         .result(&value, || format!("{id}: {release} to {environment} {effect}; {next}\n"))?;
@@ -193,6 +194,7 @@ async fn done(
             format!("{}{waiting}\n", resource.sentence())
         }
     })?;
+
     if action == "abort" {
         hold::mention(context, &value)?;
     }

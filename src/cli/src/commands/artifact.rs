@@ -104,6 +104,7 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
                 .await?;
             let mut artifacts: Vec<ArtifactView> = views::read_all(&items)?;
             artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
+
             let now = context.now_ms();
             let row = |artifact: ArtifactView| {
                 let bytes =
@@ -119,6 +120,7 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
                     bytes,
                 ]
             };
+
             let header = ["DIGEST", "PIPELINE", "COMMIT", "SIZE", "STORED", "BYTES"];
             context.output.result(&json!({ "items": items }), || {
                 table(
@@ -174,6 +176,7 @@ async fn whole_digest(client: &Client, text: &str) -> Result<String> {
             format!("write sha256: and all digits, or at least the first {PREFIX_MIN} digits");
         return Err(Failure::usage(format!("`{text}` is not a digest")).hint(hint));
     }
+
     let items = client.list(&["v1", "artifacts"], &[("prefix", bare.clone())], NAMED_MAX).await?;
     let found: Vec<&str> =
         items.iter().filter_map(|item| item.get("digest").and_then(Value::as_str)).collect();
@@ -201,6 +204,7 @@ async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit
     let pack = context.hooks.pack;
     let say_dir = dir.display().to_string();
     context.output.progress(format!("packing {say_dir}"));
+
     let file_bytes = text.len();
     let done = tokio::task::spawn_blocking(move || {
         let time = source_date(epoch, &built_from);
@@ -210,6 +214,7 @@ async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit
     let (body, size) =
         done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))??;
     context.output.progress(format!("sending {}", human::bytes(size)));
+
     let mut query = vec![("commit", commit), ("file_bytes", file_bytes.to_string())];
     query.extend(git_ref.map(|name| ("ref", name)));
     let build = client
@@ -236,6 +241,7 @@ fn pipeline_file(path: &Path) -> Result<String> {
     if text.len() > FILE_BYTES_MAX {
         return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", path.display())));
     }
+
     match PipelineFile::parse_with_calendar(&text, schedule_mistake) {
         Ok(_) => Ok(text),
         Err(found) => {
@@ -284,11 +290,13 @@ pub(super) fn packed(
         .create_new(true)
         .open(&path)
         .map_err(|error| file_error("create", &path, &error))?;
+
     fs::remove_file(&path).map_err(|error| file_error("remove", &path, &error))?;
     let mut writer = BufWriter::with_capacity(1 << 20, file);
     writer.write_all(text.as_bytes())?;
     pack(dir, &mut writer, time)
         .map_err(|error| Failure::new(Exit::Usage, "pack", format!("{error:#}")))?;
+
     let file = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
     let size = file.metadata()?.len();
     Ok((file, size))

@@ -110,10 +110,12 @@ fn row(context: &Context, event: EventView) -> [String; 9] {
             .filter(|count| *count != "1")
             .map(|count| format!("(last of {count})")),
     );
+
     detail.extend(match (event.from, event.to) {
         (Some(from), Some(to)) => Some(format!("{from} -> {to}")),
         (_, to) => to,
     });
+
     let [detail, why] =
         [detail.join(" "), event.why.unwrap_or_default()].map(|text| human::one_line(&text, 120));
     let when = human::date_time(event.at, &context.zone);
@@ -150,6 +152,7 @@ async fn verify(
             .get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())])
             .await?;
     }
+
     let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
     let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
     let mut at = EventSeq::default().to_string();
@@ -176,12 +179,14 @@ async fn verify(
             })?;
             (at, count) = (part.up_to, count + part.events as u64);
         }
+
         if head != expected {
             return Err(broken(format!(
                 "its hash at {goal} is {head}, and {source} has {expected}"
             )));
         }
     }
+
     let checkpoint = format!("{at}@{head}");
     context.output.result(&json!({ "events": count, "checkpoint": checkpoint }), || {
         format!(

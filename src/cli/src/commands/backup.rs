@@ -138,11 +138,13 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
                 .ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?,
         );
     }
+
     let client = context.client()?;
     let mut out = NewFile::create(file)?;
     let response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
     let size = out.receive(response, "backup").await?;
     out.finish()?;
+
     let BackupStatusView { missing_objects, .. } =
         views::read(&client.get(&["v1", "backup"], &[]).await?)?;
     let value = json!({ "file": file.to_string_lossy(), "size_bytes": size, "missing_objects": missing_objects });
@@ -160,6 +162,7 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
     context
         .output
         .progress(format!("restored in {}", human::duration(began.elapsed().as_millis() as u64)));
+
     // The restored tables match the hashes in the manifest. The cluster recorded the manifest's
     // digest when it created the backup, so that event proves that it once had these tables.
     let query =
@@ -168,6 +171,7 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
     let is_its_end = |event: &Value| {
         event["kind"] == EventKind::BackupCreated.as_str() && event["data"]["manifest"] == digest
     };
+
     if !client.list(&["v1", "events"], &query, EVENTS_SEARCHED).await?.iter().any(is_its_end) {
         let detail = format!(
             "the backup can be restored, but the cluster at {} has no record of creating it",
@@ -176,12 +180,14 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
         let hint = "it is of another cluster, from before a restore, or forged; create a new one";
         return Err(Failure::new(Exit::Failed, "unknown_backup", detail).hint(hint));
     }
+
     if is_rotated_since(&client, manifest.point.at.0).await? {
         let detail = "the backup can be restored, but the CA was rotated since: machines would not trust the restored cluster";
         return Err(
             Failure::new(Exit::Failed, "outdated_backup", detail).hint("run `swell backup create`")
         );
     }
+
     show(
         context,
         &manifest,
@@ -261,6 +267,7 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
     let now = context.now_ms();
     let hint = "run `swell backup create`, or add `[backup]` to a server's file";
     let newest = |at| format!("the newest was created {}", human::ago(at, now));
+
     let backup = match status.created_at {
         None => Check::warned("backup", "none was created", hint),
         Some(at) if now.saturating_sub(at) > BACKUP_AGE_MS_MAX => {
@@ -274,6 +281,7 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
             Err(failure) => Check::from_failure("backup", &failure),
         },
     };
+
     let seal_key = match status.seal_key_exported_at {
         None => Check::warned(
             "seal key",

@@ -54,6 +54,7 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
         )
         .await;
     }
+
     let client = context.client()?;
     let request = body([
         ("pipeline", Some(json!(args.pipeline))),
@@ -62,6 +63,7 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
         ("again", args.again.then(|| true.into())),
     ]);
     let mut build = client.post(&["v1", "builds"], &request).await?;
+
     if args.verify {
         let first =
             follow(context, &client, ResourceKind::Build, build, args.follow.timeout, false)

@@ -90,6 +90,7 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
             return Ok(Exit::Done);
         }
     };
+
     let from_now = |at_ms: u64| {
         at_ms.checked_sub(context.now_ms()).map(|left| format!("in {}", human::duration(left)))
     };
@@ -107,6 +108,7 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
             human::printable(one.failure.as_deref().unwrap_or("-")),
         ]
     };
+
     let header = ["HOST", "ENVIRONMENT", "STATE", "EXPIRES", "NEXT ORDER", "LAST FAILURE"];
     let empty = "no certificates; order one with `swell cert add HOST --env NAME`";
     context.output.result(&value, || table(header, certificates.into_iter().map(row), empty))?;
@@ -119,6 +121,7 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
         |path: &PathBuf| fs::read_to_string(path).map_err(|error| file_error("read", path, &error));
     let mut body = json!(args);
     body["ca"] = json!(args.authority_ca.as_ref().map(read).transpose()?);
+
     let mut value = client.post(&["v1", "certificates"], &body).await?;
     context.output.progress(format!("ordering a certificate for {}", args.host));
     for _ in 0..WAIT_MAX_S {

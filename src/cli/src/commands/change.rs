@@ -160,6 +160,7 @@ impl<'a> Change<'a> {
                 .result(&tried, || format!("would {verb} {object}{}\n", lines.concat()))?;
             return Ok(Exit::Done);
         }
+
         let asks = !flags.yes && impact.consequences.iter().any(|it| it.destructive);
         let announced = format!("about to {verb} {object}{}", lines.concat());
         if asks {
@@ -168,6 +169,7 @@ impl<'a> Change<'a> {
         } else if !lines.is_empty() {
             context.output.progress(announced);
         }
+
         choose::confirm(&format!("{verb} {object}"), !asks)?;
         let mut made = self.send(&client, false).await?;
         let mut said = format!("{}ed {object}", verb.trim_end_matches('e'));
@@ -192,6 +194,7 @@ impl<'a> Change<'a> {
                 fields.insert("leftovers".to_owned(), value);
             }
         }
+
         context.output.result(&made, || said + "\n")?;
         self.next.iter().for_each(|next| context.output.progress(next));
         Ok(Exit::Done)

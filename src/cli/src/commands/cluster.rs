@@ -94,18 +94,21 @@ async fn status(context: &Context) -> Result<Exit> {
     if let (Value::Object(fields), Value::Object(surveyed)) = (&mut value, surveyed) {
         fields.extend(surveyed);
     }
+
     // A follower keeps reporting its last leader until a new one is elected, so also check for a
     // healthy majority.
     let works = cluster.leader.is_some()
         && cluster.stopped.is_none()
         && members.failure_tolerance.is_some();
     let exit = if works { Exit::Done } else { Exit::Unreachable };
+
     // A server that is not ready answers with an error; the leader, read above, decides the exit
     // code.
     let ready = client.get_once(&["readyz"]).await.ok();
     if let (Value::Object(fields), Some(ready)) = (&mut value, &ready) {
         fields.insert("ready".to_owned(), ready.get("ready").cloned().unwrap_or(json!(false)));
     }
+
     let is_ready = ready
         .as_ref()
         .map(views::read::<ReadyView>)

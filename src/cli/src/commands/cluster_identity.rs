@@ -82,6 +82,7 @@ pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
         .into_iter()
         .chain(cache_label)
         .for_each(|(name, value)| labels.entry(name).or_default().push(value));
+
     let body = json!({
         "role": args.role, "uses": args.uses, "lifetime_ms": args.ttl.map(|ttl| ttl.0), "why": args.why,
         "regions": args.regions, "zones": args.zones, "labels": labels, "addresses": args.addresses,
@@ -113,6 +114,7 @@ pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<E
             (value, false)
         }
     };
+
     let AuthorityView { number, hash, certificate, created_at, unconfirmed_servers } =
         views::read(&value)?;
     for (id, name) in unconfirmed_servers.into_iter().flatten() {
@@ -120,6 +122,7 @@ pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<E
             "server {id} ({name}) may still trust the former CA; if that was stolen, run `swell cluster remove {id}` before it returns"
         ));
     }
+
     let facts = [
         ("hash", hash),
         ("number", number.to_string()),

@@ -85,6 +85,7 @@ fn paragraph(release: &str, verb: &str, CommitsView { commits, more, .. }: &Comm
             clean(&commit.subject, 120),
         ]
     };
+
     let count = human::count(commits.len() as u64, "commit");
     let count = if *more { format!("more than {count}; these are the newest") } else { count };
     format!(

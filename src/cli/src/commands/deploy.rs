@@ -73,6 +73,7 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
         ("allow_older", args.allow_older.then(|| true.into())),
         ("why", args.why.map(Into::into)),
     ]);
+
     let rollout = client.post(&["v1", "rollouts"], &request).await?;
     hold::mention(context, &rollout)?;
     finish::started(context, &client, ResourceKind::Rollout, rollout, &args.follow).await

@@ -51,6 +51,7 @@ pub async fn run(context: &Context, args: DiffArgs) -> Result<Exit> {
         "commits": commits.json(),
         "changes": changes.iter().map(|change| json!({ "path": change.path, "from": change.from, "to": change.to })).collect::<Vec<_>>(),
     });
+
     context.output.result(&value, || {
         let mut out = format!("{} -> {}\n", from.id, to.id);
         if changes.is_empty() {
@@ -88,6 +89,7 @@ fn changes(from: &Value, to: &Value) -> Vec<Change> {
             });
         }
     }
+
     let before = flat(&from["file"]);
     let after = flat(&to["file"]);
     let mut paths: Vec<&String> = before.keys().chain(after.keys()).collect();

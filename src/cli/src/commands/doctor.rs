@@ -31,6 +31,7 @@ pub async fn run(context: &Context) -> Result<Exit> {
     let machine =
         of_machine.map_err(|error| Failure::new(Exit::Failed, "doctor", error.to_string()))?;
     let is_ok = is_ok(&checks, &machine, nix::unistd::geteuid().is_root());
+
     context.output.result(&json!({ "ok": is_ok, "checks": checks, "machine": machine }), || {
         let lines =
             |checks: &[Check]| checks.iter().map(|check| line(context, check)).collect::<String>();
@@ -67,6 +68,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         context.settings.get("addr").map(|setting| setting.origin.to_string()).unwrap_or_default();
     let mut checks = Vec::new();
     let began = std::time::Instant::now();
+
     // A server that is not ready answers 503. The first check only requires that it answers at all.
     let ready = client
         .stream(&["readyz"], &[("verbose", "1".to_owned())], reqwest::header::HeaderMap::new())
@@ -85,6 +87,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
             checks.push(Check::passed("server", detail));
         }
     }
+
     checks.extend(readiness(ready).await);
     checks.push(token(context, client).await);
     if let Ok(value) = client.get_once(&["v1", "cluster"]).await
@@ -150,6 +153,7 @@ async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
             )];
         }
     };
+
     let value: Value = response.json().await.unwrap_or_default();
     let ready: ReadyView = match views::read(&value) {
         Ok(ready) => ready,

@@ -237,6 +237,7 @@ async fn list(context: &Context, client: &Client) -> Result<Exit> {
             or_dash(frozen),
         ]
     };
+
     let header = ["ENVIRONMENT", "TARGETS", "SELECTS", "FROZEN"];
     context.output.result(&json!({ "items": items }), || {
         table(
@@ -256,6 +257,7 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
     if let Value::Object(fields) = &mut value {
         fields.insert("deployments".to_owned(), Value::Array(items));
     }
+
     context.output.result(&value, || {
         let alerts = health::alerts(&deployments);
         let row = |deployment: DeploymentView| {
@@ -272,6 +274,7 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
                 or_dash(Some(quarantined.join(" "))),
             ]
         };
+
         let header =
             ["PIPELINE", "RELEASE", "HEALTH", "RESTARTS", "ROLLBACK TO", "ROLLOUT", "QUARANTINED"];
         text(context, &environment)

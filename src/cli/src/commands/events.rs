@@ -65,6 +65,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             (found, unsearched.is_some())
         }
     };
+
     if !args.follow {
         let events: Vec<EventView> = views::read_all(&found)?;
         let value = json!({ "items": found, "truncated": is_truncated });
@@ -73,6 +74,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             .result(&value, || events.iter().map(|event| line(context, event)).collect())?;
         return Ok(Exit::Done);
     }
+
     for value in &found {
         show(context, value)?;
     }
@@ -83,6 +85,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
         (None, None) => format!("{newest}.{}", u32::MAX),
     };
     let mut feed = Feed::start(client.clone(), args.subject, Some(cursor));
+
     loop {
         tokio::select! {
             item = feed.next() => match item {
@@ -101,6 +104,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             () = context.interrupt.pressed() => break,
         }
     }
+
     if context.output.json {
         context.output.json_line("result", json!({ "exit": 0 }))?;
     }

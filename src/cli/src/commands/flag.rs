@@ -108,6 +108,7 @@ pub async fn run(context: &Context, command: FlagCommand) -> Result<Exit> {
             )
         }
     };
+
     (request["environment"], request["why"]) =
         (json!(choose::named_environment(context, flag.env)), json!(flag.why));
     let value =
@@ -140,6 +141,7 @@ fn list(context: &Context, value: &Value) -> Result<Exit> {
             or_dash(changed),
         ]
     };
+
     let header = ["FLAG", "ENVIRONMENT", "VALUE", "USERS", "CHANGED"];
     context.output.result(value, || {
         table(header, items.into_iter().map(row), "no flags; create one with `swell flag set`")

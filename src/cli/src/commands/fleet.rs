@@ -151,6 +151,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     query.extend(args.region.map(|name| ("region", name)));
     query.extend(args.zone.map(|name| ("zone", name)));
     query.extend(args.connected.map(|connected| ("connected", connected.to_string())));
+
     let items = first_items(context, client, &["v1", "targets"], &query, args.limit).await?;
     let targets: Vec<TargetView> = views::read_all(&items)?;
     let row = |target: TargetView| {
@@ -169,6 +170,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
             agent,
         ]
     };
+
     let header = ["TARGET", "REGION/ZONE", "STATE", "RUNS", "LABELS", "ADDRESS", "AGENT"];
     context.output.result(&json!({ "items": items }), || {
         table(
@@ -233,6 +235,7 @@ fn text(context: &Context, target: &TargetView) -> String {
         ("agent", agent(target)),
         ("joined", human::ago(target.joined_at, now)),
     ]);
+
     for seen in &target.observations {
         let release = or_dash(seen.release.clone());
         let serving = if seen.serving { "serving" } else { "not serving" };
@@ -243,6 +246,7 @@ fn text(context: &Context, target: &TargetView) -> String {
             context.output.state(seen.progress.name()),
             human::ago(seen.at, now)
         );
+
         for instance in &seen.instances {
             let ports: Vec<String> =
                 instance.ports.iter().map(|(name, port)| format!("{name}:{port}")).collect();
@@ -259,6 +263,7 @@ fn text(context: &Context, target: &TargetView) -> String {
                 ports.join(" ")
             );
         }
+
         if let Some(failure) = &seen.failure {
             let failure = FailedTargetView {
                 target: target.name.clone(),

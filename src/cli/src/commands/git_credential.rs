@@ -64,6 +64,7 @@ mod tests {
             )
         };
         assert!(asks("https", "swell.example") && asks("https", "swell.example:443"));
+
         for host in [
             "",
             "swell.example:444",

@@ -34,6 +34,7 @@ pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
             .collect::<Vec<_>>()
             .join(", ")
     };
+
     let serving: u64 = health.services.iter().map(|service| service.serving).sum();
     let wanted: u64 = health.services.iter().map(|service| service.wanted).sum();
     // A release without services has no instances, so its targets are counted.
@@ -60,6 +61,7 @@ pub fn services(deployments: &[DeploymentView]) -> String {
             ]);
         }
     }
+
     if rows.is_empty() {
         return String::new();
     }
@@ -93,6 +95,7 @@ pub fn failed_first_deploy(deployment: &DeploymentView) -> Option<(String, &str)
     else {
         return None;
     };
+
     let last = history.first().filter(|past| past.end == RolloutState::RolledBack)?;
     let text = format!(
         "{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed",
@@ -122,6 +125,7 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
         out.extend(deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
         out += &format!("  details: swell why {}\n", deployment.pipeline);
     }
+
     for lines in deployments.iter().filter_map(failed_first_deploy_lines) {
         out += &format!("\n{lines}");
     }
@@ -165,6 +169,7 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
             version.healthy
         );
     }
+
     let split = deployment.split.as_ref().and_then(|split| {
         if traffic::is_on_trial(split) {
             Some(traffic::sentence(split))
@@ -178,6 +183,7 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
     for rollout in deployment.rollout.iter().chain(&deployment.next) {
         out += &format!("  open rollout: swell why {rollout}\n");
     }
+
     if let Some(failure) = &health.failure {
         out += &failed_targets(std::slice::from_ref(failure));
         out += &format!(

@@ -42,6 +42,7 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
         None => client.search(&["v1", "builds"], &query, args.limit, pages).await?,
     };
     query.extend(args.env.clone().map(|name| ("environment", name)));
+
     let (rollouts, older_rollouts) =
         client.search(&["v1", "rollouts"], &query, args.limit, pages).await?;
     let mut items: Vec<(u64, &str, &Value)> = Vec::new();
@@ -55,6 +56,7 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
         must_exist(&client, "pipelines", args.pipeline).await?;
         must_exist(&client, "environments", args.env).await?;
     }
+
     let rows = items
         .iter()
         .map(|(_, kind, value)| row(kind, value, context.now_ms()))
@@ -98,6 +100,7 @@ fn row(kind: &str, value: &Value, now: u64) -> Result<[String; 7]> {
             build.by,
         ]);
     }
+
     let rollout: RolloutView = views::read(value)?;
     let what = format!("{} {}", rollout.purpose.name(), rollout.pipeline);
     let age = human::ago(rollout.created_at, now);

@@ -52,6 +52,7 @@ pub async fn run(context: &Context, command: HoldCommand) -> Result<Exit> {
             request.as_ref(),
         )
         .await?;
+
     context
         .output
         .result(&value, || format!("automatic deploys of {pipeline} to {environment} {state}\n"))?;

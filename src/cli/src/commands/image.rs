@@ -115,6 +115,7 @@ async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
         return Err(Failure::usage(detail)
             .hint("write the image to a file, as with `docker save -o FILE IMAGE`"));
     }
+
     let pack = context.hooks.pack;
     let done = tokio::task::spawn_blocking(move || packed(pack, &path, "", 0)).await;
     done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))?
@@ -132,6 +133,7 @@ fn show(context: &Context, value: &Value, mut images: Vec<ImageView>) -> Result<
             image.digest,
         ]
     };
+
     let header = ["NAMES", "ARCH", "SIZE", "IMPORTED", "DIGEST"];
     context.output.result(value, || {
         table(

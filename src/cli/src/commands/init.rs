@@ -49,6 +49,7 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
     } else {
         options.create_new(true)
     };
+
     let written = options.open(&path).and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
@@ -57,6 +58,7 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
         }
         _ => file_error("write", &path, &error),
     })?;
+
     let line_of = |key: &str| {
         text.lines().position(|line| line.starts_with(key)).map_or(1, |index| index + 1)
     };
@@ -76,6 +78,7 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
             format!("wrote {} ({})\n{guesses}{edits}", path.display(), guess.kind)
         },
     )?;
+
     context
         .output
         .progress("next: commit it, run `swell repo create NAME` and `swell pipeline create NAME --repo NAME`, and push");
@@ -108,6 +111,7 @@ fn text(guess: &Guess, branch: &str) -> String {
             variables(&guess.build_env)
         );
     }
+
     if let Some(key) = &guess.cache_key {
         text += &format!(
             "\n# Downloads are kept from one build to the next.\n[[cache]]\nkey = {}\npaths = [\".cache\"]\n",
@@ -117,6 +121,7 @@ fn text(guess: &Guess, branch: &str) -> String {
     if let Some(test) = &guess.test {
         text += &format!("\n# A failing test fails the build.\n[test]\nrun = {}\n", value(test));
     }
+
     text += &format!(
         "\n# The files that this phase leaves in $OUT are deployed.\n[package]\nrun = {}\n",
         value(&guess.package)

@@ -59,6 +59,7 @@ pub async fn print(
         }
         out
     })?;
+
     if !output.json {
         let shown = lines.iter().filter(|line| line.matches).count() as u64;
         let shown = if shown < match_count { format!(", {shown} shown") } else { String::new() };

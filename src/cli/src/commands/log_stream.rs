@@ -42,6 +42,7 @@ pub async fn print(
     let (head, foot) =
         if matches!(form, Form::Object) { ("{\"lines\": [", "\n]}\n") } else { ("", "") };
     output.print(head)?;
+
     let mut rest = Vec::new();
     let mut separator = "\n";
     let printed: Result<()> = async {
@@ -85,6 +86,7 @@ async fn next_entries(
     let Some(chunk) = chunk else { return Ok(None) };
     let whole = chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| rest.len() + end + 1);
     rest.extend_from_slice(&chunk);
+
     let not_understood = |why: String| {
         Failure::new(Exit::Failed, "not_understood", format!("failed to read the log: {why}"))
     };

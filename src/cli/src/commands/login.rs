@@ -41,6 +41,7 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
         return Err(Failure::usage(detail)
             .hint(format!("if you trust it, run `swell login --addr {addr}`")));
     }
+
     let token = match context.settings.value("token_file") {
         Some(path) => std::fs::read_to_string(path)
             .map_err(|error| file_error("read", path.as_ref(), &error))?,
@@ -51,6 +52,7 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
         return Err(Failure::usage("the input is not a token")
             .hint("paste the token, or pipe it in: swell login < FILE"));
     }
+
     let authorities = match args.ca_hash {
         Some(hash) => Some(trust::fetch(&servers, hash, &token).await?),
         None => context.authorities()?,
@@ -61,6 +63,7 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
     if let Some(pem) = authorities {
         trust::store(&servers, &pem, &context.var)?;
     }
+
     let who: WhoamiView = views::read(&value)?;
     let result = json!({ "addr": client.addr(), "role": who.role, "name": who.name, "file": path });
     context.output.result(&result, || {
@@ -72,6 +75,7 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
             path.display()
         )
     })?;
+
     if context.settings.get("addr").is_some_and(|addr| matches!(addr.origin, Origin::Flag(_))) {
         context.output.progress(format!(
             "to leave out --addr, run `export SWELL_ADDR={addr}`, or set `addr` in ~/.config/swell/config.toml"
@@ -87,10 +91,12 @@ fn read_token() -> Result<String> {
         stdin.lock().take(TOKEN_BYTES_MAX).read_to_string(&mut token)?;
         return Ok(token);
     }
+
     let settings = termios::tcgetattr(&stdin).map_err(io::Error::from)?;
     let mut silent = settings.clone();
     silent.local_flags.remove(LocalFlags::ECHO);
     termios::tcsetattr(&stdin, SetArg::TCSADRAIN, &silent).map_err(io::Error::from)?;
+
     let token = choose::ask("token (hidden): ");
     // Restore the terminal also when reading failed.
     termios::tcsetattr(&stdin, SetArg::TCSADRAIN, &settings).map_err(io::Error::from)?;

@@ -67,6 +67,7 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
         ));
         return Err(failure.hint("write an id such as b42"));
     }
+
     let Some(kind) = ResourceKind::of(&args.id) else {
         return of_services(context, &client, args).await;
     };
@@ -80,6 +81,7 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
             failure.hint(format!("leave them out; for a pipeline of this name write {}/", args.id))
         );
     }
+
     if kind == ResourceKind::Rollout {
         let value = client.get(&["v1", "rollouts", &args.id], &[]).await?;
         let rollout: RolloutView = views::read(&value)?;
@@ -92,12 +94,14 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
         })?;
         return Ok(Exit::Done);
     }
+
     if is_excerpt {
         return log_excerpt::print(context, &client, &args.id, args.attempt, args.excerpt).await;
     }
     if args.follow {
         return followed(context, &client, &args).await;
     }
+
     Reader { context, start: 0, tail: args.tail }
         .read(&client, &args.id, args.attempt, false)
         .await?;
@@ -109,6 +113,7 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
         return Err(Failure::usage(format!("--attempt is for builds, and `{}` is none", args.id))
             .hint("write an id such as b42"));
     }
+
     let (pipeline, service) = args.id.split_once('/').unwrap_or((&args.id, ""));
     let query = [
         ("environment", choose::named_environment(context, args.env)),
@@ -118,6 +123,7 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
         ("since_ms", args.since.map(|age| age.0.to_string())),
         ("follow", Some(args.follow.to_string())),
     ];
+
     let query: Vec<_> =
         query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let path = ["v1", "pipelines", pipeline, "logs"];
@@ -155,6 +161,7 @@ async fn print_services(
         if !follow || ended.as_ref().is_err_and(|failure| failure.exit() != Exit::Unreachable) {
             return ended;
         }
+
         context.output.progress("lost the server, reconnecting");
         printed.rewind();
         let lost = Instant::now();
@@ -186,6 +193,7 @@ fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
             return Ok(String::new());
         }
     };
+
     let origin = context.output.paint(
         Tone::Faint,
         &format!("{} {target} {service} |", human::date_time(at, &context.zone)),
@@ -224,6 +232,7 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
                     () = context.interrupt.pressed() => break,
                 };
                 let is_missing = matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "not_found"));
+
                 if is_missing || read.is_ok() {
                     let has_next =
                         attempt_ended && args.attempt.is_none() && build.attempt_count > number;
@@ -237,6 +246,7 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
                             failure.hint_text().map(|hint| format!("; {hint}")).unwrap_or_default();
                         context.output.warn(format!("{}{hint}", failure.detail()));
                     }
+
                     if has_next {
                         attempt = Some(number + 1);
                         (reader.start, reader.tail) = (0, None);
@@ -252,6 +262,7 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
             }
             Err(failure) => Err(failure),
         };
+
         match read {
             Ok(()) => away_since = None,
             Err(failure) if failure.exit() == Exit::Unreachable => {
@@ -265,11 +276,13 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
             }
             Err(failure) => return Err(failure),
         }
+
         tokio::select! {
             () = tokio::time::sleep(context.pace.retry_every) => {}
             () = context.interrupt.pressed() => break,
         }
     }
+
     if context.output.json {
         context.output.json_line("result", json!({ "exit": Exit::TimedOut.code() }))?;
     }
@@ -310,6 +323,7 @@ impl Reader<'_> {
         query.extend(attempt.map(|attempt| ("attempt", attempt.to_string())));
         query
             .extend(self.tail.filter(|_| self.start == 0).map(|lines| ("tail", lines.to_string())));
+
         let response =
             client.stream(&["v1", "builds", id, "log"], &query, HeaderMap::new()).await?;
         let output = &self.context.output;

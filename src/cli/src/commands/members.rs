@@ -90,6 +90,7 @@ pub fn text(members: &MembersView, leader: Option<u64>) -> String {
             server.peer_address.clone(),
         ]
     };
+
     let header = ["ID", "NAME", "STATE", "HEALTHY", "APPLIED", "VERSION", "API", "PEER"];
     let mut parts = vec![table(
         header,
@@ -120,6 +121,7 @@ fn content_text(members: &MembersView) -> String {
             copies,
         ])
     };
+
     table(
         ["ID", "CONTENT", "FREE", "LEVEL", "COPIES"],
         members.servers.iter().filter_map(row),
@@ -137,6 +139,7 @@ pub async fn checks(client: &Client) -> Vec<Check> {
         Ok(members) => members,
         Err(failure) => return vec![Check::from_failure("servers", &failure)],
     };
+
     let mut checks: Vec<Check> =
         problems(&members).map(|(problem, hint)| Check::failed("servers", problem, hint)).collect();
     if checks.is_empty() {

@@ -62,6 +62,7 @@ pub async fn run(
         context.output.result(&overview.json, || overview.text(context))?;
         return Ok(Exit::Done);
     }
+
     let up = async {
         match time_is_up {
             Some(time) => tokio::time::sleep_until(time).await,
@@ -94,6 +95,7 @@ async fn watched(
             true => poll::answer(context, || Overview::read(client, filter)).await?,
             false => Overview::read(client, filter).await?,
         };
+
         // Traffic metrics change constantly. A change in metrics alone reprints the overview only
         // during a bake, and at a limited rate.
         let has_figures = overview.view.rollouts.iter().any(traffic::is_baking);
@@ -204,6 +206,7 @@ impl Overview {
                 "only the first {listed} of {all} pipelines are listed; find others with --search TEXT\n"
             );
         }
+
         out.extend(view.rollouts.iter().filter_map(|rollout| {
             Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))
         }));
@@ -214,6 +217,7 @@ impl Overview {
                 .filter(|item| !self.says(item))
                 .map(|item| condition_text(item, context.now_ms())),
         );
+
         if view.condition_count > view.conditions.len() {
             let listed = view.conditions.len();
             let all = view.condition_count;
@@ -221,6 +225,7 @@ impl Overview {
                 "\nonly {listed} of {all} conditions were read; find others with --search TEXT\n"
             );
         }
+
         for EnvironmentView { name, frozen, .. } in &view.environments {
             out.extend(frozen.iter().map(|freeze| {
                 format!(
@@ -229,6 +234,7 @@ impl Overview {
                 )
             }));
         }
+
         if !view.builds.is_empty() {
             out += "\n";
             out += &builds_table(&view.builds, context.now_ms());
@@ -251,6 +257,7 @@ impl Overview {
         if !self.deployments.iter().any(is_its) {
             return false;
         }
+
         match item.kind {
             ConditionKind::FirstDeployFailed => true,
             // The row of an open rollout shows why it waits. For an ended rollout, the table does
@@ -288,6 +295,7 @@ impl Overview {
                     None => id.to_owned(),
                 }
             });
+
             let last = deployment
                 .history
                 .first()
@@ -307,6 +315,7 @@ impl Overview {
             let [requests, errors] = traffic::columns(deployment);
             let newest = newest_quarantined(deployment);
             let [releases, state, restarts] = health::columns(context, deployment);
+
             [
                 deployment.environment.clone(),
                 deployment.pipeline.clone(),
@@ -320,6 +329,7 @@ impl Overview {
                 or_dash(newest),
             ]
         };
+
         let header = [
             "ENVIRONMENT",
             "PIPELINE",
@@ -332,6 +342,7 @@ impl Overview {
             "LAST ROLLOUT",
             "QUARANTINED",
         ];
+
         // After `swell undeploy`, a deployment remains only to record its quarantined releases.
         let is_undeployed = |one: &DeploymentView| {
             !one.quarantined.is_empty()
@@ -378,6 +389,7 @@ fn builds_table(builds: &[BuildView], now_ms: u64) -> String {
             human::ago(build.created_at, now_ms),
         ]
     };
+
     table(
         ["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"],
         builds.iter().map(row),

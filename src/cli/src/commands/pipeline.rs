@@ -157,6 +157,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
         ("retention_age", args.retention.age.map(|age| json!(age))),
         ("retention_history", args.retention.history.map(|time| json!(time))),
     ]);
+
     let value = context.client()?.post(&["v1", "pipelines"], &request).await?;
     let pipeline: PipelineView = views::read(&value)?;
     context.output.result(&value, || text(context, &pipeline))?;
@@ -199,6 +200,7 @@ async fn list(context: &Context) -> Result<Exit> {
             human::ago(pipeline.created_at, context.now_ms()),
         ]
     };
+
     let header = ["PIPELINE", "SOURCE", "FILE", "NEWEST RELEASE", "CREATED"];
     context.output.result(&json!({ "items": items }), || {
         table(
@@ -290,6 +292,7 @@ pub fn skipped_pushes(context: &Context, pushes: &[SkippedPushView]) -> String {
             push.why.clone(),
         ]
     };
+
     format!(
         "\n{}",
         table(["BRANCH", "COMMIT", "PUSHED", "NOT BUILT BECAUSE"], pushes.iter().map(row), "")

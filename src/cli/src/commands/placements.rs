@@ -21,12 +21,14 @@ pub async fn run(context: &Context, at: PastTime, pipeline: Option<String>) -> R
         return Err(Failure::usage(format!("{shown} is in the future"))
             .hint("leave out --at to see what runs now"));
     }
+
     let mut query = vec![("at", at.to_string())];
     query.extend(pipeline.map(|name| ("pipeline", name)));
     let mut items = context.client()?.list_all(&["v1", "placements"], &query).await?;
     // The server sorts by pipeline. This sort is stable, so that order is kept within each
     // environment.
     items.sort_by(|a, b| a["environment"].as_str().cmp(&b["environment"].as_str()));
+
     let placements: Vec<PlacementView> = views::read_all(&items)?;
     context.output.progress(format!("at {shown} ({})", human::ago(at, now)));
     context.output.result(&json!({ "at": at, "items": items }), || {

@@ -47,6 +47,7 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
         ("release", release.map(Into::into)),
         ("rollback", args.rollback.then(|| true.into())),
     ]);
+
     let value = choose::plan(&client, request).await?;
     let plan: PlanView = views::read(&value)?;
     context.output.result(&value, || text(&plan))?;
@@ -87,6 +88,7 @@ fn text(plan: &PlanView) -> String {
             views::name(plan.settings.strategy)
         ));
     }
+
     let subject = plan.subject.as_ref().map(|subject| format!(": {subject}")).unwrap_or_default();
     put(format_args!(
         "built from {} at {}{subject}",
@@ -96,6 +98,7 @@ fn text(plan: &PlanView) -> String {
     if let Some(blocked) = &plan.blocked {
         put(format_args!("blocked: {blocked}"));
     }
+
     put(format_args!(
         "{}, {} of them connected",
         human::count(plan.total.into(), "target"),
@@ -113,6 +116,7 @@ fn text(plan: &PlanView) -> String {
             put(format_args!("    then {gate}"));
         }
     }
+
     if !plan.checks.is_empty() {
         put(format_args!("gates of every bake:"));
     }
@@ -126,6 +130,7 @@ fn text(plan: &PlanView) -> String {
     {
         put(format_args!("{sentence}"));
     }
+
     let settings = &plan.settings;
     put(format_args!("at most {} unavailable at once", settings.max_unavailable));
     if settings.in_place {
@@ -138,6 +143,7 @@ fn text(plan: &PlanView) -> String {
             "irreversible: a failing gate pauses the rollout instead of rolling back"
         ));
     }
+
     let timing = &plan.timing;
     let least = human::duration(timing.min_duration_ms);
     let back = human::duration(timing.min_rollback_ms);
@@ -173,6 +179,7 @@ mod tests {
             "settings": { "strategy": "canary", "max_unavailable": 1 },
             "timing": { "min_duration_ms": 400_000, "min_rollback_ms": 12_000 },
         });
+
         insta::assert_snapshot!(text(&views::read(&complete("PlanView", plan)).unwrap()), @r"
         production: shop@11 -> shop@12 (deploy, canary)
         built from main at 0123abc: Fix the cart

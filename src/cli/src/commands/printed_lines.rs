@@ -41,6 +41,7 @@ impl PrintedLines {
         if runs.len() > LOG_RUNS_MAX {
             runs.pop_first();
         }
+
         let newest = runs.entry(run).or_default();
         match newest.repeated {
             Some(_) if at < newest.at => {}

@@ -116,6 +116,7 @@ pub(super) fn lines(
         } else {
             String::new()
         };
+
         lines.extend([
             ("branches", list(&protection.branches)),
             (
@@ -144,6 +145,7 @@ pub(super) fn lines(
             ),
         ]);
     }
+
     lines.extend(environment.freeze_windows.iter().map(|window| {
         let (state, at) = if window.active {
             ("frozen until", window.ends_at)

@@ -74,6 +74,7 @@ pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit>
             "artifact",
         )
         .await?;
+
     let written = match client.get(&["v1", "releases", release, "provenance"], &[]).await {
         Err(failure) if failure.code() == "no_provenance" => {
             context.output.progress(failure.detail());
@@ -85,6 +86,7 @@ pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit>
             Some(beside.display().to_string())
         }
     };
+
     archive.finish()?;
     context.output.result(
         &json!({ "file": file.to_string_lossy(), "digest": artifact, "provenance": written }),
@@ -142,6 +144,7 @@ fn describe(statement: &Value) -> String {
     let reached = ledger
         .filter(|entry| entry["outcome"] == "reached")
         .map(|entry| format!("{}:{}", text(&entry["host"]), entry["port"]));
+
     let details = info([
         ("artifact", format!("sha256:{}", text(&statement["subject"][0]["digest"]["sha256"]))),
         ("pipeline", text(&asked["pipeline"])),

@@ -53,6 +53,7 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
     let environment = choose::environment(context, &client, args.env).await?;
     let mut variables: BTreeMap<_, _> = args.unset.into_iter().map(|name| (name, None)).collect();
     variables.extend(args.set.into_iter().map(|(name, value)| (name, Some(value))));
+
     let request = body([
         ("pipeline", Some(json!(args.pipeline))),
         ("environment", Some(json!(environment))),
@@ -61,6 +62,7 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
         ("now", args.now.then(|| true.into())),
         ("why", args.why.map(Into::into)),
     ]);
+
     let value = client.post(&["v1", "reconfigurations"], &request).await?;
     let RolloutView { release, .. } = views::read(&value)?;
     context

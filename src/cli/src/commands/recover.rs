@@ -44,6 +44,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         locally(context, verb, move |local| local.plan(planned.as_ref(), server)).await?;
     let ids = point.servers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let addresses = point.servers.values().cloned().collect::<Vec<_>>().join(", ");
+
     let plan = format!(
         "{verb} the cluster in {} as of {} (term {}, log index {})
   - this server becomes the only one, under a new id and in a new generation
@@ -55,6 +56,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         point.term,
         point.index,
     );
+
     if args.dry_run {
         context
             .output
@@ -63,6 +65,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
             })?;
         return Ok(Exit::Done);
     }
+
     context.output.error_line(format!("about to {plan}"));
     choose::confirm(&format!("{verb} the cluster"), args.yes)?;
     let begun =
@@ -77,6 +80,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
             human::count(begun.missing_objects, "object")
         ));
     }
+
     context
         .output
         .progress("start it with `swell server`, then let others join on empty directories: `swell cluster token --role server`");

@@ -106,6 +106,7 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             context.output.result(&value, || {
                 info([("repository", repository.name), ("address", format!("{addr}{path}"))])
             })?;
+
             let url = if client.has_several_servers() {
                 explain_remote_helper(context);
                 format!("swell::{name}")
@@ -173,6 +174,7 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                         r.moved_by,
                     ]
                 };
+
                 let more = match u64::from(repository.ref_count)
                     .saturating_sub(repository.refs.len() as u64)
                 {

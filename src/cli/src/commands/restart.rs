@@ -46,6 +46,7 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
         ("target", args.target.map(Into::into)),
         ("why", args.why.map(Into::into)),
     ]);
+
     let mut value = client.post(&["v1", "restarts"], &request).await?;
     if !args.follow.detach {
         tokio::select! {
@@ -54,6 +55,7 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
             () = context.interrupt.pressed() => {}
         }
     }
+
     let deployment: DeploymentView = views::read(&value)?;
     let restart = restart_of(&deployment)?;
     context.output.result(&value, || {

@@ -42,6 +42,7 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         ("release", to.map(Into::into)),
         ("rollback", Some(true.into())),
     ]);
+
     let plan: PlanView = views::read(&choose::plan(&client, wanted).await?)?;
     let environment = &plan.environment;
     // During a deploy, the rollback returns to the stable release. In that case, do not say that it
@@ -52,10 +53,12 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         .filter(|stable| **stable != plan.release)
         .map(|stable| format!(" from {stable}"))
         .unwrap_or_default();
+
     if let Some(warning) = &plan.warning {
         context.output.warn(warning);
     }
     context.output.progress(format!("rolling back {environment}{from} to {}", plan.release));
+
     let request = body([
         ("pipeline", Some(json!(pipeline))),
         ("environment", Some(json!(environment))),

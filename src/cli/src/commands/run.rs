@@ -75,6 +75,7 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         ("input", Some(is_attached.into())),
         ("terminal", size.map(|(rows, columns)| json!({ "rows": rows, "columns": columns }))),
     ]);
+
     let mut value = client.post(&["v1", "tasks"], &request).await?;
     let TaskView { id, release, environment, target, summary, .. } = views::read(&value)?;
     if args.detach {
@@ -83,6 +84,7 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         })?;
         return Ok(Exit::Done);
     }
+
     context.output.progress(target.map_or(format!("{id}: {summary}"), |target| {
         format!("{id}: {release} in {environment}, on {target}")
     }));
@@ -94,6 +96,7 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
             return Err(Failure::new(Exit::Failed, "canceled", format!("{id} is being canceled")));
         }
     }
+
     value = client.get(&["v1", "tasks", &id], &[]).await?;
     let task: TaskView = views::read(&value)?;
     value["output"] = output.into();
@@ -120,6 +123,7 @@ async fn attach(
     {
         tokio::time::sleep(context.pace.events_pause).await;
     }
+
     let _raw = has_terminal.then(RawTerminal::enter);
     let output = follow_output(context, client, id, |bytes| match is_attached {
         true => context.output.bytes(&Value::Null, bytes),
@@ -128,6 +132,7 @@ async fn attach(
             Ok(())
         }
     });
+
     tokio::select! {
         followed = output => followed,
         never = send_input(context, client, id), if is_attached => match never {},
@@ -149,6 +154,7 @@ async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible 
             }
         }
     });
+
     let mut offset = 0;
     while let Some(mut chunk) = chunks.recv().await {
         let is_last = chunk.is_empty();

@@ -62,6 +62,7 @@ pub fn cron_text(context: &Context, scheduling: &SchedulingView) -> String {
         ),
         None => "this server does not know the time zone; install tzdata".to_owned(),
     };
+
     format!(
         "{} at {} ({}); {next}",
         cron.git_ref.as_deref().unwrap_or("the default branch"),

@@ -238,10 +238,12 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
         }
         None => Box::new(io::stdin()),
     };
+
     let mut bytes = Vec::new();
     // Read more than the limit, so that the server refuses an oversized value and nothing is
     // silently truncated.
     source.take(2 * VALUE_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(failed)?;
+
     let value = without_line_ending(&bytes);
     if value.is_empty() && file.is_none() {
         return Err(Failure::usage("standard input has no value").hint(hint));
@@ -277,6 +279,7 @@ async fn rotate(
         ))
         .hint("name one with --env"));
     }
+
     let expected = to_rotate(&before, args, !args.keep_value);
     if following.detach && expected.len() > 1 {
         let detail = format!("--detach cannot roll out one after the other: {}", listed(&expected));
@@ -285,6 +288,7 @@ async fn rotate(
     if !args.keep_value {
         answer = set(client, args, None).await?;
     }
+
     let secret: SecretView = views::read(&answer)?;
     let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
     let mut remaining = to_rotate(&secret, args, false);
@@ -332,6 +336,7 @@ async fn rotate(
         Ok(outcome)
     }
     .await;
+
     if !remaining.is_empty() {
         // Suggest the command with `--env`. Without it, the command would also roll out
         // environment-specific values.
@@ -344,6 +349,7 @@ async fn rotate(
             .output
             .warn(format!("still to be rolled out: {}; go on with {commands}", listed(&remaining)));
     }
+
     let remaining: Value = remaining
         .iter()
         .map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment }))
@@ -440,6 +446,7 @@ fn overview(context: &Context, secrets: &[SecretView]) -> String {
             Scope::from(entry.scope.clone()).to_string(),
         ])
     });
+
     table(
         ["NAME", "ENVIRONMENT", "VERSION", "SET", "FOR"],
         rows,
@@ -472,6 +479,7 @@ fn history(context: &Context, secret: &SecretView) -> String {
             ]);
         }
     }
+
     table(
         ["VERSION", "ENVIRONMENT", "STATE", "SET", "BY", "KEPT IN", "PINNED BY"],
         rows,

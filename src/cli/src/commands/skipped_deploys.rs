@@ -24,10 +24,12 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
     let mut skipped: Vec<EventView> = views::read_all(&found)?;
     let kind = EventKind::ReleaseDeploySkipped.to_string();
     skipped.retain(|event| event.kind == kind);
+
     let mut out = String::new();
     if skipped.is_empty() {
         return Ok(out);
     }
+
     let deployments =
         choose::deployments(client, release.split_once('@').map(|(pipeline, _)| pipeline)).await?;
     for event in &skipped {

@@ -57,6 +57,7 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         return overview::run(context, filter, args.watch, args.timeout).await;
     };
     let client = context.client()?;
+
     let Some(kind) = ResourceKind::of(&id) else {
         if args.watch {
             return Err(Failure::usage(format!("`{id}` cannot be watched"))
@@ -77,6 +78,7 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         })?;
         return Ok(Exit::Done);
     };
+
     let mut first = client.get(&["v1", kind.collection(), &id], &[]).await?;
     if args.watch {
         let followed = follow(context, &client, kind, first, args.timeout, true).await?;
@@ -88,6 +90,7 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         }
         return Ok(followed.exit);
     }
+
     let resource = FollowedResource::read(kind, &first)?;
     let more = match &resource {
         FollowedResource::Build(build) => {
@@ -124,6 +127,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 ("unchanged since", build.unchanged_since.clone().unwrap_or_default()),
                 ("waiting for", build.waits_for.clone().unwrap_or_default()),
             ]);
+
             for attempt in &build.attempts {
                 out += &format!(
                     "attempt {} on {}: {}\n",
@@ -149,16 +153,19 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                         .unwrap_or_default();
                     out += &format!("  {:9} {how}{memory}\n", phase.phase.name());
                 }
+
                 if let Some(tests) = &attempt.tests {
                     out += &format!(
                         "  {:9} {} passed, {} failed, {} skipped\n",
                         "tests", tests.passed, tests.failed, tests.skipped
                     );
                 }
+
                 out += &caches(&attempt.caches);
                 for (name, digest) in [("image", &attempt.image), ("sbom", &attempt.sbom)] {
                     out.extend(digest.iter().map(|digest| format!("  {name:9} {digest}\n")));
                 }
+
                 out += &egress(&attempt.egress);
                 if let Some(why) = &attempt.unisolated {
                     out += &format!("  NOT ISOLATED: {why}\n");
@@ -172,6 +179,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 .as_ref()
                 .map(|pause| human::attribution(&pause.by, pause.why.as_deref()))
                 .unwrap_or_default();
+
             // For a paused rollout, `waits_for` repeats the reason for the pause. Show the reason
             // only once.
             let reason = rollout
@@ -185,6 +193,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 .unwrap_or(waits_for)
                 .to_owned();
             let warm = traffic::split(rollout).and_then(|split| traffic::warm(split, now));
+
             out += &info([
                 ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
                 ("why", rollout.why.clone().unwrap_or_default()),
@@ -209,6 +218,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 ("paused", pause),
                 (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
             ]);
+
             for wave in &rollout.waves {
                 let at = counts(&wave.counts, wave.targets.count);
                 out += &format!(
@@ -218,6 +228,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                     wave.state.name()
                 );
             }
+
             let mut once = Once::after(&out);
             out.extend(
                 rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))),
@@ -225,6 +236,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
             out.extend(traffic::arms(rollout).map(traffic::comparison));
         }
     }
+
     if resource.exit().is_none_or(|exit| exit != Exit::Done) {
         out += &other_details(resource, &mut Once::after(&out)).unwrap_or_default();
     }
@@ -252,6 +264,7 @@ fn caches(caches: &[CacheView]) -> String {
             saved.unwrap_or_default()
         )
     };
+
     let hits = caches.iter().filter(|cache| cache.result == CacheResult::Hit).count();
     format!(
         "  {:9} {hits} of {} hit\n{}",
@@ -273,6 +286,7 @@ fn egress(ledger: &EgressView) -> String {
         };
         format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome.name(), entry.count)
     };
+
     let omitted =
         (ledger.omitted > 0).then(|| format!("further tries that failed: {}", ledger.omitted));
     let incomplete = ledger.incomplete.then(|| "the traffic of a phase is unknown".to_owned());

@@ -88,6 +88,7 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<Exit> {
                 .await?
         }
     };
+
     let task: TaskView = views::read(&value)?;
     context.output.result(&value, || text(context, &task))?;
     Ok(Exit::Done)
@@ -148,6 +149,7 @@ async fn list(
                 or_dash(task.target),
             ]
         };
+
         let header = ["RUN", "WHEN", "TASK", "KIND", "STATE", "RELEASE", "ENVIRONMENT", "TARGET"];
         let mut text = table(header, items.into_iter().map(row), "no task has run");
         if !schedules.is_empty() {
@@ -178,6 +180,7 @@ fn text(context: &Context, task: &TaskView) -> String {
     let decision = format!(
         "check what it did, then run `swell task resolve {id} DECISION --why TEXT` with succeeded, failed or retry"
     );
+
     info([
         ("run", format!("{id} ({})", task.kind.name())),
         ("state", format!("{}: {}", context.output.state(task.state.name()), task.summary)),

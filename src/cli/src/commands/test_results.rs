@@ -40,6 +40,7 @@ pub async fn run(context: &Context, TestsArgs { id }: TestsArgs) -> Result<Exit>
             };
             text.extend(human::printable(&said).lines().map(|line| format!("  | {line}\n")));
         }
+
         let listed = if failures.len() < failed as usize {
             format!(" ({} listed)", failures.len())
         } else {

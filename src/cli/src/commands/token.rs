@@ -122,6 +122,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
         }
         TokenCommand::Revoke(args) => change(context, &client, args, "revoke", json!({})).await?,
     };
+
     let tokens: Vec<TokenView> = views::read_all(&items)?;
     // Do not warn about tokens that a server created. It lets them expire only after it has
     // replaced them.
@@ -131,6 +132,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
             token.state == TokenState::Expiring && !token.created_by.starts_with("system:")
         })
         .count() as u64;
+
     let header = ["ID", "NAME", "ROLE", "KIND", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
     let rows = tokens.into_iter().map(|token| row(context, token));
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
@@ -190,6 +192,7 @@ async fn change(
         return Err(Failure::usage(format!("no token to {verb} is named"))
             .hint("give its id, the name of its holder, or --role"));
     }
+
     // A stale list would leave out the newest tokens.
     let mut tokens: Vec<TokenView> = views::read_all(
         &select(context, &client.refusing_stale(), args.selection, usize::MAX).await?,
@@ -203,16 +206,19 @@ async fn change(
         );
         return Err(failure.hint("`swell token ls` lists them"));
     }
+
     if tokens.len() > 1 && !args.all {
         let hint = format!(
             "give the id of one (`swell token ls` lists them), or {verb} them all with --all"
         );
         return Err(Failure::usage(format!("{} tokens are selected", tokens.len())).hint(hint));
     }
+
     // Change the caller's own token last. Once it is revoked, no further request would succeed.
     let own: WhoamiView = views::read(&client.get(&["v1", "whoami"], &[]).await?)?;
     tokens.sort_by_key(|token| own.token_id == token.id);
     body["why"] = json!(args.why);
+
     let mut changed = Vec::new();
     for token in tokens {
         changed.push(client.post(&["v1", "tokens", &token.id, verb], &body).await?);
@@ -235,6 +241,7 @@ fn row(context: &Context, token: TokenView) -> [String; 8] {
         None if token.role == Role::Gateway => listed(&token.environments, "all environments"),
         None => "-".to_owned(),
     };
+
     let tone = match token.state {
         TokenState::Active => Tone::Good,
         TokenState::Revoked => Tone::Faint,

@@ -52,6 +52,7 @@ pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
         }
         TriggerCommand::Show { .. } => client.get(&path, &[]).await?,
     };
+
     let shown = views::read(&trigger)?;
     context.output.result(&trigger, || text(context, client.addr(), pipeline, shown))?;
     Ok(Exit::Done)
@@ -69,6 +70,7 @@ fn text(context: &Context, server: &str, pipeline: &str, trigger: TriggerView) -
             );
         }
     };
+
     let hook = trigger
         .hook_secret
         .map(|secret| format!("{server}/hooks/PROVIDER/{pipeline}, with the secret {secret}"));

@@ -56,6 +56,7 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     if program.extension().is_some_and(|extension| extension == "previous") {
         program.set_extension("");
     }
+
     let [next, previous] =
         ["next", "previous"].map(|extension| program.with_added_extension(extension));
     let failed = |error: io::Error| file_error("replace", &program, &error);
@@ -63,6 +64,7 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     folder
         .try_lock()
         .map_err(|_| Failure::new(Exit::Conflict, "upgrading", "another upgrade is under way"))?;
+
     let from = version_of(&program).await.unwrap_or_else(|_| "unknown".to_owned());
     let (source, to) = if let Some(bundle) = &args.bundle {
         let signed = SignedFiles::verify(bundle, &args.public_key).map_err(untrusted)?;
@@ -83,6 +85,7 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
         let hint = "there is no upgrade to undo; install an earlier bundle with --allow-older";
         (&previous, version_of(&previous).await.map_err(|failure| failure.hint(hint))?)
     };
+
     fs::rename(source, &program).and_then(|()| folder.sync_all()).map_err(failed)?;
     context.output.result(&json!({ "from": from, "to": to }), || {
         format!("switched {} from {from} to {to}\n", program.display())
@@ -103,6 +106,7 @@ async fn stage(
         file_error("write", next, &error).hint("run it as root, with room on that disk")
     };
     fs::remove_file(next).ok();
+
     let mut copy =
         File::options().write(true).create_new(true).mode(0o600).open(next).map_err(failed)?;
     File::open(bundle.join(PROGRAM_IN_BUNDLE))
@@ -113,6 +117,7 @@ async fn stage(
         .and_then(|()| copy.sync_all())
         .map_err(failed)?;
     drop(copy);
+
     let version = version_of(next).await?;
     // A version that cannot be parsed counts as the oldest.
     let order = |version: &str| {
@@ -140,6 +145,7 @@ async fn version_of(program: &Path) -> Result<String> {
         },
         Err(error) => error.to_string(),
     };
+
     let failure = Failure::new(
         Exit::Failed,
         "does_not_run",

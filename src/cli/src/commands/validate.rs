@@ -37,6 +37,7 @@ pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
     let value =
         json!({ "file": name, "valid": file.is_some(), "problems": problems, "notes": notes });
     let notes: String = notes.iter().flat_map(|note| ["note: ", note.as_str(), "\n"]).collect();
+
     context.output.result(&value, || match &file {
         Some(file) if !file.can_be_built() => {
             format!("{name} is valid for `swell artifact push`; builds need a [package] section as well\n{notes}")
@@ -84,6 +85,7 @@ pub(super) fn read(path: &Path) -> Result<String> {
                 .hint("name another file, or create one with `swell init`")
         })?;
     }
+
     if bytes.len() > FILE_BYTES_MAX {
         return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", path.display())));
     }

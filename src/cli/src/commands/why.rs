@@ -31,6 +31,7 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
     if ResourceKind::of(&args.id).is_none() {
         return of_pipeline(context, &args.id).await;
     }
+
     let client = context.client()?;
     let value = client.get(&["v1", "why", &args.id], &[]).await?;
     let why: WhyView = views::read(&value)?;
@@ -71,6 +72,7 @@ fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
     if let Some(hint) = why.hint.filter(|hint| !hint.is_empty()) {
         out += &format!("hint: {hint}\n");
     }
+
     let resource = why
         .build
         .map(|build| FollowedResource::Build(Box::new(build)))
@@ -86,6 +88,7 @@ fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
     if !why.events.is_empty() {
         out += "\n";
     }
+
     if why.events_truncated {
         let kind =
             if matches!(resource, Some(FollowedResource::Build(_))) { "build" } else { "rollout" };
@@ -112,6 +115,7 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
             out += &format!("{}: {problem}\n", slow.target);
         }
     }
+
     let live = traffic::arms(rollout);
     let last = rollout
         .verdicts
@@ -128,6 +132,7 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
                 .map(|it| traffic::comparison([&it.new, &it.old])),
         );
     }
+
     if let Some((position, arms)) = traffic::position(rollout).zip(live) {
         out += &format!("now {position}\n{}", traffic::comparison(arms));
     }
@@ -149,6 +154,7 @@ fn timeline(context: &Context, mut events: Vec<EventView>, mut once: Once) -> St
             _ => event.why.as_ref().and_then(|why| once.new_clauses(why)),
         };
     }
+
     let runs = events.chunk_by(|one, next| {
         (&one.kind, &one.to, &one.why, &one.by) == (&next.kind, &next.to, &next.why, &next.by)
     });

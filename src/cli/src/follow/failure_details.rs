@@ -61,6 +61,7 @@ fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
             );
         }
     }
+
     use RolloutState::{Canceled, Failed, Preempted, RolledBack};
     let stopped = matches!(rollout.state, RolledBack | Failed | Canceled | Preempted);
     if let Some(why) =
@@ -68,6 +69,7 @@ fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
     {
         text += &format!("{} {}: {why}\n", rollout.id, rollout.state);
     }
+
     for task in rollout
         .tasks
         .iter()
@@ -111,6 +113,7 @@ pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> S
         };
         text += &hint(&failure.hint, once);
     }
+
     if let more @ 1.. = failures.len().saturating_sub(TARGETS_SHOWN_MAX) {
         let bound = if failures.len() >= FAILURES_KEPT_MAX { "at least " } else { "" };
         text += &format!("and {bound}{} more\n", human::count(more as u64, "target"));

@@ -50,11 +50,13 @@ fn build(old: Option<&BuildView>, new: &BuildView) -> Vec<String> {
             short_ref(&new.git_ref)
         ));
     }
+
     for attempt in &new.attempts {
         let before =
             old.and_then(|old| old.attempts.iter().find(|before| before.number == attempt.number));
         lines.extend(attempt_changes(&new.id, before, attempt));
     }
+
     if let Some(earlier) =
         new.unchanged_since.as_ref().filter(|_| old.is_none_or(|old| old.unchanged_since.is_none()))
     {
@@ -77,6 +79,7 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
     {
         lines.push(format!("{id} is NOT ISOLATED: {why}"));
     }
+
     for phase in &new.phases {
         let before =
             old.and_then(|old| old.phases.iter().find(|before| before.phase == phase.phase));
@@ -97,6 +100,7 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
             None => {}
         }
     }
+
     let ended_now = new.end.is_some() && old.is_none_or(|old| old.end.is_none());
     if let (true, Some(failure)) = (ended_now, &new.failure) {
         lines.push(format!("{id} attempt {}: {}", new.number, failure.reason));
@@ -127,6 +131,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
             new.release, new.environment
         ));
     }
+
     // Every rollout starts as `blocked`, at least until it has a plan. Printing that word would
     // alarm the user needlessly.
     if !is_blocked(new) {
@@ -139,6 +144,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
         let reason = new.waits_for.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         lines.push(format!("{id} has not started{reason}"));
     }
+
     if old.map(|old| old.paused.is_some()) != Some(new.paused.is_some()) {
         match &new.paused {
             Some(pause) => lines.push(format!(
@@ -149,6 +155,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
             None => {}
         }
     }
+
     let replaced = new
         .replaced_secrets
         .iter()
@@ -163,10 +170,12 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
             lines.push(format!("{id} {of}: {}", counts(&wave.counts, wave.targets.count)));
         }
     }
+
     let mut once = Once::after(&lines.join("\n"));
     for record in new.verdicts.iter().skip(old.map_or(0, |old| old.verdicts.len())) {
         lines.push(format!("{id} {}", verdict(record, &mut once)));
     }
+
     let before = old.and_then(traffic::position);
     let now = traffic::position(new);
     // Every split starts with no traffic on the new release, so that is not worth a line.
@@ -176,6 +185,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     if before != now && !has_just_begun {
         lines.extend(now.map(|position| format!("{id} {position}")));
     }
+
     for failed in new.failures.iter().skip(old.map_or(0, |old| old.failures.len())) {
         lines.push(format!("{id} {} failed: {}", failed.target, failed.failure.reason));
     }
@@ -216,6 +226,7 @@ pub fn counts(counts: &Counts, of: u64) -> String {
         (counts.restored, "restored"),
         (counts.left_out, "left out"),
     ];
+
     parts.extend(
         rest.into_iter()
             .filter(|(count, _)| *count > 0)

@@ -53,6 +53,7 @@ pub async fn follow(
     let mut away_since: Option<Instant> = None;
     let mut asked_at = Instant::now();
     let mut ask_at = Instant::now() + context.pace.retry_every;
+
     let exit = loop {
         if away_since.is_none() {
             screen
@@ -62,10 +63,12 @@ pub async fn follow(
         if let Some(exit) = resource.exit() {
             break exit;
         }
+
         // Only `--watch` waits for people, who may take days to approve.
         if resource.awaits_approval() && !as_lines {
             break Exit::AwaitsApproval;
         }
+
         tokio::select! {
             item = feed.next(), if !events_end => {
                 events_end = matches!(item, Item::End(_));
@@ -83,12 +86,14 @@ pub async fn follow(
             }
             exit = stopped_waiting(context, &screen, &resource, deadline) => break exit,
         }
+
         let path = ["v1", kind.collection(), &id];
         let seen = tokio::select! {
             seen = client.get_once(&path) => seen,
             exit = stopped_waiting(context, &screen, &resource, deadline) => break exit,
         };
         asked_at = Instant::now();
+
         let is_served = has_stream && seen.is_ok();
         ask_at =
             asked_at + if is_served { context.pace.poll_every } else { context.pace.retry_every };
@@ -119,6 +124,7 @@ pub async fn follow(
             Err(failure) => return Err(give_up(&mut screen, &resource, failure)),
         }
     };
+
     screen.finish();
     if exit != Exit::Done
         && exit != Exit::TimedOut
@@ -205,6 +211,7 @@ impl<'a> Screen<'a> {
             let kind = resource.kind().name();
             output.json_line(kind, json!({ kind: value }))?;
         }
+
         let mut lines = lines::changes(self.shown.as_ref(), resource);
         if let FollowedResource::Rollout(rollout) = resource
             && let Some(figures) =
@@ -213,6 +220,7 @@ impl<'a> Screen<'a> {
             self.figures_at = Instant::now() + self.context.pace.heartbeat_every;
             lines.push(format!("{} {figures}", rollout.id));
         }
+
         if !lines.is_empty() {
             self.heartbeat_at = Instant::now() + self.context.pace.heartbeat_every;
         }

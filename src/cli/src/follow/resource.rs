@@ -219,6 +219,7 @@ fn build_sentence(build: &BuildView) -> String {
     if build.cancel_requested && !build.ended {
         return format!("{what} is being canceled");
     }
+
     let release =
         build.release.as_ref().map(|release| format!(", release {release}")).unwrap_or_default();
     let verified =
@@ -264,6 +265,7 @@ fn rolled_back_sentence(rollout: &RolloutView) -> String {
         Some(stable) => format!("{environment} is back on {stable}"),
         None => format!("{environment} had no release to go back to, so {release} was stopped"),
     };
+
     if rollout.quarantined == Some(true) {
         format!("{end}; {release} is quarantined there")
     } else {
@@ -311,6 +313,7 @@ fn deployed_sentence(rollout: &RolloutView) -> String {
             "{environment} is on {release}: {healthy} of {targets} {verb} healthy{missed}"
         );
     }
+
     format!(
         "{environment} runs {release} on {targets}{}",
         if rollout.health.is_some() { ", all healthy" } else { "" }

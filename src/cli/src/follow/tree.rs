@@ -72,6 +72,7 @@ impl Tree {
                 self.traffic(rollout);
             }
         }
+
         let foot =
             resource.waiting().map(|waiting| output.paint(Tone::Faint, &harmless(&waiting, false)));
         self.foot.set_message(foot.unwrap_or_default());
@@ -129,11 +130,13 @@ impl Tree {
             line.finish_and_clear();
             self.multi.remove(&line);
         }
+
         while self.traffic.len() < lines.len() {
             self.traffic.push(
                 self.multi.insert_before(&self.foot, ProgressBar::new(1).with_style(style(LINE))),
             );
         }
+
         self.traffic
             .iter()
             .zip(lines)
@@ -163,6 +166,7 @@ impl Tree {
                         }
                     }
                 });
+
             let where_they_are = lines::counts(&wave.counts, wave.targets.count);
             let state = output.paint(tone_of(wave.state.name()), wave.state.name());
             let message = format!("{where_they_are}  {state}{}", gate.unwrap_or_default());
@@ -201,6 +205,7 @@ mod tests {
             streams(),
             streams(),
         );
+
         let rollout = complete(
             "RolloutView",
             json!({
@@ -212,6 +217,7 @@ mod tests {
                 ],
             }),
         );
+
         let mut tree = Tree::on(ProgressDrawTarget::hidden());
         tree.show(
             &output,
@@ -220,6 +226,7 @@ mod tests {
         );
         assert_eq!(tree.head.message(), "r7 shop@12 to production  rolling-out  1m01s");
         assert_eq!(tree.foot.message(), "waiting for 2 targets");
+
         let wave = &tree.branches[1];
         assert_eq!(
             (wave.prefix().as_str(), wave.position(), wave.length()),

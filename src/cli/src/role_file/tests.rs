@@ -93,6 +93,7 @@ fn flag_takes_precedence_over_variable_over_file_over_default() {
             agent.mut_arg("zone", |zone| zone.env("CARGO_MANIFEST_DIR"))
         })
     };
+
     let zone = |command: &dyn Fn() -> Command, words: &[&str]| match place
         .parse_as(command, words)
         .unwrap()
@@ -101,10 +102,12 @@ fn flag_takes_precedence_over_variable_over_file_over_default() {
         Verb::Agent(args) => args.zone,
         other => panic!("{other:?}"),
     };
+
     assert_eq!(zone(&with_variable, &["agent", "--zone", "flag"]), "flag");
     assert_eq!(zone(&with_variable, &["agent"]), std::env::var("CARGO_MANIFEST_DIR").unwrap());
     assert_eq!(zone(&without_variables, &["agent"]), "file");
     assert_eq!(place.agent(&[]).region, "default");
+
     let list = Place::with("agent", "server = ['a:1', 'b:1']\n[label]\nrole = 'web'\nrack = '7'");
     assert_eq!(list.agent(&[]).upstream.servers, ["a:1", "b:1"]);
     assert_eq!(
@@ -112,6 +115,7 @@ fn flag_takes_precedence_over_variable_over_file_over_default() {
         ["c:1"],
         "a flag replaces a list"
     );
+
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(list.agent(&[]).labels, [pair("rack", "7"), pair("role", "web")]);
     assert_eq!(
@@ -143,6 +147,7 @@ fn dependent_settings_are_checked_across_sources() {
         (args.runner, args.check(), args.runner_config),
         (true, Ok(()), Some("/file".into()))
     );
+
     let args = place.server(&["--runner-config", "/flag"]);
     assert_eq!((args.check(), args.runner_config), (Ok(()), Some("/flag".into())));
     let place = Place::with("server", "runner_config = '/file'");
@@ -178,6 +183,7 @@ fn named_file_is_read_and_must_exist() {
     fs::write(place.file("mine"), "zone = 'mine'").unwrap();
     let mine = place.file("mine").display().to_string();
     assert_eq!(place.agent(&["--config", &mine]).zone, "mine");
+
     place.vars.insert("SWELL_CONFIG", mine.replace("mine", "mien"));
     let said = place.refusal(&["agent"]);
     assert!(said.contains("does not exist") && said.contains("mine.toml`?"), "{said}");
@@ -289,6 +295,7 @@ fn example_files_set_nothing_and_show_every_flag_with_its_default() {
             toml::Table::new(),
             "{role}.toml must set nothing"
         );
+
         let made = made(&text);
         let place = Place::with(role, &made);
         place.parse(&[role]);
@@ -309,6 +316,7 @@ fn example_files_set_nothing_and_show_every_flag_with_its_default() {
                 "{role}.toml: the default of {key} is {default:?}"
             );
         }
+
         let known: BTreeSet<String> = flags
             .iter()
             .map(name)
@@ -326,6 +334,7 @@ fn client_example_shows_every_key_with_its_default() {
     assert_eq!(text.parse::<toml::Table>().unwrap(), toml::Table::new());
     let table: toml::Table = made(&text).parse().unwrap();
     assert!(table.keys().all(|key| KEYS.iter().any(|known| known.name == key)), "{table:?}");
+
     for key in KEYS {
         let value = table
             .get(key.name)

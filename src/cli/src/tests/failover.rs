@@ -104,6 +104,7 @@ async fn failed_change_says_whether_a_try_may_have_taken_effect() {
         assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
         said.err.contains("may have taken effect")
     }
+
     let in_doubt = tokio::join!(
         is_in_doubt(&["pause", "r7"], || Reply::Cut),
         is_in_doubt(&["pause", "r7"], || Reply::Json(504, json!({ "code": "timed_out" }))),

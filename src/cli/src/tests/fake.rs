@@ -122,6 +122,7 @@ async fn answer(
             .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&bytes).into_owned())),
         before: 0,
     };
+
     {
         let mut kept = kept.lock().unwrap();
         seen.before = kept
@@ -130,6 +131,7 @@ async fn answer(
             .count();
         kept.push(seen.clone());
     }
+
     let mut response = Response::builder();
     let completed = |media_type, mut value| {
         complete_answer(&seen.method, &seen.path, media_type, &mut value);
@@ -139,6 +141,7 @@ async fn answer(
         Ok(line) if chunk.ends_with('\n') => completed("application/x-ndjson", line) + "\n",
         _ => chunk,
     };
+
     let (status, chunks, open) = match script(&seen) {
         Reply::Local(value) => {
             response = response.header("swell-consistency", "local");
@@ -154,6 +157,7 @@ async fn answer(
         }
         Reply::Cut => return Err(io::Error::other("cut")),
     };
+
     let frames =
         futures::stream::iter(chunks.into_iter().map(|chunk| Ok(Frame::data(Bytes::from(chunk)))));
     let body = match open {
@@ -230,6 +234,7 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
     let mut vars: BTreeMap<&str, String> =
         vars.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
     vars.insert("SWELL_ADDR", addr.to_owned());
+
     let var = move |name: &str| vars.get(name).cloned();
     let nowhere = tempfile::tempdir().unwrap();
     let sources =
@@ -238,6 +243,7 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
     let settings = Settings::from_sources(&globals, &sources).unwrap();
     let out = Words::default();
     let err = Words::default();
+
     let output = Output::new(
         globals.json,
         globals.quiet,
@@ -246,6 +252,7 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
         Box::new(out.clone()),
         Box::new(err.clone()),
     );
+
     let ms = Duration::from_millis;
     let pace = Pace {
         poll_every: ms(10),
@@ -254,6 +261,7 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
         heartbeat_every: ms(10_000),
         away_max: Duration::from_secs(20),
     };
+
     let context = Context {
         output: Arc::new(output),
         settings,

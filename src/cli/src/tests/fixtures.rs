@@ -64,6 +64,7 @@ fn fill(schema: &Value, value: &mut Value) {
             !field.is_null() && field["enum"].as_array().is_none_or(|names| names.contains(given))
         })
     };
+
     if let Some(variant) = variants().find(has_fields).or_else(|| variants().next()) {
         fill(variant, value);
     }

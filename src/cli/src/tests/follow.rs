@@ -20,6 +20,7 @@ fn rollout(state: &str, more: Value) -> Value {
             { "number": 2, "state": "waiting", "targets": { "count": 2, "names": ["web-2", "web-3"] }, "counts": { "waiting": 2 } },
         ],
     });
+
     if let (Value::Object(fields), Value::Object(more)) = (&mut rollout, more) {
         fields.extend(more);
     }
@@ -68,6 +69,7 @@ async fn deploy_prints_progress_lines_until_deployed() {
         ),
     ]))
     .await;
+
     let said = typed(&server.addr, DEPLOY).run().await;
     assert_eq!(said.exit, Exit::Done);
     insta::assert_snapshot!(said.err, @r"
@@ -80,6 +82,7 @@ async fn deploy_prints_progress_lines_until_deployed() {
     r7 wave 1 bake: pass: healthy for 1m
     r7 rolling-out -> deployed
     ");
+
     insta::assert_snapshot!(said.out, @"r7: deployed: production runs shop@12 on 3 targets (after 1m35s)");
     let asked = &server.seen_at("POST", "/v1/rollouts")[0];
     assert_eq!(asked.body, json!({ "pipeline": "shop", "environment": "production" }));
@@ -111,11 +114,13 @@ async fn failed_rollout_prints_its_evidence() {
             "probe": "connection refused", "output": "starting\n\u{1b}[31mpanic: no database\u{1b}[0m\n",
         }],
     });
+
     let server =
         Fake::start(script(vec![rollout("deploying", json!({})), rollout("rolled-back", failed)]))
             .await;
     let said = typed(&server.addr, DEPLOY).run().await;
     assert_eq!(said.exit, Exit::RolledBack);
+
     let evidence = said.err.split_once("deploying -> rolled-back\n").unwrap().1;
     insta::assert_snapshot!(evidence, @r"
     r7 wave 1 convergence: fail: 1 of 1 failed, at most 0 may
@@ -153,6 +158,7 @@ async fn release_is_called_quarantined_only_where_the_server_says_so() {
             "production had no release to go back to, so shop@12 was stopped; shop@12 is quarantined there",
         ),
     ];
+
     for (more, end) in ends {
         let server = Fake::start(script(vec![
             rollout("deploying", json!({})),
@@ -181,6 +187,7 @@ async fn end_of_resource_determines_exit_code() {
                 .await;
         assert_eq!(typed(&server.addr, DEPLOY).run().await.exit, exit, "{state}");
     }
+
     for (state, exit) in [
         ("ready-to-deploy", Exit::Done),
         ("test-failed", Exit::Failed),
@@ -207,6 +214,7 @@ async fn failed_build_prints_its_phase_and_last_output() {
         build("build-failed", failed),
     ]))
     .await;
+
     let said = typed(&server.addr, &["build", "shop"]).run().await;
     insta::assert_snapshot!(said.err, @r"
     b3: building shop 012345678901 (main)
@@ -342,6 +350,7 @@ async fn rollout_is_read_on_its_events_only() {
         _ => Reply::Json(200, rollout("deployed", json!({}))),
     })
     .await;
+
     let running = typed(&server.addr, DEPLOY).pace(|pace| {
         (pace.poll_every, pace.retry_every) =
             (Duration::from_secs(3600), Duration::from_secs(3600));
@@ -356,6 +365,7 @@ async fn rollout_is_read_on_its_events_only() {
     .await;
     waiting.store(false, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(end.await.unwrap().exit, Exit::Done);
+
     let asked = server.seen_at("GET", "/v1/rollouts/r7").len();
     assert!(
         asked <= 4,
@@ -377,6 +387,7 @@ async fn following_survives_server_restart() {
         _ => Reply::Json(200, rollout("deployed", json!({}))),
     })
     .await;
+
     let said = typed(&server.addr, DEPLOY).run().await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
     assert_eq!(said.err.matches("lost the server").count(), 1, "{}", said.err);
@@ -458,12 +469,14 @@ async fn events_resume_after_lost_connection() {
         }
     })
     .await;
+
     let running = typed(&server.addr, &["events", "-f", "--json"]);
     let context = Arc::clone(&running.context);
     let out = running.out();
     let end = tokio::spawn(running.run());
     until("the event after the break", || out.text().contains("7.0")).await;
     context.interrupt.press();
+
     let said = end.await.unwrap();
     assert!(said.err.contains("no event was missed"), "{}", said.err);
     let seqs: Vec<String> = said
@@ -507,6 +520,7 @@ async fn log_resumes_after_lost_connection_and_continues_with_next_attempt() {
         }
     })
     .await;
+
     let said = typed(&server.addr, &["logs", "b3", "-f"]).run().await;
     assert_eq!(said.exit, Exit::Done);
     assert_eq!(said.out, "one\ntwo\nthree\nagain\n");
@@ -522,6 +536,7 @@ async fn change_is_retried_with_same_idempotency_key() {
     .await;
     let said = typed(&server.addr, &["pause", "r7", "--why", "lunch"]).run().await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
+
     let sent = server.seen_at("POST", "/v1/rollouts/r7/pause");
     assert_eq!(sent.len(), 3);
     assert!(

@@ -37,6 +37,7 @@ fn fault(tree: &clap::Command, line: &str) -> Option<String> {
     if words.peek().is_some_and(|first| INTERNAL.contains(first)) {
         return None;
     }
+
     while let Some(word) = words.next() {
         if ["|", "…", "\\"].contains(&word) {
             return None;
@@ -150,6 +151,7 @@ fn planted_command_lines_that_cannot_be_typed_are_caught() {
     ] {
         assert!(fault(&tree, line).is_some(), "{line}");
     }
+
     assert_eq!(
         command_lines("one\n\"run `swell \\\n    secret set`\" and `cargo run`"),
         [(2, "swell secret set".to_owned())]

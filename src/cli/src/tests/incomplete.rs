@@ -145,6 +145,7 @@ async fn search_for_rare_events_is_bounded_and_says_so() {
         Reply::Json(200, page)
     })
     .await;
+
     let said = typed(&server.addr, &["events", "--subject", "token/", "--json", "-q"]).run().await;
     assert!(server.seen().len() < 500);
     assert_eq!(
@@ -246,6 +247,7 @@ async fn followed_log_that_is_gone_says_why_once_for_each_attempt() {
         Reply::Json(200, build)
     })
     .await;
+
     let said = typed(&server.addr, &["logs", "b3", "-f", "-q"]).run().await;
     assert_eq!(said.err, "warning: the log was deleted; keep logs longer\n".repeat(2));
     assert_eq!(said.exit, Exit::Done, "that of the build");
@@ -303,6 +305,7 @@ async fn gap_in_followed_events_is_reported_with_quiet_and_json() {
         ),
     })
     .await;
+
     let running = typed(&server.addr, &["events", "-f", "--json", "-q"]);
     let out = running.out();
     let err = running.err();

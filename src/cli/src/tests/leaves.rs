@@ -373,6 +373,7 @@ fn prepare(folder: &Path) {
     ] {
         std::fs::write(folder.join(name), text).unwrap();
     }
+
     std::fs::remove_file(folder.join("new.intoto.jsonl")).ok();
     for program in ["program", "program.previous"].map(|name| folder.join(name)) {
         std::fs::write(&program, "#!/bin/sh\necho swell 1.0.0\n").unwrap();
@@ -410,6 +411,7 @@ async fn every_command_prints_text_and_with_json_one_object() {
             if json {
                 words.push("--json");
             }
+
             let vars = [
                 ("SWELL_TOKEN", "swell_developer_1"),
                 ("XDG_CONFIG_HOME", home.as_str()),
@@ -418,6 +420,7 @@ async fn every_command_prints_text_and_with_json_one_object() {
             let said = typed_with(&server.addr, &words, &vars).run().await;
             assert_eq!(said.exit, Exit::Done, "{words:?}: {said:?}");
             assert!(!said.out.is_empty(), "{words:?} prints no result");
+
             if json {
                 assert!(said.json().is_object(), "{words:?}: {}", said.out);
             }
@@ -426,11 +429,13 @@ async fn every_command_prints_text_and_with_json_one_object() {
                 "{words:?} must not use color without a terminal"
             );
         }
+
         let leaf = all
             .iter()
             .find(|leaf| leaf.split(' ').eq(run.iter().take(leaf.split(' ').count()).copied()));
         covered.extend(leaf.cloned());
     }
+
     covered.extend(WITHOUT_RESULT.iter().map(|leaf| (*leaf).to_owned()));
     let missing: Vec<_> = all.difference(&covered).collect();
     assert!(missing.is_empty(), "add a run for each of {missing:?}");

@@ -25,6 +25,7 @@ async fn status_at_a_time_lists_placements_by_environment() {
     staging      blog      blog@2                                r2
     ");
     assert!(said.err.starts_with("at 1970-01-01 00:01:00 ("), "{said:?}");
+
     let said =
         typed(&server.addr, &["status", "--at", "1970-01-01 00:01", "shop", "--json"]).run().await;
     assert_eq!(said.json()["at"], 60_000);
@@ -44,6 +45,7 @@ async fn changes_are_listed_across_empty_pages_and_say_when_there_are_more() {
         Reply::Json(200, page)
     })
     .await;
+
     let said = typed(
         &server.addr,
         &["changes", "--until", "1970-01-03", "--by", "ada", "--pipeline", "shop"],
@@ -60,6 +62,7 @@ async fn changes_are_listed_across_empty_pages_and_say_when_there_are_more() {
         server.seen()[0].query,
         "order=newest&only=changes&since=86400000&until=172800000&by=ada&pipeline=shop&limit=101"
     );
+
     let said = typed(&server.addr, &["changes", "-n", "1", "--json"]).run().await;
     assert_eq!(
         (said.json()["items"].as_array().unwrap().len(), &said.json()["truncated"]),
@@ -95,6 +98,7 @@ async fn diff_lists_added_and_dropped_commits_without_control_characters() {
         _ => fine(seen),
     })
     .await;
+
     insta::assert_snapshot!(typed(&server.addr, &["diff", "shop@11", "12"]).run().await.out, @r#"
     shop@11 -> shop@12
     ~ commit: "shop@11" -> "shop@12"
@@ -103,6 +107,7 @@ async fn diff_lists_added_and_dropped_commits_without_control_characters() {
     COMMIT        AUTHOR  SUBJECT
     0123456789ab  Eve     Fix the cart
     "#);
+
     let said = typed(&server.addr, &["diff", "shop@12", "11"]).run().await;
     assert!(said.out.contains("shop@11 drops 1 commit:") && !said.out.contains("adds"), "{said:?}");
     let commits =
@@ -123,6 +128,7 @@ async fn diff_without_commits_says_why_and_shows_the_rest() {
         false => fine(seen),
     })
     .await;
+
     for (other, why) in
         [("12", "the repository is gone"), ("blog@2", "the releases are of different pipelines")]
     {
@@ -150,6 +156,7 @@ async fn release_with_a_pipeline_file_as_the_server_writes_it_is_understood() {
         [deploy.production]
         auto = ["main"]
     "#;
+
     let file: PipelineFile = toml::from_str(text).unwrap();
     let server = answering(vec![(
         "/v1/releases/shop@12",

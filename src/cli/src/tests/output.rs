@@ -37,6 +37,7 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
             },
         },
     ]);
+
     let rest = json!({
         "rollouts": [{ "id": "r7", "release": "shop@12", "state": "canary-check", "waits_for": "the bake: 40s of 5m" }],
         "builds": [
@@ -45,6 +46,7 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
     });
     let server = Fake::start(move |_| Reply::Json(200, overview(&deployments, rest.clone()))).await;
     let said = typed(&server.addr, &["status"]).run().await;
+
     insta::assert_snapshot!(said.out, @r"
     ENVIRONMENT  PIPELINE  RELEASE                   HEALTH       REQ/MIN  ERRORS  RESTARTS  IN PROGRESS                                                  LAST ROLLOUT     QUARANTINED
     production   billing   billing@3                 down 0/6     -        -       37        r8                                                           -                -
@@ -91,6 +93,7 @@ async fn history_lists_builds_and_rollouts_newest_first() {
         })
     })
     .await;
+
     let said = typed(&server.addr, &["history", "shop"]).run().await;
     insta::assert_snapshot!(said.out, @r"
     ID  AGE     ACTION                   STATE            RELEASE  REF/ENV     BY
@@ -207,6 +210,7 @@ async fn unknown_name_is_refused_with_suggestion_of_same_kind() {
         }
     })
     .await;
+
     let said =
         typed(&server.addr, &["deploy", "shop", "--env", "shop", "--release", "99"]).run().await;
     assert!(
@@ -214,6 +218,7 @@ async fn unknown_name_is_refused_with_suggestion_of_same_kind() {
         "a release is not answered with a pipeline: {}",
         said.err
     );
+
     for words in
         [&["history", "shpo"][..], &["plan", "shpo", "--env", "production"], &["rollback", "shpo"]]
     {
@@ -221,6 +226,7 @@ async fn unknown_name_is_refused_with_suggestion_of_same_kind() {
         assert_eq!(said.exit, Exit::Usage, "{words:?}");
         assert!(said.err.contains("did you mean `shop`?"), "{words:?}: {}", said.err);
     }
+
     let said = typed(&server.addr, &["build", "shpo"]).run().await;
     assert_eq!(said.exit, Exit::Usage);
     insta::assert_snapshot!(said.err, @r"
@@ -244,6 +250,7 @@ async fn file_on_which_every_build_fails_is_not_called_valid() {
         "{}",
         said.out
     );
+
     let said = validate("[build]\nrun = \"make\"\n").await;
     assert_eq!(said.exit, Exit::Done);
     assert!(said.out.contains("builds need a [package] section"), "{}", said.out);
@@ -340,6 +347,7 @@ async fn artifact_upload_starts_with_pipeline_file_and_is_retried_whole() {
     let text = "[service.app]\ncommand = [\"bin/app\"]\n";
     std::fs::write(folder.path().join("swell.toml"), text).unwrap();
     let file = folder.path().join("swell.toml").display().to_string();
+
     // The first try loses its connection, so the second must send everything again.
     let server = Fake::start(|seen| if seen.before == 0 { Reply::Cut } else { fine(seen) }).await;
     let commit = "0123456789012345678901234567890123456789";
@@ -355,6 +363,7 @@ async fn artifact_upload_starts_with_pipeline_file_and_is_retried_whole() {
         "--ref",
         "refs/heads/main",
     ];
+
     let vars = [("SWELL_TOKEN", "swell_developer_1"), ("SOURCE_DATE_EPOCH", "1700000000")];
     let said = typed_with(&server.addr, &words, &vars).run().await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
@@ -382,6 +391,7 @@ async fn digest_prefix_must_be_unique() {
         _ => fine(seen),
     })
     .await;
+
     let said = typed(&server.addr, &["artifact", "show", "ABAB"]).run().await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
     assert!(said.out.contains(&"ab".repeat(32)));
@@ -406,6 +416,7 @@ async fn list_is_whole_or_says_that_it_is_not() {
         Reply::Json(200, json!({ "items": items, "next": (end < 2000).then(|| end.to_string()) }))
     })
     .await;
+
     let lists: [(&[&str], usize); 6] = [
         (&["pipeline", "ls"], 2000),
         (&["repo", "ls"], 2000),
@@ -414,6 +425,7 @@ async fn list_is_whole_or_says_that_it_is_not() {
         (&["secret", "ls", "-n", "1999"], 1999),
         (&["token", "ls", "-n", "3"], 3),
     ];
+
     for (words, listed) in lists {
         let said = typed(&server.addr, &[words, &["--json"]].concat()).run().await;
         assert_eq!(
@@ -466,6 +478,7 @@ async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
         )
     })
     .await;
+
     for (words, first) in [
         (&["events", "-n", "1100", "--json"][..], 101),
         (&["events", "-n", "1100", "--json", "--after", "7.0"], 8),

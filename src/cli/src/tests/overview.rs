@@ -23,6 +23,7 @@ async fn condition_is_printed_unless_the_rest_says_it() {
             "environment": "production", "summary": summary, "detail": "why", "remedy": "act",
         })
     };
+
     let conditions = json!([
         item("service-down", Some("blog"), "environment/production", "repeated"),
         item("needs-decision", Some("shop"), "rollout/r7", "repeated"),
@@ -31,15 +32,18 @@ async fn condition_is_printed_unless_the_rest_says_it() {
         item("rolled-back", Some("mail"), "rollout/r6", "mail@2 was rolled back"),
         item("gateway-lost", None, "gateway/edge", "edge is lost"),
     ]);
+
     let answer =
         overview(&deployments, json!({ "conditions": conditions, "rollouts": [{ "id": "r7" }] }));
     let server = answering(vec![("/v1/overview", answer)]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(!said.out.contains("repeated"), "{}", said.out);
+
     for summary in ["wiki is down", "mail@2 was rolled back", "edge is lost"] {
         let expected = &format!("{summary}\n  why\n  hint: act\n");
         assert!(said.out.contains(expected), "{expected}: {}", said.out);
     }
+
     assert_eq!(
         typed(&server.addr, &["status", "--json"]).run().await.json()["conditions"],
         conditions
@@ -61,12 +65,14 @@ async fn overview_is_ordered_by_environment_and_says_how_to_find_other_pipelines
         ),
         "{said:?}"
     );
+
     let json = typed(&server.addr, &["status", "shop", "--json"]).run().await.json();
     assert_eq!(
         (&json["deployments"][0]["pipeline"], &json["deployments"][1]["pipeline"]),
         (&json!("shop"), &json!("blog"))
     );
     assert_eq!((&json["more_pipelines"], &json["more_builds"]), (&json!(true), &json!(true)));
+
     let queries: Vec<String> =
         server.seen_at("GET", "/v1/overview").into_iter().map(|seen| seen.query).collect();
     assert_eq!(queries, ["limit=500&search=o", "limit=500&pipeline=shop"]);
@@ -98,6 +104,7 @@ async fn watched_overview_is_not_repeated_for_figures_alone() {
         Reply::Json(200, overview(&json!([{ "pipeline": "shop", "stable": stable, "traffic": { "requests": turn } }]), rest))
     })
     .await;
+
     let running = typed(&server.addr, &["status", "--watch", "--json"]);
     let out = running.out();
     tokio::select! {

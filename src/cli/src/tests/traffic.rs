@@ -61,6 +61,7 @@ async fn status_shows_requests_the_canary_and_the_warm_release() {
             "health": { "state": "degraded", "summary": "it fails its users", "hint": "run `swell rollback`" },
         },
     ] });
+
     let server = answering(vec![(
         "/v1/overview",
         overview(&deployments["items"], json!({ "rollouts": [baking()] })),
@@ -108,6 +109,7 @@ async fn why_says_a_failure_its_hint_and_its_output_once() {
         },
         "events": [event("rollout.gate-judged"), event("rollout.rolling-back")],
     });
+
     let server = answering(vec![("/v1/why/r7", why)]).await;
     let said = typed(&server.addr, &["why", "r7"]).run().await;
     for once in [cause, hint, "no database", "too many failures"] {

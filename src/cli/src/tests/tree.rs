@@ -18,6 +18,7 @@ pub fn leaves() -> BTreeSet<String> {
             walk(command, &format!("{path} {}", command.get_name()), found);
         }
     }
+
     let mut command = Cli::command();
     command.build();
     let mut found = BTreeSet::new();
@@ -36,16 +37,19 @@ fn every_command_takes_json_and_documents_itself_and_its_arguments() {
         for word in leaf.split(' ') {
             at = at.find_subcommand(word).unwrap();
         }
+
         assert!(
             at.get_arguments().any(|argument| argument.get_long() == Some("json")),
             "{leaf} does not take --json"
         );
+
         let about = at.get_about().map(ToString::to_string).unwrap_or_default();
         let verb = about.split(' ').next().unwrap_or_default();
         assert!(
             verb.ends_with('s') && !about.ends_with('.'),
             "{leaf}: `{about}` does not say what it does"
         );
+
         for argument in at.get_arguments().filter(|argument| !argument.is_hide_set()) {
             let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
             assert!(
@@ -128,6 +132,7 @@ fn long_help_describes_each_command_below_the_title_of_its_group() {
         .try_get_matches_from(["swell", "--help"])
         .unwrap_err()
         .to_string();
+
     // Where lines break depends on the terminal.
     let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
     for (title, names) in help::GROUPS {
@@ -137,6 +142,7 @@ fn long_help_describes_each_command_below_the_title_of_its_group() {
         let section = format!("{title}:{}", names.iter().map(line).collect::<String>());
         assert!(words.contains(&section), "{section}\n\n{shown}");
     }
+
     assert!(
         words.contains("Global options: --json Print") && words.contains("Exit codes: 0 done"),
         "{shown}"

@@ -29,6 +29,7 @@ async fn forced_promotion_fails_while_its_targets_are_not_healthy() {
         // The one failed target is within `max_failures`.
         ("pass", json!({ "healthy": 1, "failed": 1 }), Value::Null, Exit::Done),
     ];
+
     for (verdict, counts, health, exit) in cases {
         let rollout = json!({
             "id": "r7", "release": "shop@12", "state": "deployed", "ended": true, "total": 2, "counts": counts, "health": health,
@@ -64,11 +65,13 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
         ("/v1/deployments", deployments),
     ])
     .await;
+
     let expected = "shop does not run in production: its first deploy, of shop@1, did not succeed\n  details: swell why r7\n";
     for words in [&["status"][..], &["why", "shop"]] {
         let said = typed(&server.addr, words).run().await;
         assert!(said.out.contains(expected), "{words:?}: {said:?}");
     }
+
     let said = typed(&server.addr, &["doctor"]).run().await;
     assert_eq!(said.exit, Exit::Failed);
     assert!(
@@ -103,6 +106,7 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
                 );
             }
         }
+
         let mut asked = server.seen_at("GET", "/v1/events");
         // Ignore the request for the build's first event, which only determines where the search
         // starts.
@@ -171,6 +175,7 @@ async fn search_of_a_long_history_ends_and_says_what_it_left_out() {
         "{said:?}"
     );
     assert_eq!(server.seen_at("GET", "/v1/rollouts").len(), 40);
+
     let said =
         typed(&server.addr, &["events", "--subject", "runner/", "--after", "0.0"]).run().await;
     assert!(said.exit == Exit::Done && said.err.contains("--after 7.0"), "{said:?}");

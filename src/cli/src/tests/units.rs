@@ -27,6 +27,7 @@ fn systemd_units_start_existing_roles_and_pass_verification() {
             unit.contains(&format!("\nStateDirectory=swell/{role}\n")),
             "{name} must make the directory that is the default"
         );
+
         // The program need not be installed for its unit to be checked.
         let path = folder.path().join(&name);
         fs::write(&path, unit.replace("/usr/bin/swell", "/bin/true")).unwrap();

@@ -47,6 +47,7 @@ async fn cache_serves_only_those_whom_the_servers_permit() {
     let server = Source::honest(&[&content]);
     let cache = cache(&server, 4).await;
     fetch(&content, &server, &cache.peer).await;
+
     let stranger =
         Node::start_with(1, &[&server], |options| options.name = "stranger".parse().unwrap()).await;
     assert_eq!(
@@ -89,6 +90,7 @@ async fn servers_take_the_place_of_a_cache_that_lies_or_is_dead() {
         address: free_address(),
         ..listed.clone()
     };
+
     let node = Node::start(0, &[&server]).await;
     node.distributor.set_plan(content.plan(FetchRole::Seed, &[], &[&listed, &dead]));
     node.obtain(&content).await.unwrap();

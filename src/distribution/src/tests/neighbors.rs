@@ -55,6 +55,7 @@ async fn pieces_travel_along_a_chain_and_the_servers_send_one_copy() {
             &[],
         ));
     }
+
     assert_eq!(nodes[3].report().await.bytes.peers, content.manifest.size);
     nodes[3].obtain(&content).await.unwrap();
     assert_eq!(server.requests(), 4);

@@ -61,6 +61,7 @@ async fn failures_of_every_kind_are_survived() {
         Reply::Status(500),
         Reply::Status(503),
     ];
+
     let server = Source::start(&[&content], None, move |_, earlier| {
         faults.get(earlier).copied().unwrap_or(Reply::Right)
     });
@@ -126,6 +127,7 @@ async fn early_fetch_stops_while_a_rollback_needs_the_link() {
     let node = Node::start(0, &[&server]).await;
     node.distributor.set_plan(early.plan(FetchRole::Direct, &[], &[]));
     eventually("the early fetch has begun", || server.requests() == 2).await;
+
     let unpacking = node.distributor.obtain(needed.artifact()).await.unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(

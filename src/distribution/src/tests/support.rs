@@ -63,6 +63,7 @@ impl Content {
         fastrand::fill(&mut bytes);
         let mut hasher = ContentHasher::new(bytes.len() as u64);
         hasher.update(&bytes).unwrap();
+
         let swell_artifacts::pieces::Content { digest, size, piece_length, pieces } =
             hasher.finish();
         let packed = Packed {
@@ -74,6 +75,7 @@ impl Content {
             unpacked_size: size,
             files: 1,
         };
+
         let pipeline = "shop".parse().unwrap();
         let commit = "0".repeat(40);
         let created_at = Timestamp(0);
@@ -173,6 +175,7 @@ impl Source {
             else {
                 return status(403);
             };
+
             let piece = match path.rsplit('/').next().unwrap() {
                 "manifest" => return whole(manifest.to_bytes().into()),
                 "pieces" => {
@@ -194,6 +197,7 @@ impl Source {
                 }
                 number => number.parse().unwrap(),
             };
+
             let mut log = log.lock().unwrap();
             let right = bytes.slice(piece * PIECE..bytes.len().min((piece + 1) * PIECE));
             log.push((manifest.digest, piece));
@@ -205,6 +209,7 @@ impl Source {
                 Reply::Status(code) => status(code),
             }
         });
+
         let listener = swell_system::sockets::listen(address).unwrap();
         let tls = key.map(|key| TlsAcceptor::from(Arc::new(key.server_config())));
         let task = tokio::spawn(async move {
@@ -311,6 +316,7 @@ impl Node {
             cache: None,
             is_unpacked: Box::new(|_, _| false),
         };
+
         change(&mut options);
         let peer = Peer { target, name: options.name.clone(), address, key: key.hash() };
         let distributor = Arc::new(Distributor::open(options));

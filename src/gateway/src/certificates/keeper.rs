@@ -88,6 +88,7 @@ impl Keeper {
             offered_in: load_generations(config.data_dir.as_deref()),
             outdated: BTreeMap::new(),
         };
+
         let saved = keeper
             .load()
             .inspect_err(|error| tracing::warn!(error, "starting without the saved certificates"))
@@ -98,6 +99,7 @@ impl Keeper {
                 keeper.accept(source, pem).ok();
             }
         }
+
         keeper.refresh();
         let unusable = keeper.problems.iter().find(|(source, _)| !keeper.good.contains_key(source));
         match unusable {
@@ -144,6 +146,7 @@ impl Keeper {
                 && offer.version != self.outdated.get(&offer.host).copied()
                 && offer.version != version(&offer.host)
         };
+
         let wanted: BTreeSet<HostName> =
             offers.iter().filter(is_new).map(|offer| offer.host.clone()).collect();
         let served = offers.iter().filter(|offer| is_served(&offer.host));
@@ -157,6 +160,7 @@ impl Keeper {
             }
             offers = answer.1;
         }
+
         self.drop_removed(generation, &offers);
         for (host, pem) in offers.into_iter().filter_map(|offer| Some((offer.host, offer.pem?))) {
             if self.is_renewed_since(generation, &host, &pem) {
@@ -205,6 +209,7 @@ impl Keeper {
         if before.is_some_and(|(known, _)| *known == pem) {
             return Ok(());
         }
+
         let certificate =
             SiteCertificate::parse(&pem.0, &pem.1).map_err(|error| error.to_string())?;
         let is_valid =
@@ -212,6 +217,7 @@ impl Keeper {
         if !is_valid(&certificate) && before.is_some_and(|(_, before)| is_valid(before)) {
             return Err("it has expired, or is not valid yet".to_owned());
         }
+
         tracing::info!(
             source = name_of(&source),
             hosts = certificate.names.join(","),
@@ -232,6 +238,7 @@ impl Keeper {
                 read(&chain).and_then(|chain| self.accept(source.clone(), (chain, read(&key)?)));
             problems.extend(accepted.err().map(|why| (source, why)));
         }
+
         for (source, (_, SiteCertificate { not_before, not_after, .. })) in &self.good {
             if not_after.since(now) <= ENDS_SOON.min(Millis(not_after.since(*not_before).0 / 4)) {
                 let end = jiff::Timestamp::from_millisecond(not_after.0 as i64).unwrap_or_default();
@@ -247,6 +254,7 @@ impl Keeper {
                 "a certificate needs attention; the last good one stays in use"
             );
         }
+
         self.problems = problems;
         self.publish();
         if self.is_unsaved {
@@ -269,6 +277,7 @@ impl Keeper {
                 has_problem: self.problems.contains_key(source),
             });
         }
+
         let first =
             self.files.first().and_then(|(chain, _)| self.good.get(&Source::File(chain.clone())));
         live.unnamed = first.map(|(_, certificate)| Arc::clone(&certificate.key));

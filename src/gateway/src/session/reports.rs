@@ -50,6 +50,7 @@ mod tests {
                 began_ms + 100 * request,
             );
         }
+
         assert!(recorder.report().is_full());
         let bytes = rmp_serde::to_vec_named(&recorder.report()).unwrap().len();
         assert!(bytes * TRIALS_MAX < FRAME_BYTES_MAX / 3, "{bytes}");

@@ -39,6 +39,7 @@ impl Updates {
         if self.frames > UPDATE_FRAMES_MAX {
             return Err(UpdateError::Frames { to: frame.to });
         }
+
         let update = match self.partial.take() {
             None => frame,
             Some(mut partial) => {
@@ -50,11 +51,13 @@ impl Updates {
             self.partial = Some(update);
             return Ok(Applied::Incomplete);
         }
+
         self.frames = 0;
         let state_version = update.to;
         let changed = update.services.len();
         let is_snapshot = update.from.is_none();
         let table = self.table.clone();
+
         // Applying a large table takes milliseconds, so use a blocking thread, where it cannot
         // delay requests.
         match tokio::task::spawn_blocking(move || table.update(update)).await {
@@ -92,10 +95,12 @@ mod tests {
                 vec![instance(([127, 0, 0, 1], 9).into(), "a")],
             )
         };
+
         let whole = table(3, (0..50).map(service).collect());
         let mut frames = RouteUpdate::snapshot(&whole).into_frames(10_000);
         let last = frames.pop().unwrap();
         assert!(!frames.is_empty());
+
         for frame in frames {
             assert_eq!(updates.take(frame).await, Ok(Applied::Incomplete));
             assert_eq!(handle.state_version(), StateVersion::default());
@@ -116,6 +121,7 @@ mod tests {
             updates.take(delta).await,
             Ok(Applied::SnapshotWanted(UpdateError::Gap { .. }))
         ));
+
         let wrong = RouteUpdate { hash: table(1, vec![]).hash(), ..RouteUpdate::snapshot(&target) };
         assert!(matches!(updates.take(wrong).await, Err(UpdateError::HashDiffers { .. })));
         assert_eq!(

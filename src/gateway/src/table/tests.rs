@@ -34,6 +34,7 @@ fn older_table_is_refused() {
         handle.apply(&offered),
         Err(UpdateError::Outdated { offered: offered.state_version, current })
     );
+
     handle.apply(&table(4, vec![])).unwrap();
     assert_eq!(handle.state_version().index, 4);
     let mut restored = table(1, vec![]);
@@ -55,6 +56,7 @@ fn update_keeps_services_that_did_not_change() {
             vec![route("shop/prod/web", vec![at(1)]), route("blog/prod/web", vec![at(2)])],
         ))
         .unwrap();
+
     let before = Arc::clone(&handle.load());
     let shop: ServiceKey = "shop/prod/web".parse().unwrap();
     handle.update(change(&handle, 2, route("shop/prod/web", vec![at(3)]))).unwrap();
@@ -92,6 +94,7 @@ fn host_leads_to_its_service() {
     handle
         .apply(&table(1, vec![route("shop/prod/web", vec![]), route("blog/prod/web", vec![])]))
         .unwrap();
+
     let live = handle.load();
     let found = |host: &str| live.key_for(host, "/").map(ServiceKey::to_string);
     assert_eq!(found("blog.example").as_deref(), Some("blog/prod/web"));
@@ -140,14 +143,17 @@ fn changes_to_save_lead_from_the_saved_routes_to_those_in_force() {
             vec![route("shop/prod/web", vec![at(1)]), route("blog/prod/web", vec![at(2)])],
         ))
         .unwrap();
+
     assert_eq!(handle.changes_to_save(), None, "nothing was saved");
     let mut saved = handle.routes_to_save();
     handle.update(change(&handle, 2, route("shop/prod/web", vec![at(3)]))).unwrap();
     handle.update(change(&handle, 3, route("shop/prod/web", vec![at(4)]))).unwrap();
+
     let changes = handle.changes_to_save().unwrap();
     assert_eq!(changes.services.len(), 1);
     saved.update(changes).unwrap();
     assert_eq!(saved, handle.routes());
+
     let without = table(4, vec![route("blog/prod/web", vec![at(2)])]);
     let removed = BTreeSet::from(["shop/prod/web".parse().unwrap()]);
     let gone = RouteUpdate {
@@ -156,6 +162,7 @@ fn changes_to_save_lead_from_the_saved_routes_to_those_in_force() {
         removed,
         ..RouteUpdate::snapshot(&without)
     };
+
     handle.update(gone).unwrap();
     saved.update(handle.changes_to_save().unwrap()).unwrap();
     assert_eq!(saved, without);

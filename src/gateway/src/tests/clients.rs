@@ -52,6 +52,7 @@ async fn stalled_upload_is_not_the_fault_of_the_instance() {
     .await;
     let mut config = config();
     (config.limits.response_timeout, config.limits.idle_timeout) = (Millis(1500), Millis(3000));
+
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[upstream.address])).unwrap();
     let answer = gateway
@@ -82,6 +83,7 @@ async fn grpc_does_not_eject_an_instance_that_speaks_http1() {
         });
         address
     };
+
     // One of the two instances never answers a request, like a canary that has just started.
     let gateway = Running::start(to(1, &[instance().await, instance().await])).await;
     let (mut sender, _connection) = connect(&gateway, 65_535).await;
@@ -89,6 +91,7 @@ async fn grpc_does_not_eject_an_instance_that_speaks_http1() {
         within("an answer", sender.send_request(request(content_type))).await.unwrap().status()
     };
     assert_eq!(status("application/grpc-web+proto").await, 200, "gRPC-Web needs no HTTP/2");
+
     for _ in 0..10 * FAILURES_BEFORE_EJECTION {
         assert_eq!(status("application/grpc+proto").await, 502);
     }
@@ -104,6 +107,7 @@ async fn http2_connection_is_closed_once_it_has_no_request() {
     .await;
     let mut config = config();
     config.limits.header_read_timeout = Millis(400);
+
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[slow.address])).unwrap();
     let (mut sender, connection) = connect(&gateway, 65_535).await;

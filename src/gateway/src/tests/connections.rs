@@ -58,6 +58,7 @@ async fn ask(
     let mut config = config();
     (config.limits.upstream_idle_max, config.limits.upstream_idle_timeout) =
         (idle_max, idle_timeout);
+
     let gateway = Running::with(config).await;
     let client = client();
     gateway.table.apply(&to(1, &[address])).unwrap();

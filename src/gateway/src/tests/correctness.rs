@@ -109,6 +109,7 @@ async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_
     };
     config.hosts.name("preview.example", "shop/staging/web").unwrap();
     config.hosts.name("soon.example", "soon/prod/web").unwrap();
+
     let gateway = Running::with(config).await;
     let services = [SERVICE, "shop/staging/web", "internal/staging/admin"];
     gateway
@@ -118,6 +119,7 @@ async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_
             services.map(|key| route(key, vec![instance(upstream.address, "a")])).into(),
         ))
         .unwrap();
+
     let ask = async |host: &str| {
         let request = Request::get(format!("http://{}/", gateway.address())).header("host", host);
         let (status, body) = fetch(&client(), request.body(Full::default()).unwrap()).await;
@@ -127,12 +129,14 @@ async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_
         [ask("web.shop.prod").await.0, ask("preview.example").await.0, ask("soon.example").await.0],
         [200, 200, 503]
     );
+
     let unknown = ask("no.such.thing").await;
     assert!(
         unknown.0 == 404
             && !["preview", "soon", "shop"].iter().any(|name| unknown.1.contains(name)),
         "{unknown:?}"
     );
+
     for hidden in [
         "admin.internal.staging",
         "admin.internal.staging.prod",
@@ -193,6 +197,7 @@ async fn answer_without_body_keeps_its_fields() {
         answer
     })
     .await;
+
     let gateway = Running::start(to(1, &[upstream.address])).await;
     let ask = async |line: &str| {
         gateway.raw(format!("{line} HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\n\r\n")).await
@@ -204,6 +209,7 @@ async fn answer_without_body_keeps_its_fields() {
             && head.ends_with("\r\n\r\n"),
         "{head}"
     );
+
     let same = ask("GET /same").await;
     assert!(
         same.starts_with("HTTP/1.1 304")
@@ -264,6 +270,7 @@ async fn ambiguous_request_is_refused() {
             .await;
         assert!(answer.starts_with("HTTP/1.1 400"), "{fields:?} got {answer:?}");
     }
+
     for head in [
         "GET / HTTP/1.1\r\n\r\n",
         "GET / HTTP/1.1\r\nHost: a b\r\n\r\n",
@@ -309,14 +316,17 @@ async fn head_or_body_beyond_its_bound_is_refused() {
     config.limits.request_body_max = ByteSize(1000);
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[mirror.address])).unwrap();
+
     let huge = gateway
         .raw(format!("GET / HTTP/1.1\r\nHost: web.shop.prod\r\nX: {}\r\n\r\n", "x".repeat(70_000)))
         .await;
     assert!(huge.starts_with("HTTP/1.1 431"), "{huge}");
+
     let many = gateway
         .raw(format!("GET / HTTP/1.1\r\nHost: web.shop.prod\r\n{}\r\n", "X: 1\r\n".repeat(101)))
         .await;
     assert!(many.starts_with("HTTP/1.1 431"), "{many}");
+
     let declared =
         gateway.raw("POST / HTTP/1.1\r\nHost: web.shop.prod\r\nConnection: close\r\nContent-Length: 1001\r\n\r\n").await;
     assert!(declared.starts_with("HTTP/1.1 413"), "{declared}");
@@ -356,16 +366,19 @@ async fn websocket_is_tunneled() {
             }
         }
     });
+
     let gateway = Running::start(to(1, &[address])).await;
     let mut request = format!("ws://{}/chat", gateway.address()).into_client_request().unwrap();
     request.headers_mut().insert("host", HeaderValue::from_static(HOST));
     let (mut socket, response) =
         within("the handshake", tokio_tungstenite::connect_async(request)).await.unwrap();
     assert_eq!(response.status(), 101);
+
     for text in ["one".to_owned(), "x".repeat(100_000)] {
         socket.send(Message::text(text.clone())).await.unwrap();
         assert_eq!(within("an echo", socket.next()).await.unwrap().unwrap(), Message::text(text));
     }
+
     assert!(
         gateway
             .admin("/metrics")
@@ -373,6 +386,7 @@ async fn websocket_is_tunneled() {
             .1
             .contains("instance_in_flight{service=\"shop/prod/web\",release=\"shop@1\",address=")
     );
+
     socket.close(None).await.unwrap();
     within("the end of the echo", echo).await.unwrap();
     drop(socket);
@@ -393,6 +407,7 @@ async fn http2_is_accepted_and_grpc_passed_on_with_trailers() {
         Response::new(BodyExt::boxed(StreamBody::new(futures::stream::iter(frames))))
     })
     .await;
+
     let mut config = config();
     config.hosts.name("127.0.0.1", SERVICE).unwrap();
     let gateway = Running::with(config).await;
@@ -400,6 +415,7 @@ async fn http2_is_accepted_and_grpc_passed_on_with_trailers() {
         .table
         .apply(&table(1, vec![route(SERVICE, vec![instance(upstream.address, "a")])]))
         .unwrap();
+
     let client: TestClient = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     for (content_type, version) in [("application/grpc", "HTTP/2.0"), ("text/plain", "HTTP/1.1")] {
         let request = Request::post(format!("http://{}/x", gateway.address()))

@@ -44,6 +44,7 @@ async fn pinned() -> (Running, Upstream, Arc<Mutex<Vec<String>>>) {
         }
     })
     .await;
+
     let mut config = config();
     (config.listeners[0].service, config.hosts) =
         (Some(SERVICE.parse().unwrap()), Default::default());
@@ -78,6 +79,7 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
             "SKIPPED: there is no ../shared/testdata/http_desync, and GROUNDSWELL_TESTDATA is not set"
         );
     };
+
     let all: Value = serde_json::from_str(&text).unwrap();
     let check = async |case: &Value| {
         let (gateway, upstream, paths) = pinned().await;
@@ -89,6 +91,7 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
             .repeat(case["body"]["repeat"].as_u64().unwrap_or(0) as usize);
         let last = &b"GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"[..];
         let long = Duration::from_secs(20);
+
         match case["expected"].as_str().unwrap() {
             "forward" => {
                 let (answer, _) = exchange(&gateway, &[&head, &body, last].concat(), long).await;
@@ -112,6 +115,7 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
             }
         }
     };
+
     let cases: Vec<&Value> =
         all["cases"].as_array().unwrap().iter().filter(|case| case["caveat"].is_null()).collect();
     for some in cases.chunks(12) {
@@ -141,6 +145,7 @@ async fn answer_to_an_upload_that_the_instance_does_not_read_reaches_the_client(
             .unwrap();
         }
     });
+
     for _ in 0..30 {
         // Like most clients, this one reads only after it has sent everything.
         let answer = gateway.raw(&upload).await;

@@ -136,6 +136,7 @@ async fn client_that_is_silent_after_its_handshake_is_closed() {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(write(&folder.path().join("a"), HOST, 4000).der().clone()).unwrap();
     config.limits.header_read_timeout = swell_model::units::Millis(1000);
+
     let gateway = Running::with(config).await;
     let client =
         rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();

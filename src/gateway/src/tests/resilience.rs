@@ -99,6 +99,7 @@ async fn no_request_fails_while_tables_are_swapped() {
             old.close().await;
         }
     }
+
     let done = load.done.load(SeqCst);
     assert_eq!(load.failures().await, Vec::<String>::new(), "of {done} requests");
     assert!(done >= 1600, "{done}");
@@ -112,10 +113,12 @@ async fn no_get_fails_when_an_instance_is_killed() {
     let load = Load::start(gateway.address(), 8, false);
     load.reaches(100).await;
     assert!(dies.hits() > 0);
+
     let address = dies.address;
     dies.kill().await;
     load.reaches(500).await;
     assert_eq!(load.failures().await, Vec::<String>::new());
+
     let (_, metrics) = gateway.admin("/metrics").await;
     let ejected = format!(
         "swell_gateway_instance_ejected{{service=\"shop/prod/web\",release=\"shop@1\",address=\"{address}\"}} 1"
@@ -171,12 +174,14 @@ async fn get_is_retried_and_post_is_not_when_connection_breaks() {
             .header("host", HOST);
         fetch(&client(), request.body(Full::from(body)).unwrap()).await
     };
+
     let (status, body) = send(Method::POST, "order").await;
     assert!(status == 502 && body.contains("may have had an effect"), "{status} {body}");
     assert_eq!((hits.load(SeqCst), good.hits()), (1, 0));
     assert_eq!(send(Method::GET, "").await, (200, "good".into()));
     assert_eq!(send(Method::PUT, "small enough to hold").await, (200, "good".into()));
     assert_eq!((hits.load(SeqCst), good.hits()), (3, 2));
+
     let (_, metrics) = gateway.admin("/metrics").await;
     let unanswered = "swell_gateway_requests_total{service=\"shop/prod/web\",release=\"shop@1\",class=\"unanswered\"} 3";
     assert!(
@@ -216,6 +221,7 @@ async fn request_succeeds_when_idle_connection_was_closed() {
             }
         }
     });
+
     let gateway = Running::start(to(1, &[address])).await;
     for _ in 0..100 {
         assert_eq!(gateway.get("/").await, (200, "ok".into()));
@@ -235,6 +241,7 @@ async fn own_zone_is_preferred() {
     for _ in 0..20 {
         assert_eq!(gateway.get("/").await.1, "near");
     }
+
     near.kill().await;
     for _ in 0..20 {
         assert_eq!(gateway.get("/").await.1, "far");
@@ -266,6 +273,7 @@ async fn stopping_gateway_finishes_requests_and_accepts_none() {
         }
     })
     .await;
+
     let gateway = Running::start(to(1, &[slow.address])).await;
     let address = gateway.address();
     let request = Request::get(format!("http://{address}/"))
@@ -281,6 +289,7 @@ async fn stopping_gateway_finishes_requests_and_accepts_none() {
         }
     })
     .await;
+
     assert_eq!(gateway.admin("/readyz").await.0, 503);
     go.notify_one();
     assert_eq!(asking.await.unwrap(), (200, "done".into()));

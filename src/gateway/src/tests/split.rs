@@ -281,6 +281,7 @@ async fn gateway_sets_its_cookie_in_both_arms_and_only_during_a_trial() {
         assert!(!second.headers().contains_key("set-cookie"));
         assert_eq!(text(first).await, text(second).await);
     }
+
     assert!(scene.old.hits() > 0 && scene.new.hits() > 0);
     for ended in [complete(), withdrawn()] {
         scene.apply(&Split { sticky: None, ..ended });
@@ -325,6 +326,7 @@ async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
         scene.request("/", &[(PREVIEW_HEADER, &token)]).await.headers()["cache-control"],
         "private, no-store"
     );
+
     for wrong in ["", &token[1..], &"0".repeat(token.len())] {
         assert_eq!(scene.ask("/", &[(PREVIEW_HEADER, wrong)]).await, "old");
     }
@@ -333,6 +335,7 @@ async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
         let refused = scene.request("/", &[(PREVIEW_HEADER, &token)]).await;
         assert!(refused.status() == 503 && text(refused).await.contains(why));
     }
+
     scene.apply(&withdrawn());
     assert_eq!(
         scene.ask("/", &[(PREVIEW_HEADER, &token)]).await,
@@ -355,6 +358,7 @@ async fn secret_is_neither_shown_nor_readable_by_others() {
         shown.services().values().next().unwrap().split.as_deref(),
         Some(&Split { secret: Digest::default(), ..split })
     );
+
     scene.gateway.stop().await;
     let modes = std::fs::read_dir(folder.path())
         .unwrap()
@@ -390,6 +394,7 @@ async fn arm_is_chosen_before_zone_and_zone_before_region() {
         assert_eq!(scene.serves(&user(&split, Arm::New)).await, "new");
         assert_eq!(scene.serves(&user(&split, Arm::Rest)).await, "old");
     }
+
     scene.apply_instances(&split, old[1..].to_vec(), vec![abroad, instance(region.address, "b")]);
     for _ in 0..10 {
         assert_eq!(scene.serves(&user(&split, Arm::New)).await, "region");
@@ -458,6 +463,7 @@ async fn fuse_takes_all_users_from_a_broken_release_until_its_trial_ends() {
     scene.fail_new_users(&split).await;
     assert_eq!(scene.serves(&id).await, "old");
     assert_eq!(scene.ask("/", &[(PREVIEW_HEADER, &split.preview_token().unwrap())]).await, "new");
+
     let (_, metrics) = scene.gateway.admin("/metrics").await;
     for (gauge, value) in [("fuse_blown", "1"), ("split_weight", "0.5")] {
         assert!(
@@ -467,6 +473,7 @@ async fn fuse_takes_all_users_from_a_broken_release_until_its_trial_ends() {
             "{metrics}"
         );
     }
+
     scene.apply(&Split { has_fuse: true, ..trial(100, 100) });
     assert_eq!((scene.serves(&id).await.as_str(), scene.counts()), ("old", [(0, 0); 2]));
     scene.apply(&Split { rollout: "r8".parse().unwrap(), ..split });
@@ -488,10 +495,12 @@ async fn totals_last_for_a_bake_and_marks_for_a_round() {
     let split = trial(50, 50);
     scene.apply(&split);
     scene.ask("/fail", &[(USER, &user(&split, Arm::New))]).await;
+
     let marks =
         || serde_json::to_value(scene.report().report).unwrap()["marks"].as_array().unwrap().len();
     scene.apply(&split);
     assert_eq!((scene.counts()[0], marks()), ((1, 1), 1));
+
     scene.apply(&Split { rounds: 2, ..split.clone() });
     assert_eq!((scene.counts()[0], marks(), scene.report().round), ((1, 1), 0, 2));
     scene.apply(&changed(Split { rounds: 3, ..split }, |trial| {
@@ -518,6 +527,7 @@ async fn abandoned_request_counts_with_its_latency_in_the_bake_that_routed_it() 
         until("the request arriving", || scene.new.hits.load(SeqCst) > hits).await;
         stream
     };
+
     let earlier = hang().await;
     scene.apply(&changed(trial(100, 100), |trial| trial.round.as_mut().unwrap().first = 2));
     let later = hang().await;

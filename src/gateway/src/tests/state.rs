@@ -28,11 +28,13 @@ async fn admin_endpoints_show_readiness_routes_and_metrics() {
     let gateway = Running::with(config()).await;
     assert_eq!(gateway.admin("/livez").await.0, 200);
     assert_eq!(gateway.admin("/readyz").await.0, 503);
+
     let routes = to(7, &[upstream.address]);
     gateway.table.apply(&routes).unwrap();
     assert_eq!(gateway.admin("/readyz").await.0, 200);
     let (_, json) = gateway.admin("/routes").await;
     assert_eq!(serde_json::from_str::<RouteTable>(&json).unwrap(), routes);
+
     for _ in 0..3 {
         assert_eq!(gateway.get("/").await.0, 200);
     }
@@ -234,6 +236,7 @@ async fn update_that_does_not_fit_is_answered_with_a_wish_for_all_routes() {
     let gateway = gateway_of(&[address]).await;
     let (mut session, _) = server.session().await;
     session.route(&to(3, &[])).await;
+
     let latest = to(5, &["127.0.0.1:9".parse().unwrap()]);
     let delta = |from: &RouteTable| RouteUpdate {
         from: Some(from.state_version),
@@ -241,6 +244,7 @@ async fn update_that_does_not_fit_is_answered_with_a_wish_for_all_routes() {
     };
     session.send(ServerToGateway::Routes(delta(&to(4, &[])))).await;
     assert_eq!(session.receive().await, GatewayToServer::SnapshotWanted);
+
     session.send(ServerToGateway::Routes(delta(&to(3, &[])))).await;
     assert_eq!(
         session.receive().await,
@@ -274,6 +278,7 @@ async fn busy_or_refusing_server_is_left_for_another() {
     let (mut session, _) = busy.session().await;
     session.send(ServerToGateway::Busy { retry_after: Millis::from_secs(3600) }).await;
     session.closed().await;
+
     let (mut session, _) = server.session().await;
     session.route(&to(3, &[])).await;
     drop(session);

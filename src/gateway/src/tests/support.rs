@@ -120,6 +120,7 @@ impl Upstream {
         let flying = in_flight.clone();
         let stopped = stop.clone();
         let handler = Arc::new(handler);
+
         let task = tokio::spawn(async move {
             let graceful = GracefulShutdown::new();
             let mut connections = JoinSet::new();

@@ -74,6 +74,7 @@ async fn assert_confined(git: &Git) {
     for git_dir in [&own, &shown, &other] {
         git.init(git_dir, "main").await.unwrap();
     }
+
     let succeeds = async |script: &str| {
         let alias = format!("alias.attack=!cd {} && {script}", own.display());
         git.command("attacking")
@@ -85,6 +86,7 @@ async fn assert_confined(git: &Git) {
             .unwrap()
             .success
     };
+
     assert!(succeeds("cat ../shown.git/HEAD > copy && ln -s ../other.git/HEAD link").await);
     let us = std::process::id();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -93,6 +95,7 @@ async fn assert_confined(git: &Git) {
             .map(String::from)
             .to_vec();
     attacks.extend([format!("cat /proc/{us}/environ"), "git ls-remote ../shown.git".to_owned()]);
+
     if git.confinement.jail.is_some() {
         attacks.extend(
             [
@@ -105,6 +108,7 @@ async fn assert_confined(git: &Git) {
         );
         attacks.push(format!("kill -0 {us}"));
     }
+
     if git.confinement.has_landlock {
         let port = listener.local_addr().unwrap().port();
         attacks.extend([
@@ -112,6 +116,7 @@ async fn assert_confined(git: &Git) {
             format!("bash -c ': </dev/tcp/127.0.0.1/{port}'"),
         ]);
     }
+
     for attack in attacks {
         assert!(!succeeds(&attack).await, "{attack}");
     }
@@ -146,6 +151,7 @@ async fn tree_of_a_billion_paths_ends_at_the_bound_of_memory() {
     let git = Git::with_config_in(dir.path()).await.unwrap();
     let git_dir = dir.path().join("x.git");
     git.init(&git_dir, "main").await.unwrap();
+
     let tree = async |kind: &str, id: &str, count: u32| -> CommitId {
         let entries: String =
             (0..count).map(|name| format!("{kind} {id}\t{name:0>200}\n")).collect();
@@ -156,11 +162,13 @@ async fn tree_of_a_billion_paths_ends_at_the_bound_of_memory() {
             .stdin(entries);
         String::from_utf8(made.run_ok().await.unwrap()).unwrap().trim().parse().unwrap()
     };
+
     let empty = tree("", "", 0).await;
     let mut bomb = tree("100644 blob", &"1".repeat(40), 1000).await;
     for _ in 0..2 {
         bomb = tree("040000 tree", bomb.as_str(), 1000).await;
     }
+
     let files = crate::CommitFiles { git, git_dir, name: "x".to_owned() };
     let error = files.changed_paths(Some(&empty), &bomb).await.unwrap_err().to_string();
     assert!(error.contains("Out of memory"), "{error}");

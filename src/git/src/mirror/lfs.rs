@@ -54,6 +54,7 @@ impl Mirror {
             }
             fetched => fetched?,
         }
+
         // Without its index, git rewrites every file. The process that writes them has neither
         // network access nor credentials.
         files::remove(&tree.join(".git/index")).await?;
@@ -72,6 +73,7 @@ impl Mirror {
         })
         .await?;
         self.git.hand_over(&objects)?;
+
         let fetch =
             self.remote.reach_lfs(self.with_lfs_objects("fetching LFS files", tree), is_lfs_url);
         let output = self.within_size(fetch.args(["lfs", "fetch", "origin", "HEAD"]).run()).await;

@@ -41,11 +41,13 @@ impl Mirror {
                 urls.insert(path, value("url"));
             }
         }
+
         if urls.is_empty() {
             return Ok(Vec::new());
         }
         // So that `git submodule update --init` in a build finds nothing left to do.
         files::append(&tree.join(".git/config"), "[submodule]\n\tactive = .\n".to_owned()).await?;
+
         let list = self.local("looking for submodules").args([
             "ls-tree",
             "-z",
@@ -54,6 +56,7 @@ impl Mirror {
             "--",
         ]);
         let listing = list.args(urls.keys()).run_ok().await?;
+
         let submodule = |entry: &str| {
             let (commit, path) = entry.strip_prefix("160000 commit ")?.split_once('\t')?;
             Some(Submodule {
@@ -98,6 +101,7 @@ impl Mirror {
             "-z",
             "--blob",
         ]);
+
         let read = read
             .args([format!("{commit}:{file}")])
             .stdout_bytes_max(SETTINGS_BYTES_MAX)
@@ -108,6 +112,7 @@ impl Mirror {
                 "`{file}` cannot be parsed; `git config --list --file {file}` says why"
             )));
         }
+
         let text = String::from_utf8_lossy(&read.stdout);
         Ok(text
             .split('\0')

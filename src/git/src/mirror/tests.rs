@@ -122,6 +122,7 @@ async fn checkout_needs_its_mirror_no_more_whatever_the_folder_is_called() {
     mirror.fetch_commit(&commit).await.unwrap();
     mirror.checkout(&commit, &dest).await.unwrap();
     fs::remove_dir_all(&mirror.git_dir).unwrap();
+
     let show = mirror
         .git
         .command("reading")
@@ -249,6 +250,7 @@ async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
     // The socket stays bound, so that no other test's server gets the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
     let http_roots = vec![
         format!("http://{}", socket.local_addr().unwrap()),
         host("429 Too Many Requests").await.0,
@@ -279,6 +281,7 @@ async fn command_that_is_given_up_is_killed_at_once() {
     let mut child = stubborn.prepare().unwrap().spawn().await.unwrap();
     child.stdout.read_u8().await.unwrap();
     drop(child.group);
+
     // This blocks the runtime's only thread, so no deferred task can kill the command.
     let mut output = fs::File::from(child.stdout.into_blocking_fd().unwrap());
     let (closed, is_closed) = mpsc::channel();
@@ -297,10 +300,12 @@ async fn fetch_removes_what_a_killed_one_left() {
             .output()
             .unwrap()
     };
+
     assert!(branch("--force").status.success());
     let mirror = mirrors.of(&url, None).await.unwrap();
     mirror.fetch().await.unwrap();
     mirror.local("packing refs").args(["pack-refs", "--all"]).run_ok().await.unwrap();
+
     let left = [
         "packed-refs.lock",
         "packed-refs.new",
@@ -309,6 +314,7 @@ async fn fetch_removes_what_a_killed_one_left() {
     ];
     left.iter().for_each(|file| fs::write(mirror.git_dir.join(file), "").unwrap());
     assert!(branch("--delete").status.success());
+
     mirror.fetch().await.unwrap();
     assert_eq!(left.map(|file| mirror.git_dir.join(file).exists()), [false; 4]);
     assert_eq!(crate::command::local_refs(&mirror.git, &mirror.git_dir).await.unwrap().len(), 1);

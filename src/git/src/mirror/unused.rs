@@ -45,6 +45,7 @@ impl Mirrors {
                 _ => {}
             }
         }
+
         mirrors.sort_unstable_by(|one, other| other.cmp(one));
         let mut removed = 0;
         for (unused_for, git_dir) in mirrors {
@@ -109,11 +110,13 @@ mod tests {
             let used = fs::File::options().write(true).open(git_dir.join(USED)).unwrap();
             used.set_modified(SystemTime::now() - UNUSED_MAX).unwrap();
         }
+
         assert_eq!(mirrors.remove_unused().await.unwrap(), 1);
         assert_eq!(
             [&fresh, &old, &held.git_dir, &left].map(|path| path.exists()),
             [true, false, true, false]
         );
+
         mirrors.of("https://host/old", None).await.unwrap();
         mirrors.of("https://host/held", None).await.unwrap();
         drop(held);

@@ -57,6 +57,7 @@ pub async fn guard(
         )
         .into_response();
     };
+
     let (head, body) = request.into_parts();
     let allowed = allow(&app, rule, &head).await;
     let mut request = Request::from_parts(head, body);
@@ -75,6 +76,7 @@ pub async fn guard(
         }
         Err(problem) => return challenge(rule, problem),
     }
+
     if rule.class.needs_majority() && !app.sessions.may_serve() {
         let detail = "this server has lost touch with the majority";
         let hint = "use another server; see `swell cluster status`";
@@ -82,6 +84,7 @@ pub async fn guard(
             .retryable()
             .into_response();
     }
+
     let sender = request.extensions().get::<Caller>().map(|caller| &caller.0);
     let is_from_cache = rule.class == RequestClass::Content
         && sender
@@ -96,6 +99,7 @@ pub async fn guard(
         Ok(share) => Arc::new(share),
         Err(exceeded) => return exceeded.answer(sender),
     };
+
     let Some(slot) = app.request_slots.enter(rule.class) else {
         return rule.class.busy(request.version());
     };
@@ -103,10 +107,12 @@ pub async fn guard(
         // An unauthenticated client must not hold a slot by sending or reading slowly.
         return within(app.options.request_timeout, next.run(request)).await;
     }
+
     let slot = slot.with(Arc::clone(&share));
     request.extensions_mut().insert(share);
     // WebSocket sessions and streams keep the slot for as long as they last.
     request.extensions_mut().insert(slot.clone());
+
     let authenticated = Authenticated::begin(&app, rule, &request);
     let mut response = answer(&app, rule, request, next).await;
     if let Some(authenticated) = authenticated {
@@ -161,6 +167,7 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
             }
         }
     };
+
     let sender = authenticate(app, request, rule.needs).await?;
     let role = sender.role;
     if !needed.iter().any(|needed| role.allows(*needed)) {

@@ -47,6 +47,7 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
         }
         None => secret(headers, needs == Needs::Git).map(|secret| tokens::hash(&secret)),
     };
+
     let proof = match (token, &peer.key) {
         (Some(hash), _) => Proof::Secret(hash, peer.address),
         (None, Some(key)) => Proof::Key(key.hash),
@@ -55,6 +56,7 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
             return Err(unauthorized("the request has no `Authorization: Bearer TOKEN` header"));
         }
     };
+
     let usage = match needs {
         Needs::JoinToken => Usage::Join,
         Needs::Certificate => Usage::Renewal,
@@ -83,6 +85,7 @@ pub async fn prove(
         Box::pin(app.token_freshness.wait(&app.node)).await?;
         finding = check()?;
     }
+
     let holder = |token: &Token| {
         token.grant.holder().with_origin(Origin { token: Some(token.id()), address: peer.address })
     };
@@ -133,6 +136,7 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
             (format!("the join token {id}"), "`swell cluster token` makes another")
         }
     };
+
     let renew = format!("ask an administrator to run `swell token renew {id}`");
     let join = "start the machine with --join and a token from `swell cluster token`";
     let (code, fault, hint) = match (denial, usage) {
@@ -148,6 +152,7 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
         (_, Usage::Renewal) => ("forbidden", "is no certificate", renew.as_str()),
         (_, Usage::Other) => ("forbidden", "allows nothing but joining", join),
     };
+
     let status =
         if denial == Denial::Forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
     Problem::new(status, code, format!("{subject} {fault}"), hint)

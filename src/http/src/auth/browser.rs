@@ -100,6 +100,7 @@ pub fn session_token(
     let mut passes = values
         .take(COOKIES_MAX)
         .filter_map(|value| Pass::open(value, seal_key, PassKind::Session, now));
+
     passes.find(|pass| pass.key == key).map(|pass| pass.token).ok_or_else(|| {
         let hint = "sign in again, with a link from `swell ui` or with a token";
         Problem::new(
@@ -147,6 +148,7 @@ pub fn check_origin(headers: &HeaderMap, uri: &Uri) -> Result<(), Problem> {
     {
         return Ok(());
     }
+
     let hint = "open the dashboard at this server's own address; a proxy in front of it must pass the `Host` header unchanged";
     Err(Problem::new(
         StatusCode::FORBIDDEN,

@@ -79,6 +79,7 @@ async fn propose(proposer: Arc<dyn Proposer>, shared: Arc<(Mutex<Window>, Notify
         if has_ended {
             ends_at = Instant::now() + WINDOW;
         }
+
         let due = window.lock().unwrap_or_else(PoisonError::into_inner).take(has_ended);
         for Entry { sender, denial, request, count } in due {
             let token = sender
@@ -138,6 +139,7 @@ impl Window {
         if own.is_none() {
             entry.sender = Principal::system("others");
         }
+
         let (tally, recorded_max) = own.unwrap_or((&mut self.others, 0));
         let is_stranger = origin.is_none_or(|origin| origin.token.is_none());
         let refused =
@@ -196,10 +198,12 @@ mod tests {
             let request = format!("GET /{number}");
             window.note(Entry { sender, denial: Denial::Forbidden, request, count: 1 });
         };
+
         for number in 0..10_000 {
             note(None, number);
             note(Some(1), number);
         }
+
         note(Some(2), 77_777);
         let at_once = window.take(false);
         let at_end = window.take(true);

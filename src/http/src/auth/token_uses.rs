@@ -115,10 +115,12 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
                 }
             }
         }
+
         for token in due {
             check(&node, &uses, token, now);
             tokio::task::consume_budget().await;
         }
+
         if !sessions.may_serve() {
             let cut = std::mem::take(&mut lock(&uses).needing_majority);
             cut.values().filter_map(Weak::upgrade).for_each(|peer| peer.cut());

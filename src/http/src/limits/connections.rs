@@ -188,11 +188,13 @@ mod tests {
                 && !second.evicted.is_cancelled()
                 && !busy.evicted.is_cancelled()
         );
+
         drop(request);
         assert!(
             second.evicted.is_cancelled(),
             "the one that is idle again has waited for less time"
         );
+
         drop(busy);
         connections.shed(1);
         assert!(third.evicted.is_cancelled());

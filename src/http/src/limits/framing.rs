@@ -47,6 +47,7 @@ pub async fn check(request: Request, next: Next) -> Response {
         )
         .into_response();
     }
+
     if request.body().is_end_stream() {
         return next.run(request).await;
     }
@@ -58,6 +59,7 @@ pub async fn check(request: Request, next: Next) -> Response {
     if !is_refused.load(Ordering::Relaxed) {
         return response;
     }
+
     let detail = format!("the body arrives in chunks of less than {CHUNK_BYTES_MIN} bytes");
     Problem::new(
         StatusCode::BAD_REQUEST,

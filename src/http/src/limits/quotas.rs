@@ -58,6 +58,7 @@ impl Exceeded {
                 (format!("{in_flight} {} at once", class.name()), "token_concurrency")
             }
         };
+
         let detail = format!("this server allows {sender} {limit}");
         let hint = format!(
             "retry in a moment, and give each program a token with its own name; `{setting}` in the server's file sets the limit"
@@ -66,6 +67,7 @@ impl Exceeded {
             Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail, hint)
                 .retryable()
                 .into_response();
+
         // The lowest possible rate is one request per second.
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
         response
@@ -151,6 +153,7 @@ impl Quotas {
         if let Some(per_second) = rate.filter(|_| account.paid_at >= now + BURST) {
             return Err(Exceeded::Rate { per_second });
         }
+
         let cost = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
         account.paid_at = account.paid_at.max(now) + cost;
         account.in_flight[class as usize] += 1;
@@ -177,6 +180,7 @@ impl Quotas {
                 .retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
             accounts.active = accounts.by_sender.len();
         }
+
         let new =
             || Arc::new(Mutex::new(Account { paid_at: now, in_flight: [0; RequestClass::COUNT] }));
         Arc::clone(accounts.by_sender.entry(key).or_insert_with(new))

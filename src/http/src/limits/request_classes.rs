@@ -254,6 +254,7 @@ impl Limits {
         if limits.agents >= most.min(AGENTS_WANTED) {
             return limits;
         }
+
         let reads = self.reads.min(128);
         let watches = self.watches.min(128);
         let gateways = self.gateways.min(32);
@@ -287,6 +288,7 @@ impl Limits {
             outputs,
             waiting,
         } = self;
+
         // A download or transfer has a file open in addition to its connection.
         changes
             + reads
@@ -397,12 +399,14 @@ mod tests {
             memory: gibibytes << 30,
         };
         assert_eq!(limits.clone().within(machine(1 << 20, 64)).descriptors(), limits.descriptors());
+
         let usual = limits.clone().within(machine(1 << 16, 64));
         assert_eq!(
             (usual.descriptors(), usual.gateways),
             ((1 << 16) - 1536, limits.gateways),
             "only agents are fewer"
         );
+
         let few = limits.clone().within(machine(20_000, 64));
         assert_eq!(few.descriptors(), 20_000 - 1536);
         assert!(few.agents >= 17_000, "a third of a large fleet still fits: {few:?}");
@@ -412,6 +416,7 @@ mod tests {
                 .iter()
                 .all(|limit| *limit >= 32)
         );
+
         // Clients keep connections open between requests. If one is closed just as it is reused,
         // that request fails.
         assert!(few.waiting > 256, "{few:?}");

@@ -52,6 +52,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
             Ok(out)
         })
         .await?;
+
     if let Ok(usage) = app.content.usage().await {
         if let Some(totals) = usage.totals {
             out.add(&metric::CONTENT_BYTES, &[], totals.bytes as f64);
@@ -61,6 +62,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
         }
         out.add(&metric::CONTENT_FREE_BYTES, &[], usage.free_bytes as f64);
     }
+
     of_servers(&app.node.survey().await?, &mut out);
     of_fetches(app.sessions.fetch_totals(), &mut out);
     app.meters.write(&mut out);

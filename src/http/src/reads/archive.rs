@@ -258,6 +258,7 @@ pub async fn continued<R: Numbered>(
     if newest.is_none_or(|newest| live.more_below.is_some_and(|floor| newest <= floor)) {
         return Ok(live);
     }
+
     // Use a single read: every read costs one block per pipeline among its records, however few
     // records it returns.
     let count = if keep.is_some() { DECODED_MAX } else { limit };
@@ -365,6 +366,7 @@ mod tests {
             merged(part(&[9, 7], None), part(&[8, 7, 3], None), 9),
             part(&[9, 8, 7, 3], None)
         );
+
         // State was only read down to 7. Archived records below that must wait, because state may
         // have newer ones there.
         assert_eq!(

@@ -38,6 +38,7 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
     {
         return next.run(request).await;
     }
+
     let is_one_resource = rule.class == RequestClass::Read && rule.path.ends_with('}');
     // Boxed to keep the future small for changes, which never get here.
     let Err(error) = Box::pin(catch_up(node, is_one_resource)).await else {
@@ -52,6 +53,7 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
             return response;
         }
     }
+
     match error {
         ProposeError::TimedOut => {
             let detail = "this server is behind the leader";

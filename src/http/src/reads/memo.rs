@@ -77,6 +77,7 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
             }
             answers = self.decided.wait(answers).unwrap_or_else(PoisonError::into_inner);
         }
+
         drop(answers);
         let deciding = Deciding { memo: self, key: key.clone() };
         let began = Instant::now();
@@ -87,10 +88,12 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
             at: Instant::now(),
             took: began.elapsed(),
         };
+
         let mut answers = self.lock();
         if let Some(slot) = answers.get_mut(&key) {
             slot.latest = Some(latest);
         }
+
         while answers.len() > self.kept_max {
             let oldest = answers
                 .iter()
@@ -99,6 +102,7 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
             let Some(oldest) = oldest.map(|(key, _)| key.clone()) else { break };
             answers.remove(&oldest);
         }
+
         drop(answers);
         drop(deciding);
         Ok(answer)
@@ -183,6 +187,7 @@ mod tests {
                 });
             }
         });
+
         let bound = 1 + began.elapsed().as_millis() / (took * (KEPT_FOR_TIMES + 1)).as_millis();
         assert!(
             u128::from(made.load(Ordering::Relaxed)) <= bound,
@@ -207,6 +212,7 @@ mod tests {
                 .unwrap(),
             1
         );
+
         assert_eq!(
             *memo.get((), 2, Duration::MAX, |answer, _| *answer == 2, || decided(2)).unwrap(),
             2
@@ -237,6 +243,7 @@ mod tests {
             memo.get(1, 1, Duration::ZERO, |_: &u32, _| true, || Err("broken")).unwrap_err(),
             "broken"
         );
+
         for key in 0..10 {
             assert_eq!(
                 *memo

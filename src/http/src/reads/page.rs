@@ -104,6 +104,7 @@ pub fn collect<T: ReadTables, R: Record>(
                 return Ok((kept, last));
             }
         }
+
         if is_last_chunk {
             return Ok((kept, None));
         }
@@ -132,6 +133,7 @@ pub fn collect_indexed<T: ReadTables, I: Record, R>(
             false
         }
     })?;
+
     match failed {
         Some(error) => Err(error.into()),
         None => Ok((found, last)),

@@ -137,6 +137,7 @@ impl Waits {
                 waits_for: waits_for(view, &open)?,
             })
         };
+
         let is_enough = |wait: &StageWait, _| wait.stage == Stage::of(rollout);
         Ok(self
             .rollouts

@@ -43,6 +43,7 @@ pub async fn get(
             &now,
         ));
     }
+
     for record in rollout.verdicts.iter().rev() {
         if let Evidence::Traffic(last) = &record.evidence
             && rounds.len() < ROUNDS_MAX

@@ -88,6 +88,7 @@ pub async fn create(
         existing::<Pipeline>(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
     })
     .await?;
+
     let mut chunks = incoming(&app, body);
     let (file, file_digest, rest) = pipeline_file(&mut chunks, query.file_bytes).await?;
     let archive = stream::iter([Ok(rest)]).chain(chunks);
@@ -103,6 +104,7 @@ pub async fn create(
         // The number of files is not part of the manifest.
         files: 0,
     };
+
     let commit = query.commit;
     let git_ref = query.git_ref;
     let origin = Origin {
@@ -113,6 +115,7 @@ pub async fn create(
         created_at: Timestamp(unix_ms()),
         host_fingerprint: None,
     };
+
     let manifest = Manifest::new(packed, origin);
     let manifest_digest = app.content.put(stream_of(manifest.to_bytes()), None).await?.digest;
     let known: Option<Artifact> =
@@ -121,6 +124,7 @@ pub async fn create(
         Some(known) if is_lost(&*app.content, known.manifest).await? => Some(known.manifest),
         _ => None,
     };
+
     let artifact = StoredArtifact {
         digest: stored.digest,
         size: ByteSize(stored.size),
@@ -129,6 +133,7 @@ pub async fn create(
         lost_manifest,
         provenance: None,
     };
+
     let guards = guards.and(file_digest).and(stored.digest);
     let outcome = app
         .propose(
@@ -137,6 +142,7 @@ pub async fn create(
             BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file },
         )
         .await?;
+
     let id = build_id(&outcome)?;
     let answer = super::builds::shown(&app, id).await?;
     Ok(answer.after(&outcome).created(format!("/v1/builds/{id}")))
@@ -162,12 +168,14 @@ async fn pipeline_file(
         let hint = format!("a pipeline file has 1 to {FILE_BYTES_MAX} bytes");
         return Err(Problem::invalid(format!("`file_bytes` is {bytes}"), hint));
     }
+
     let mut head = Vec::with_capacity(bytes);
     let broken =
         || Problem::unprocessable("the body ended within the pipeline file", "send it again");
     while head.len() < bytes {
         head.extend_from_slice(&chunks.try_next().await.map_err(|_| broken())?.ok_or_else(broken)?);
     }
+
     let rest = Bytes::from(head.split_off(bytes));
     let digest = Digest::of(&head);
     let text = String::from_utf8(head)
@@ -191,6 +199,7 @@ async fn store(
                 .map_err(|too_large| io::Error::new(io::ErrorKind::FileTooLarge, too_large)),
         )
     });
+
     let stored = app.content.put(hashed.boxed(), None).await?;
     let hasher = Arc::into_inner(hasher)
         .ok_or_else(|| Problem::internal("the content store holds on to a stream"))?;

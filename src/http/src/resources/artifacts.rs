@@ -89,6 +89,7 @@ pub async fn list(
         let hint = "write the first digits of a digest, in lower case and without `sha256:`";
         return Err(Problem::invalid(format!("`prefix` is `{digits}`"), hint));
     }
+
     app.read(move |view| {
         // All digests with the prefix sort directly after the prefix itself.
         let from =
@@ -109,6 +110,7 @@ pub async fn list(
                 (artifacts, last.map(|artifact: Artifact| artifact.digest))
             }
         };
+
         if let Some(end) =
             artifacts.iter().position(|artifact| !artifact.digest.hex().starts_with(&digits))
         {
@@ -168,6 +170,7 @@ pub async fn content(
         );
         return Err(busy.retryable());
     }
+
     let artifact = known(&app, caller, reader, digest).await?;
     let expected = Stored { digest: artifact.digest, size: artifact.size.0 };
     let answer = serve_sized(&*app.content, expected, &headers, &method).await;

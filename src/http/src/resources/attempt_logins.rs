@@ -30,6 +30,7 @@ pub async fn open(
         let logins = logins_of(&build, &pipeline);
         Ok((build.pipeline, logins))
     });
+
     let (pipeline, logins) = read.await?;
     // Open them concurrently, because each takes seconds if Vault does not respond.
     let values = try_join_all(

@@ -95,6 +95,7 @@ pub async fn report(
         })
         .await?;
     let mut report = receive_report(&app, body).await?;
+
     // The artifact of a fork's build is neither stored nor recorded in state.
     if let AttemptReport::Succeeded { artifact, file, .. } = &mut report
         && !build.is_of_fork()
@@ -103,6 +104,7 @@ pub async fn report(
         artifact.provenance = super::provenance::store(&app, &build, &manifest, file).await?;
         artifact.lost_manifest = lost_manifest(&app, artifact.digest).await?;
     }
+
     let action = tokio::task::spawn_blocking(move || report.into_action(attempt))
         .await
         .map_err(Problem::internal)??;
@@ -146,11 +148,13 @@ async fn check_artifact(
             "upload the artifact and its manifest first",
         )
     };
+
     for digest in [artifact.digest, artifact.manifest] {
         if !app.content.lease(digest).await? {
             return Err(wrong(format!("{digest} is not stored")));
         }
     }
+
     let manifest = read_small(&*app.content, artifact.manifest, MANIFEST_BYTES_MAX as u64).await?;
     // Omit the parser's message, which could quote an object that the runner may not read.
     let manifest = Manifest::from_bytes(&manifest)
@@ -169,6 +173,7 @@ async fn check_artifact(
             artifact.manifest, artifact.digest, build.id
         )));
     }
+
     // Retention deletes an artifact's bytes, so a runner must not pass off a repository's bundle as
     // an artifact.
     let head = app
@@ -225,6 +230,7 @@ pub async fn upload(
         UploadKind::Log => LOG_BYTES_MAX,
     };
     let left = bytes_max.checked_sub(offset).ok_or(StoreError::TooLarge(bytes_max))?;
+
     match app.content.put_resumable(upload, offset, at_most(body, left), digest).await {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(StoreError::Incoming(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
@@ -254,6 +260,7 @@ async fn admit(
     if !live.contains(&attempt) {
         return Err(stale(attempt));
     }
+
     if !app.attempt_uploads.admit(runner, &live, attempt, digest) {
         let detail =
             format!("attempt {} of {} has uploaded {OBJECTS_MAX} objects", attempt.1, attempt.0);
@@ -264,6 +271,7 @@ async fn admit(
             "run the build again",
         ));
     }
+
     format!("{}-{}-{}", attempt.0, attempt.1, digest.hex())
         .parse::<UploadId>()
         .map_err(Problem::internal)

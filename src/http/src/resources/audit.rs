@@ -45,6 +45,7 @@ pub async fn verify(
         None
     };
     let store = app.node.events();
+
     app.read(move |_| {
         let mut events = archived.map_or_else(|| read_events(&store, after, EVENTS_MAX), Ok)?;
         events.retain(|event| up_to.is_none_or(|up_to| event.seq <= up_to));

@@ -48,6 +48,7 @@ pub async fn create(
             "send the end of the output",
         )
     })?;
+
     if bytes.is_empty() {
         return Err(Problem::invalid("the blob is empty", "send at least one byte"));
     }

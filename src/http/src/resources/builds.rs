@@ -74,6 +74,7 @@ pub async fn list(
             page::states(name, "builds", &BuildState::ALL, BuildState::name, BuildState::is_end)
         })
         .transpose()?;
+
     let pipeline = query.pipeline;
     let waits = Arc::clone(&app.waits);
     let only_open = state.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
@@ -87,6 +88,7 @@ pub async fn list(
         let is_wanted = state.map(|states| move |build: &Build| states.contains(&build.state));
         part = archive::continued(&app, &order, limit, part, is_wanted).await?;
     }
+
     app.read(move |view| {
         let Part { items: builds, more_below: last } = part;
         let mut of_builds = waits.of_builds(view, &builds)?;
@@ -228,6 +230,7 @@ pub async fn create(
             Ok((expected_resources(view, &pipeline.name)?, pipeline))
         })
         .await?;
+
     let found = match commit {
         Some(commit) => {
             let git_ref = match git_ref {
@@ -239,6 +242,7 @@ pub async fn create(
         }
         None => app.commits.resolve(&registered, git_ref).await?,
     };
+
     let FoundCommit { commit, git_ref } = found;
     let action =
         BuildAction::Request { pipeline, commit, git_ref, cause: Cause::Manual, again, resources };
@@ -282,6 +286,7 @@ pub async fn verify(
         }
         .into());
     };
+
     // A build with unchanged inputs reused the artifact of an earlier build, which may have had
     // another runner and commit.
     let maker = live_or_archived(&app, first.reuse.unchanged_since.unwrap_or(id)).await?;

@@ -69,6 +69,7 @@ pub async fn call(
             "send a whole request",
         ));
     };
+
     let offer = *build.reuse.offer.clone().unwrap_or_default();
     let header = header(offer.owner);
     match call {
@@ -112,6 +113,7 @@ async fn look_up(
         .await;
         intact = leased.is_ok_and(|leased| !leased.contains(&false)).then_some(found.build);
     }
+
     app.propose(caller, UNGUARDED, CacheAction::Offer { build: id, attempt, lookup, intact })
         .await?;
     let build: Option<Build> = app.read_here(|view| Ok(view.get(&key(id.0))?))?;
@@ -175,6 +177,7 @@ async fn save(
     while let Some(size) = sizes.try_next().await? {
         bytes += size.ok_or_else(incomplete)?;
     }
+
     let action = CacheAction::Save {
         build,
         attempt,

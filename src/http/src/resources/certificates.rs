@@ -120,12 +120,14 @@ pub async fn request(
         eab_key_id,
         eab_secret,
     } = body;
+
     if eab_key_id.is_some() != eab_secret.is_some() {
         return Err(Problem::invalid(
             "an external account binding needs a key id and a secret",
             "give both, or neither",
         ));
     }
+
     let directory = authority.unwrap_or_else(|| LETS_ENCRYPT.to_owned());
     let authority = Authority { directory, ca, email, binding: eab_key_id.zip(eab_secret) };
     let settings = Box::new(CertificateSettings { environment, gateways, authority });
@@ -184,6 +186,7 @@ pub async fn to_gateway(
             pem,
         });
     }
+
     let generation = app.read(|view| Ok(Cluster::load(view)?.generation)).await?;
     let body = rmp_serde::to_vec(&offers).map_err(Problem::internal)?;
     Ok(([(GENERATION_HEADER, generation.to_string())], body))

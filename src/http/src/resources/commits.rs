@@ -104,6 +104,7 @@ pub async fn list(
             ));
         }
     };
+
     let more = commits.len() > BETWEEN_MAX;
     commits.truncate(BETWEEN_MAX);
     let view = |CommitSummary { id, at, author, subject }| CommitView {
@@ -112,6 +113,7 @@ pub async fn list(
         subject,
         at: at.0,
     };
+
     Ok(Json(CommitsView {
         commits: commits.into_iter().map(view).collect(),
         more,

@@ -118,20 +118,24 @@ fn chosen<T: ReadTables>(
             "add `pipeline` and `environment` to the URL, and give Prometheus one URL for each deployment",
         )
     };
+
     if let Some(name) = &filter.environment {
         let _: Environment =
             existing(tables, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     }
+
     let mut scan = Scan::all();
     if let Some(name) = &filter.pipeline {
         let _: Pipeline =
             existing(tables, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
         scan = Scan::prefix(key(name.as_str()));
     }
+
     let mut deployments: Vec<DeploymentByPipeline> = tables.scan(&scan, SCAN_RECORDS_MAX)?;
     deployments.retain(|deployment| {
         filter.environment.as_ref().is_none_or(|name| deployment.environment == *name)
     });
+
     let mut chosen = Vec::new();
     let mut reports = 0;
     for deployment in deployments {
@@ -193,6 +197,7 @@ mod tests {
             restarts: 0,
             has_data: false,
         };
+
         let report = Report {
             pipeline: name("shop"),
             environment: "production".parse().unwrap(),
@@ -206,6 +211,7 @@ mod tests {
             ],
             failure: None,
         };
+
         world.ok(world.reports(vec![(world.members().min().unwrap(), report)]));
         let listed = |port: Option<&str>| {
             let filter = DiscoveryFilter { port: port.map(name), ..DiscoveryFilter::default() };
@@ -215,6 +221,7 @@ mod tests {
                 .map(|group| format!("{} {}", group.labels["release"], group.targets[0]))
                 .collect::<Vec<_>>()
         };
+
         assert_eq!(listed(None), ["shop@2 10.0.0.0:20002", "shop@1 10.0.0.0:20000"]);
         assert_eq!(listed(Some("http")), ["shop@2 10.0.0.0:20001", "shop@1 10.0.0.0:20000"]);
         assert_eq!(listed(Some("metrics")), ["shop@2 10.0.0.0:20002"]);

@@ -184,6 +184,7 @@ pub async fn all_deployments(
                 })?;
             (deployments, last.map(|last| (last.environment, last.pipeline)))
         };
+
         let next = last.map(|(environment, pipeline)| format!("{environment}/{pipeline}"));
         Ok(Json(Page {
             items: DeploymentView::all(view, deployments, &recent)?,
@@ -240,6 +241,7 @@ pub async fn create(
             ..PolicyLimits::default()
         },
     };
+
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
     Ok(with_names(&app, name).await?.after(&outcome).created(location))

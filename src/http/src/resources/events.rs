@@ -126,6 +126,7 @@ pub async fn events(
             "send `after` for the first page, then only `cursor`, with `next` of the previous page";
         return Err(Problem::unprocessable("`after` and `cursor` are both given", hint));
     }
+
     let is_newest_first = query.order == Some(Order::Newest);
     if is_newest_first && query.after.is_some() {
         return Err(Problem::unprocessable(
@@ -133,6 +134,7 @@ pub async fn events(
             "use `since` to say how far back the list goes",
         ));
     }
+
     let last_id = headers
         .get("last-event-id")
         .and_then(|id| id.to_str().ok())
@@ -144,6 +146,7 @@ pub async fn events(
         .and_then(|kind| kind.to_str().ok())
         .is_some_and(|kind| kind.contains("text/event-stream"));
     let EventQuery { only, by, pipeline, since, until, .. } = query;
+
     if upgrade.is_err() && !streams {
         let selection = Selection {
             filter,
@@ -159,6 +162,7 @@ pub async fn events(
         };
         return page.map(IntoResponse::into_response);
     }
+
     if only.is_some()
         || by.is_some()
         || pipeline.is_some()
@@ -170,6 +174,7 @@ pub async fn events(
             "leave the other filters out, or ask for pages",
         ));
     }
+
     let stream = EventStream::start(app, share, after, filter).await?;
     match upgrade {
         Ok(upgrade) => Ok(upgrade
@@ -268,6 +273,7 @@ pub async fn about(
         let archived = archive::roots(view, ArchiveKind::Events)?;
         Ok((newest, archived.iter().map(|segment| segment.last_at).max()))
     });
+
     let (mut newest, archived_to) = read.await?;
     let mut is_truncated = false;
     if newest.len() <= ABOUT_MAX && archived_to.is_some_and(|archived_to| archived_to >= from) {

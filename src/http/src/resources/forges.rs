@@ -102,6 +102,7 @@ pub async fn set(
         wanted;
     let forge = Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret };
     let action = TriggerAction::SetForge(forge.clone().into());
+
     // Do a dry run first: the Raft log also stores rejected commands, and an invalid URL may
     // contain a password.
     let tried = action.clone();

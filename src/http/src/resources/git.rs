@@ -29,6 +29,7 @@ pub async fn serve(
             hint,
         ));
     };
+
     let name: RepositoryName = name.strip_suffix(".git").unwrap_or(&name).parse().map_err(
         |error: swell_model::ids::IdError| {
             Problem::invalid(error.to_string(), "check the name in the repository's address")
@@ -37,6 +38,7 @@ pub async fn serve(
     if caller.role == Role::Runner {
         attempts::check_fetch(&app, &caller, name.clone()).await?;
     }
+
     // Access follows from the verified role, regardless of how the guard classified the request.
     let access = if caller.role.allows(Role::Developer) {
         Access::Write { pusher: caller }

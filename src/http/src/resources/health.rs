@@ -43,6 +43,7 @@ pub async fn ready(
     let usage = app.content.usage().await;
     let check =
         |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
+
     // Raft keeps reporting the last leader until a new one is elected.
     let leader = status.leader.filter(|_| *app.node.in_touch().borrow());
     let mut checks = vec![
@@ -58,6 +59,7 @@ pub async fn ready(
         ),
         check("content", usage.is_ok(), usage.map_or_else(|error| error.to_string(), free_space)),
     ];
+
     if let Some(peers) = app.node.peers() {
         let state =
             Servers::load(&app.node.view())?.members.get(&peers.id()).map(|server| server.state);
@@ -67,6 +69,7 @@ pub async fn ready(
             state.map_or("joining", ServerState::name).to_owned(),
         ));
     }
+
     let ready = checks.iter().all(|check| check.ok);
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let checks = if query.verbose.is_some() { checks } else { Vec::new() };

@@ -72,6 +72,7 @@ pub async fn deliver(
             "deliver it again",
         )
     };
+
     let (body, place) =
         timeout(BODY_WITHIN, receive(body, &app.large_deliveries)).await.map_err(too_slow)??;
     let (mut secrets, mut is_incomplete) = open_secrets(&app, &hook).await?;
@@ -80,6 +81,7 @@ pub async fn deliver(
         app.token_freshness.wait(&app.node).await?;
         (secrets, is_incomplete) = open_secrets(&app, &hook).await?;
     }
+
     let headers = head.headers.clone();
     let reading = tokio::task::spawn_blocking(move || {
         let _place = place;
@@ -95,6 +97,7 @@ pub async fn deliver(
     if let Err(exceeded) = app.quotas.admit(Some(&sender), RequestClass::Hook, Instant::now()) {
         return Ok(exceeded.answer(Some(&sender)));
     }
+
     let passing = async {
         loop {
             match pass_on(&app, &sender, reaches.clone(), delivery.clone()).await {
@@ -103,6 +106,7 @@ pub async fn deliver(
             }
         }
     };
+
     let pipelines = timeout(LEADER_WITHIN, passing).await.map_err(|_| ProposeError::NoLeader)??;
     let status = if pipelines.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok((status, Json(json!({ "repository": delivery.repository, "event": delivery.event, "pipelines": pipelines })))
@@ -178,6 +182,7 @@ fn read(
     if secrets.is_empty() {
         return Ok(None);
     }
+
     let event =
         delivery::event_headers(provider).iter().copied().find_map(header).unwrap_or_default();
     let not_json = || {

@@ -125,6 +125,7 @@ pub async fn pull(
             hint,
         ));
     };
+
     let login = match &registry.login {
         Some(secret) => Some(app.secrets.open(secret, Purpose::Administration).await?),
         None => None,

@@ -99,6 +99,7 @@ pub async fn create_token(
         addresses: parsed("addresses", &new.addresses)?,
         environments: granted_environments(new.role, &new.environments, new.all_environments)?,
     });
+
     let secret = tokens::generate(new.role).map_err(Problem::internal)?;
     let hash = tokens::hash(&secret);
     let lifetime = new.lifetime_ms.map_or(DEFAULT_LIFETIME, Millis);
@@ -129,6 +130,7 @@ pub async fn join(
     {
         return Err(refuse(&app, sender, rejection));
     }
+
     let action = IdentityAction::Join {
         token: token.id(),
         key: key.hash,
@@ -136,6 +138,7 @@ pub async fn join(
         peer: peer.address,
     };
     propose(&app, sender, action).await?;
+
     let name = match applicant {
         Applicant::Agent { name, .. }
         | Applicant::Runner { name, .. }
@@ -145,6 +148,7 @@ pub async fn join(
             servers(&app)?.with_key(key.hash).ok_or(removed)?.to_string()
         }
     };
+
     let seal_key = app
         .options
         .identity

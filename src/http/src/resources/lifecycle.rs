@@ -86,6 +86,7 @@ impl Change {
             }
             Ok(impact)
         });
+
         let impact = impact.await?;
         let outcome =
             if is_dry_run { None } else { Some(app.propose(caller, guards, action).await?) };
@@ -268,10 +269,12 @@ pub async fn edit_pipeline(
         retention_age,
         retention_history,
     } = edit;
+
     // These settings decide whose code runs with the pipeline's data and grants.
     if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
         return Err(forbidden("only an admin may change the source or the file of a pipeline"));
     }
+
     let access =
         Box::new(SourceAccessEdit { login, logout, submodule_repositories: submodule_repos });
     if *access != SourceAccessEdit::default() && change.caller.0.role != Role::Admin {
@@ -279,6 +282,7 @@ pub async fn edit_pipeline(
             "only an admin may change which private repositories a pipeline reads",
         ));
     }
+
     access.check()?;
     let scheduling = scheduling.unwrap_or_default();
     if scheduling.needs_admin() && change.caller.0.role != Role::Admin {
@@ -286,12 +290,14 @@ pub async fn edit_pipeline(
             "only an admin may change the priorities or the runner labels of a pipeline, or schedule by the second",
         ));
     }
+
     let hint = "write minute, hour, day, month and weekday, such as `30 2 * * MON-FRI`, and a zone such as `Europe/Berlin`";
     let scheduling =
         scheduling.checked().map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
     if let Some(source) = &source {
         change.app.commits.check_source(source)?;
     }
+
     let edit = PipelineEdit {
         scheduling,
         access,

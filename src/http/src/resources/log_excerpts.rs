@@ -81,6 +81,7 @@ pub async fn get(
         text,
         matches: is_match,
     };
+
     let complete = was_read && attempt.log.is_some();
     Ok(Json(ExcerptView {
         lines: lines.into_iter().map(view).collect(),

@@ -64,6 +64,7 @@ pub async fn get(
             format!("lines count from 1; ask for 1 to {COUNT_MAX}"),
         ));
     }
+
     let attempt = logs::attempt(&app, id, query.attempt).await?;
     let digest = attempt.log.ok_or_else(|| {
         let detail = format!("attempt {} of {id} has no stored log", attempt.number);
@@ -74,6 +75,7 @@ pub async fn get(
             format!("while it runs, follow it with `swell logs {id} -f`"),
         )
     })?;
+
     let LogLines { line_count, first_error, mut chunks } =
         read_lines(Arc::clone(&app.content), digest, from - 1).await.map_err(logs::unreadable)?;
     let mut lines = Vec::new();

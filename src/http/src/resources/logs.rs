@@ -79,6 +79,7 @@ pub async fn log(
             chunks.map(|chunk| line(&LogLine::from(chunk.map_err(io::Error::other)?))),
         ));
     }
+
     let live = live(&app, id, &attempt, query.start)?;
     let chunks = stream::once(async move {
         let mut live = live.fuse().boxed();
@@ -131,6 +132,7 @@ fn live(
             "run the build again",
         ));
     }
+
     let Some(live) = app.logs.follow(id, attempt.number, start) else {
         let detail = format!(
             "runner {} has the log of {id}, and is not connected or has too many readers",

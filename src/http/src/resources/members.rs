@@ -88,6 +88,7 @@ pub async fn remove(
     if is_retry {
         return Ok(Json(ServerRemovalView { removed: found.is_err() }));
     }
+
     let server = found?;
     if !force {
         // Do a dry run first, so that no content is moved for a removal that will be refused.
@@ -105,6 +106,7 @@ pub async fn remove(
             check_content_is_found(&app, &name).await?;
         }
     }
+
     let healthy = app.node.survey().await?.healthy();
     app.propose(caller, guards, ServerAction::Remove { server, healthy, force }).await?;
     // A removed server no longer receives the log, so it cannot wait for its own removal.
@@ -185,6 +187,7 @@ pub async fn transfer(
     let chosen = successor(&servers, before, wanted, &healthy).map_err(Rejection::from)?;
     let outcome =
         app.propose(caller, guards, ServerAction::RecordTransfer { server: chosen }).await?;
+
     // A retry completes the first transfer, which may have failed, instead of starting another.
     let leader = if outcome.replayed {
         recorded_successor(&app, outcome.index).await?.or(wanted).unwrap_or(before)

@@ -182,6 +182,7 @@ fn page_of_names(
                 .collect()
         }
     };
+
     names.retain(|name| query.matches(name.as_str()) && Some(name) > after.as_ref());
     let next = (names.len() > limit).then(|| names[limit - 1].clone());
     names.truncate(limit);

@@ -144,6 +144,7 @@ pub async fn create(
         retention_age,
         retention_history,
     } = wanted;
+
     app.commits.check_source(&source)?;
     let default = Retention::default();
     let retention = Retention {
@@ -159,6 +160,7 @@ pub async fn create(
         supersede,
         retention,
     };
+
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/pipelines/{name}");
     Ok(shown(&app, name)?.after(&outcome).created(location))

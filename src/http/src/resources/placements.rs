@@ -69,11 +69,13 @@ pub async fn list(
             |_| true,
         ),
     });
+
     let (pipelines, last) = read.await?;
     let mut items = Vec::new();
     for pipeline in pipelines.into_iter().filter(|pipeline| pipeline.created_at.0 <= query.at) {
         items.extend(of_pipeline(&app, pipeline.name, Timestamp(query.at)).await?);
     }
+
     Ok(Json(Page {
         items,
         next: last.map(|last| last.name.to_string()),
@@ -103,6 +105,7 @@ async fn of_pipeline(
             break;
         }
     }
+
     let placement = |(environment, rollouts): (&EnvironmentName, &Vec<Rollout>)| {
         let present = deployments.iter().find(|deployment| deployment.environment == *environment);
         let placement =

@@ -59,6 +59,7 @@ pub async fn create(
     } else {
         app.sessions.recent_traffic(Some(pipeline.clone())).await
     };
+
     let read = app.read_latest(move |view| {
         let (purpose, environment, release) = match environment {
             environment if rollback => {
@@ -76,6 +77,7 @@ pub async fn create(
                 ));
             }
         };
+
         let planned = planned(view, &environment, &release, purpose)?;
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
@@ -85,6 +87,7 @@ pub async fn create(
             release.commit,
         ))
     });
+
     let (mut plan, pipeline, commit) = read.await?;
     // A rollback must not wait for a remote repository.
     if let Some(pipeline) = pipeline.filter(|pipeline| matches!(pipeline.source, Source::Hosted(_)))

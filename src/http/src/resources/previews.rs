@@ -43,6 +43,7 @@ fn not_on_trial(rollout: &RolloutHead) -> Problem {
         }
         None => "a rollback has taken its traffic".to_owned(),
     };
+
     let hint = format!(
         "a preview needs a running rollout that splits traffic; `swell status {}` lists those",
         rollout.pipeline

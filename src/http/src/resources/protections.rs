@@ -45,6 +45,7 @@ pub async fn protect(
             ));
         }
     };
+
     let protection = Protection { branches, promotion, approvals, approvers, operators };
     let outcome = app
         .propose(

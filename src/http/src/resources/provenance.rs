@@ -85,6 +85,7 @@ pub(super) async fn store(
     let time = |ms: u64| {
         jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default().to_string()
     };
+
     let provenance = Provenance {
         artifact: manifest.digest,
         pipeline: &pipeline,

@@ -72,6 +72,7 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
     let _: Pipeline =
         existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     rollouts::check_unfrozen(view, &environment, "try again later")?;
+
     let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;
     let Some(release) = deployment.and_then(|deployment| deployment.stable) else {
         let hint = format!("deploy it first: `swell deploy {pipeline} --env {environment}`");
@@ -81,6 +82,7 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
         Some(text) => releases::parse_file(&text)?,
         None => releases::of(view, &release)?.file,
     };
+
     if !variables.is_empty() {
         file = file.with_variables(&environment, variables).map_err(|found| {
             let hint = found.help.unwrap_or_else(|| {

@@ -66,6 +66,7 @@ pub async fn list(
             Order::PipelineAndNumber { before: before.clone().map(|id| (id.pipeline, id.number)) }
         }
     };
+
     let live = app.read(move |view| {
         let prefix = query.pipeline.map_or_else(Key::all, |pipeline| key(pipeline.as_str()));
         let scan = Scan { prefix, after: before.map(|id| release_key(&id)), backwards: true };
@@ -74,6 +75,7 @@ pub async fn list(
         Ok((Part { items, more_below: last.map(|last| last.id) }, has_archive))
     });
     let (live, has_archive) = live.await?;
+
     let part = if has_archive && !is_gapless(&live, &order) {
         let read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
         let read =
@@ -85,6 +87,7 @@ pub async fn list(
     } else {
         live
     };
+
     app.read(move |view| {
         let Part { items: releases, more_below: last } = part;
         let items = releases.iter().map(ReleaseView::brief).collect();

@@ -56,6 +56,7 @@ pub async fn create(
         .propose(caller, guards, EnvironmentAction::Restart { name, pipeline, target, why })
         .await?;
     let recent = app.sessions.recent_traffic(Some(chosen.pipeline.clone())).await;
+
     app.read(move |view| {
         let deployment = chosen_deployment(view, &chosen.pipeline, Some(chosen.environment))?;
         Ok(Answer::read(

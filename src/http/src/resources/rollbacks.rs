@@ -68,6 +68,7 @@ pub async fn create(
             rollouts::plannable(view, environment, release, Purpose::Rollback, None)
         })
         .await?;
+
     let action = RolloutAction::Create {
         environment,
         release,
@@ -129,12 +130,14 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
     {
         deployments.extend(view.get::<Deployment>(&deployment_key(&there.environment, pipeline))?);
     }
+
     // The record of an undeployed pipeline may remain in order to keep its quarantines.
     deployments.retain(|deployment| {
         !deployment.history.is_empty()
             || deployment.is_in_use()
             || deployment.open_rollouts().next().is_some()
     });
+
     // Nothing runs in an environment whose first deploy failed.
     let runs = |deployment: &Deployment| {
         deployment.is_in_use() || deployment.open_rollouts().next().is_some()
@@ -142,6 +145,7 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
     if deployments.iter().any(runs) {
         deployments.retain(runs);
     }
+
     match deployments.as_slice() {
         [] => Err(not_deployed(format!("{pipeline} is not deployed"))),
         [only] => Ok(only.clone()),

@@ -87,6 +87,7 @@ pub async fn list(
             )
         })
         .transpose()?;
+
     let Part { items: rollouts, more_below: last } =
         newest(&app, query.pipeline, query.environment, states, before, limit).await?;
     let waits = Arc::clone(&app.waits);
@@ -139,6 +140,7 @@ pub async fn newest(
                 .is_none_or(|environment| rollout.environment == *environment)
             && states.as_ref().is_none_or(|states| states.contains(&rollout.state))
     };
+
     let is_wanted = wanted.clone();
     let live = app.read(move |view| {
         let (heads, more_below) = if only_open {
@@ -158,16 +160,19 @@ pub async fn newest(
             let (heads, last) = page::collect(view, scan, limit, is_wanted)?;
             (heads, last.map(|rollout: RolloutHead| rollout.id))
         };
+
         let items = heads
             .into_iter()
             .map(|head| Rollout::without_targets(view, head))
             .collect::<Result<_, _>>()?;
         Ok(Part { items, more_below: more_below.map(|id| id.0) })
     });
+
     let part = live.await?;
     if only_open {
         return Ok(part);
     }
+
     archive::continued(
         app,
         &order,
@@ -192,6 +197,7 @@ fn open_rollouts(
     view.for_each(scan, |open: OpenRollout| ids.push(open.rollout))?;
     ids.retain(|id| before.is_none_or(|before| *id < before));
     ids.sort_by(|a, b| b.cmp(a));
+
     let mut heads = Vec::new();
     let mut ids = ids.into_iter().peekable();
     while let Some(id) = ids.next() {
@@ -383,6 +389,7 @@ pub async fn create(
         lift_hold,
         why,
     } = wanted;
+
     let consent =
         Some(Consent { migration, allows_empty_data: allow_empty_data, allows_older: allow_older });
     let chosen = move |view: &View| {
@@ -405,11 +412,13 @@ pub async fn create(
             }
             None => releases::chosen(view, &pipeline, release)?,
         };
+
         if !queue {
             check_unfrozen(view, &environment, "add --queue to deploy when the freeze ends")?;
         }
         plannable(view, environment, release, Purpose::Deploy, if_plan)
     };
+
     let (environment, release) = app.read_latest(chosen).await?;
     let action = RolloutAction::Create {
         environment,

@@ -42,6 +42,7 @@ pub async fn to_runner(
             "upgrade the older of runner and server",
         )
     })?;
+
     let granted = app
         .read_latest(move |view| {
             let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;

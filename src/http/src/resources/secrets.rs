@@ -121,6 +121,7 @@ pub async fn set(
             "`/openapi.json` describes it",
         )
     })?;
+
     let scope = scope.map(Scope::from).map(Box::new);
     let version = new_version(&app, &wanted).await?;
     let SetSecret { name, environment, why, .. } = wanted;
@@ -161,6 +162,7 @@ async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>
             ));
         }
     };
+
     if bytes.len() > VALUE_BYTES_MAX {
         let hint = "encrypt a larger file, and keep only its key as a secret";
         return Err(Problem::unprocessable(
@@ -212,6 +214,7 @@ pub async fn reveal(
         .await?;
     let value = app.secrets.value(&granted).await?;
     let version = granted.version.number;
+
     // Drop the idempotency key. With it, a repeated request would reveal the value without an
     // event.
     let guards = Guards { idempotency_key: None, fingerprint: None, ..guards };

@@ -93,6 +93,7 @@ pub async fn read(
     let environment = query.environment.clone();
     let deployment = app.read(move |view| chosen_deployment(view, &pipeline, environment)).await?;
     let reader = app.log_relay.reader(caller.0.to_string(), deployment.id(), query.service.clone());
+
     let reader = reader.ok_or_else(|| {
         let detail = "too many logs of services are being read, with this token or on this server";
         Problem::new(
@@ -103,6 +104,7 @@ pub async fn read(
         )
         .retryable()
     })?;
+
     let (targets, total) = app.read(move |view| targets(view, &deployment, query)).await?;
     let notice = (total > TARGETS_MAX as u64).then(|| {
         let text = format!("showing {TARGETS_MAX} of {total} targets, the unhealthy ones first; name another with --target");
@@ -136,6 +138,7 @@ fn targets(
             format!("`swell history {pipeline}` lists its rollouts"),
         ));
     }
+
     if let Some(service) = &query.service {
         check_service(view, deployment, &health, service)?;
     }
@@ -150,6 +153,7 @@ fn targets(
         }
         return Ok((vec![(target.index, name.to_string())], 1));
     }
+
     let order = [
         TargetHealth::Unhealthy,
         TargetHealth::Starting,
@@ -179,6 +183,7 @@ fn check_service(
                 .flat_map(|release| release.file.service.into_keys()),
         );
     }
+
     if known.contains(service) {
         return Ok(());
     }
@@ -207,6 +212,7 @@ pub async fn answer(
             "send output only when asked, and once",
         )
     })?;
+
     DefaultBodyLimit::max(PAGE_BYTES_MAX).apply(&mut request);
     let bytes = request.extract::<Bytes, _>().await.ok();
     let page =
@@ -217,6 +223,7 @@ pub async fn answer(
             "run the server's version of the agent",
         )
     })?;
+
     // The reader may have left meanwhile.
     reader.send(page).ok();
     Ok(StatusCode::NO_CONTENT)

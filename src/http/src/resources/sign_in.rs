@@ -67,6 +67,7 @@ pub async fn create_link(
             "run `swell ui`",
         ));
     }
+
     let (_, key) = random_key()?;
     let pass = Pass {
         token: token_of(&app, &caller)?.hash,
@@ -119,6 +120,7 @@ pub async fn create_session(
             ));
         }
     };
+
     let person = prove(&app, Proof::Secret(hash, peer.address), Usage::Other, &peer, || {
         format!("POST {}", uri.path())
     })
@@ -132,11 +134,13 @@ pub async fn create_session(
             "use the token of a viewer, developer or admin",
         ));
     }
+
     let token = token_of(&app, &person)?;
     if let Some(link) = link {
         use_link(&app, link, TokenAction::RecordLinkUse { token: token.id() }, person.clone())
             .await?;
     }
+
     let end =
         if person.role == Role::Viewer { Timestamp(u64::MAX) } else { now.plus(SESSION_LIFETIME) };
     let (key, key_hash) = random_key()?;

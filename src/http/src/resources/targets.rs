@@ -82,6 +82,7 @@ pub async fn list(
             false => Ok(None),
         };
         let prefix = query.prefix.as_deref().unwrap_or_default();
+
         let (mut targets, last) = match query.index {
             Some(index) => (
                 view.get(&key(index))?
@@ -100,6 +101,7 @@ pub async fn list(
                 )?
             }
         };
+
         targets.retain(|target| target.info.name.as_str().starts_with(prefix));
         let last = last.filter(|last| last.name.as_str().starts_with(prefix));
         let mut items = Vec::new();
@@ -111,6 +113,7 @@ pub async fn list(
             };
             items.push(TargetView::brief(target, &connected, chunk));
         }
+
         Ok(Json(Page {
             items,
             next: last.map(|last| last.name.to_string()),

@@ -65,6 +65,7 @@ pub async fn step(
         };
         Err(refusal.into())
     });
+
     let run = run.await?;
     let action = match step {
         Step::Spec => {
@@ -100,6 +101,7 @@ pub async fn step(
             }
         }
     };
+
     swell_system::crash::point("task::before_step");
     app.node.propose(Proposal::new(action, by)).await?;
     swell_system::crash::point("task::after_step");

@@ -161,6 +161,7 @@ pub async fn create(
         input,
         terminal,
     } = wanted;
+
     let (environment, pipeline) = app
         .read_latest(move |view| {
             Ok((chosen_deployment(view, &pipeline, environment)?.environment, pipeline))
@@ -169,6 +170,7 @@ pub async fn create(
     let input = terminal
         .map(|TerminalSize { rows, columns }| Input::Terminal { rows, columns })
         .or(input.then_some(Input::Pipe));
+
     let action = TaskAction::Request {
         environment,
         pipeline,
@@ -179,6 +181,7 @@ pub async fn create(
         target,
         input,
     };
+
     let outcome = app.propose(caller, guards, action).await?;
     let Subject::Task(id) = outcome.subject else {
         return Err(Problem::internal("a task's command was about no task"));
@@ -261,6 +264,7 @@ pub async fn output(
     {
         return Err(not_own(&run, "and admins may read its output"));
     }
+
     let (part, ended) = match run.output.filter(|_| run.exit.is_some()) {
         Some(stored) => {
             let bytes = read_small(&*app.content, stored.digest, OUTPUT_BYTES_MAX as u64).await?;
@@ -275,6 +279,7 @@ pub async fn output(
             (live.unwrap_or(OutputPart { offset, bytes: Vec::new() }), run.exit.is_some())
         }
     };
+
     Ok(Json(TaskOutputView {
         data: STANDARD.encode(&part.bytes),
         skipped: part.offset.saturating_sub(offset),
@@ -321,6 +326,7 @@ pub async fn input(
     if (by.role, &by.name) != (run.by.role, &run.by.name) {
         return Err(not_own(&run, "may send it input"));
     }
+
     let bytes = STANDARD.decode(&input.data).ok().filter(|bytes| bytes.len() <= INPUT_BYTES_MAX);
     let bytes = bytes.ok_or_else(|| {
         Problem::invalid("`data` is not up to 16 KiB in base64", "send it in smaller parts")
@@ -332,6 +338,7 @@ pub async fn input(
         bytes,
         is_last: input.last,
     };
+
     let taken = exchange(&app, &run, write).await.ok_or_else(|| {
         Problem::new(
             StatusCode::CONFLICT,

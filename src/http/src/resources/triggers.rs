@@ -80,6 +80,7 @@ pub async fn set(
     let settings = TriggerSettings { poll, hook_secret, forks };
     let by_name = key(name.as_str());
     let before: Option<Trigger> = app.read_latest(move |view| Ok(view.get(&by_name)?)).await?;
+
     // Checked here in order to return 403. `apply` checks again, because an admin may turn forks
     // off meanwhile.
     if !settings
@@ -93,6 +94,7 @@ pub async fn set(
             "ask an admin to turn on forks",
         ));
     }
+
     if let Some(secret) = &settings.hook_secret {
         app.secrets.open(secret, Purpose::Webhook { pipeline: name.clone() }).await?;
     }

@@ -46,6 +46,7 @@ pub async fn get(State(app): State<App>, At(id): At<String>) -> Result<Json<WhyV
             })
             .await;
     }
+
     Err(Problem::invalid(
         format!("`{id}` is not the id of a build or rollout"),
         "write an id such as `b42` or `r7`",
@@ -71,6 +72,7 @@ fn of_build(
         .as_ref()
         .or(shown.verification.as_ref())
         .or(failure.map(|failure| &failure.reason));
+
     Ok(WhyView {
         id: id.to_string(),
         summary: match shown.cancel_requested && !shown.ended {
@@ -113,6 +115,7 @@ fn of_rollout(
         .or(waiting.as_ref())
         .or(shown.waits_for.as_ref())
         .or(shown.why.as_ref());
+
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
     let hint = is_stuck
         .then(|| reason::not_restored_hint(rollout))
@@ -123,6 +126,7 @@ fn of_rollout(
         .health
         .as_ref()
         .map(|health| format!("; now {}: {}", health.state.name(), health.summary));
+
     Ok(WhyView {
         id: id.to_string(),
         summary: sentence(id, &format!("is {}", shown.state), because) + &now.unwrap_or_default(),

@@ -113,6 +113,7 @@ pub async fn oldest_first(
             as_of,
         }));
     }
+
     app.read(move |view| {
         let indexed = match selection.index() {
             Wanted::Audited => Some(read_audited(&events, cursor, limit)?),
@@ -129,6 +130,7 @@ pub async fn oldest_first(
                 as_of: view.applied(),
             }));
         }
+
         let mut items = Vec::new();
         let mut decoded = 0;
         loop {
@@ -185,6 +187,7 @@ pub async fn newest_first(
             break before;
         }
     };
+
     Ok(Json(Page {
         items,
         next: next.map(|seq| seq.to_string()),
@@ -217,6 +220,7 @@ async fn earlier(
             )?,
         ))
     });
+
     match live.await? {
         (before, found) if found.is_empty() => {
             archive::earlier_events(

@@ -49,6 +49,7 @@ impl SubjectFilter {
             );
             return Err(Problem::invalid("`subject` is not a filter of subjects", hint));
         }
+
         let only = match wanted.as_slice() {
             [only] => only.parse().ok(),
             _ => None,
@@ -150,6 +151,7 @@ impl EventStream {
                 tokio::time::sleep_until(self.share.reserve(std::time::Instant::now()).into())
                     .await;
             }
+
             // Mark before reading, so that an event that arrives during the read is not missed.
             self.newest.mark_unchanged();
             let (events, read_up_to) = match self.read_tail() {
@@ -165,6 +167,7 @@ impl EventStream {
             if has_advanced && Instant::now() < self.heartbeat_at {
                 continue;
             }
+
             match tokio::time::timeout_at(self.heartbeat_at, self.newest.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => {
@@ -227,6 +230,7 @@ impl EventStream {
             drop(permit);
             return Ok((encoded, Some(read.up_to)));
         }
+
         let read = self.app.read(move |_| {
             let newest = events.last();
             let found = match filter.only() {
@@ -245,6 +249,7 @@ impl EventStream {
             });
             Ok((encoded.collect(), read_up_to))
         });
+
         let read = read.await;
         drop(permit);
         read

@@ -85,6 +85,7 @@ impl MergedLog {
         {
             asking.push(source.refill(reader, now, self.follow));
         }
+
         let notices: Vec<_> = stream::iter(asking).buffer_unordered(ASKED_MAX).collect().await;
         let mut entries: Vec<_> = notices.into_iter().flatten().collect();
         entries.extend(std::iter::from_fn(|| self.earliest()));
@@ -130,12 +131,14 @@ impl Source {
         if let LogStart::Tail { age_max: Some(age), .. } = &mut start {
             age.0 = age.0.saturating_add(self.began.elapsed().as_millis() as u64);
         }
+
         let page = reader.page(self.target, start).await;
         let was_missing = std::mem::replace(&mut self.is_missing, page.is_err());
         let full_pages = std::mem::take(&mut self.full_pages);
         self.due = follow.then_some(
             now + if page == Err(NoPage::NoAnswer) { SILENT_PAUSE } else { FOLLOW_EVERY },
         );
+
         let remark = match page {
             Ok(LogPage { lines, next, has_more, .. }) => {
                 (self.lines, self.start) = (lines.into(), LogStart::After(next));

@@ -88,6 +88,7 @@ impl LogRelay {
             readers,
             tickets,
         });
+
         if let Some(peers) = relay.node.peers() {
             let relay = Arc::downgrade(&relay);
             peers.answer(&PAGE, move |_, query| {
@@ -151,6 +152,7 @@ impl LogRelay {
             tracing::error!(%error, "failed to read random bytes for a ticket");
             NoPage::NoAnswer
         })?;
+
         let ticket = u128::from_le_bytes(random);
         let (sender, page) = oneshot::channel();
         lock(&self.tickets).insert(ticket, sender);
@@ -159,6 +161,7 @@ impl LogRelay {
         if !self.sessions.request_logs(target, request) {
             return Err(NoPage::NotConnected);
         }
+
         let is_asked_for = |page: &LogPage| {
             service.iter().all(|service| page.lines.iter().all(|line| line.service == *service))
         };
@@ -179,6 +182,7 @@ impl LogRelay {
             NoPage::NoAnswer
         })?;
         servers.retain(|server| *server != peers.id());
+
         let _place = timeout(ANSWERED_WITHIN, self.remote_pages.acquire())
             .await
             .map_err(|_| NoPage::NoAnswer)?;

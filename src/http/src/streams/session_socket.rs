@@ -57,6 +57,7 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionUpgrade {
             let hint = "agents, gateways and runners connect here by themselves";
             Problem::new(StatusCode::UPGRADE_REQUIRED, "not_a_websocket", detail, hint)
         };
+
         // axum validates the request, but removes the connection from it, so clone that first.
         let connection = request.extensions.get::<OnUpgrade>().cloned();
         drop(
@@ -64,6 +65,7 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionUpgrade {
                 .await
                 .map_err(|rejection| refused(rejection.body_text()))?,
         );
+
         let opening = connection.zip(request.headers.get(SEC_WEBSOCKET_KEY));
         let (connection, key) =
             opening.ok_or_else(|| refused("sessions need HTTP/1.1".to_owned()))?;
@@ -89,6 +91,7 @@ impl SessionUpgrade {
                 Err(error) => tracing::debug!(%error, "session ended before it began"),
             }
         });
+
         let headers = [
             (CONNECTION, "upgrade"),
             (UPGRADE, "websocket"),
@@ -162,6 +165,7 @@ impl<T> SessionSocket<T> {
         else {
             return Err(ReceiveError::Malformed);
         };
+
         let bytes_max = match opcode {
             OpCode::Data(Data::Binary) => FRAME_BYTES_MAX,
             OpCode::Data(_) => return Err(ReceiveError::Malformed),
@@ -174,6 +178,7 @@ impl<T> SessionSocket<T> {
         if cursor.remaining() < bytes {
             return Ok(None);
         }
+
         self.received.advance(self.received.len() - cursor.remaining());
         let mut payload = self.received.split_to(bytes);
         // The bytes after a frame would keep the frame's buffer alive, so copy them. This is

@@ -57,12 +57,14 @@ async fn streams_of_one_token_leave_others_their_places() {
             .header("accept", "text/event-stream")
             .send()
     };
+
     let streams = join_all((0..100).map(|_| stream(Role::Viewer))).await;
     let count =
         |status| streams.iter().flatten().filter(|answer| answer.status() == status).count();
     assert_eq!((count(StatusCode::OK), count(StatusCode::TOO_MANY_REQUESTS)), (4, 96));
     assert_eq!(stream(Role::Developer).await.unwrap().status(), StatusCode::OK);
     assert_eq!(server.get("/v1/pipelines").await.0, StatusCode::OK, "another class");
+
     drop(streams);
     timeout(SOON, async {
         while stream(Role::Viewer).await.unwrap().status() != StatusCode::OK {}

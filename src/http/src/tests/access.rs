@@ -16,6 +16,7 @@ fn concrete(path: &str) -> String {
     } else {
         "b9"
     };
+
     let path = path
         .replace("{provider}/{pipeline}", "gitea/shop")
         .replace("{provider}", "gitea")
@@ -45,6 +46,7 @@ async fn request_without_valid_token_is_refused_except_for_health_document_and_p
                 assert_eq!(response.status(), StatusCode::OK, "{} {}", rule.method, rule.path);
                 continue;
             }
+
             assert_eq!(
                 response.status(),
                 StatusCode::UNAUTHORIZED,
@@ -52,6 +54,7 @@ async fn request_without_valid_token_is_refused_except_for_health_document_and_p
                 rule.method,
                 rule.path
             );
+
             if rule.needs != Needs::Signature {
                 let challenge = response.headers()[WWW_AUTHENTICATE].to_str().unwrap().to_owned();
                 assert!(
@@ -63,6 +66,7 @@ async fn request_without_valid_token_is_refused_except_for_health_document_and_p
                     "{challenge}"
                 );
             }
+
             assert_problem(
                 StatusCode::UNAUTHORIZED,
                 &response.json().await.unwrap(),
@@ -89,6 +93,7 @@ async fn role_is_refused_what_it_may_not_do() {
         assert_eq!(status, StatusCode::FORBIDDEN, "{} {}", rule.method, rule.path);
         assert_problem(status, &body, "forbidden");
     }
+
     for (role, path) in [
         (Role::Viewer, "/v1/agents/session"),
         (Role::Admin, "/v1/agents/session"),
@@ -98,6 +103,7 @@ async fn role_is_refused_what_it_may_not_do() {
         let (status, _) = answer(server.request(Method::GET, path, role)).await;
         assert_eq!(status, StatusCode::FORBIDDEN, "{role} {path}");
     }
+
     let push = "/git/shop/info/refs?service=git-receive-pack";
     let (status, _) = answer(server.request(Method::GET, push, Role::Viewer)).await;
     assert_eq!(status, StatusCode::FORBIDDEN, "a viewer may not push");
@@ -111,6 +117,7 @@ async fn role_is_refused_what_it_may_not_do() {
         assert_eq!(status, StatusCode::BAD_REQUEST, "{path} must not be read in two ways");
         assert_problem(status, &body, "invalid");
     }
+
     let environment = server.request(Method::POST, "/v1/environments", Role::Developer);
     assert_eq!(answer(environment).await.0, StatusCode::FORBIDDEN, "policy is the admin's");
     let since = server.node.events().range(before, 100).unwrap();
@@ -138,6 +145,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         lines.sort();
         lines
     };
+
     let developer = [
         "DELETE /v1/environments/{name}/deployments/{pipeline}/hold",
         "GET /v1/pipelines/{name}/logs",
@@ -172,6 +180,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         "POST /v1/tasks/{id}/input",
         "POST /v1/tasks/{id}/resolve",
     ];
+
     let agent = [
         "GET /v1/agents/secrets/{environment}/{release}",
         "GET /v1/agents/session",
@@ -183,6 +192,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         "POST /v1/blobs",
         "POST /v1/targets/{name}/drain",
     ];
+
     assert_eq!(reached(Role::Developer), developer);
     assert_eq!(reached(Role::Agent), agent);
     assert_eq!(
@@ -203,6 +213,7 @@ async fn every_documented_endpoint_has_one_rule_and_every_rule_an_endpoint() {
             assert_eq!(rules().iter().filter(is_this).count(), 1, "rules of {method} {path}");
         }
     }
+
     let server = browsers::with_page().await;
     for rule in rules() {
         let request = server.request(rule.method.clone(), &concrete(&rule.path), Role::Admin);
@@ -246,6 +257,7 @@ async fn token_is_accepted_as_password_only_for_git() {
         StatusCode::NOT_FOUND,
         "the token is good, the repository is not there"
     );
+
     let basic = server
         .client
         .get(format!("{}/v1/builds", server.base))

@@ -40,6 +40,7 @@ async fn canceled(server: &Server, name: &str, count: u8) -> Vec<BuildId> {
         supersede: false,
         retention: Retention { history: Millis(0), ..Retention::default() },
     };
+
     server.apply(create).await;
     let mut builds = Vec::new();
     for number in 0..count {
@@ -80,6 +81,7 @@ async fn archive(server: &Server, builds: &[BuildId]) {
         let entry = due.iter().find(|entry| entry.what == Archivable::Build(*id)).unwrap().clone();
         entries.push(SealedEntry { entry, revision: build.revision });
     }
+
     drop(view);
     let segment = put(server, write(ArchiveKind::Builds, records).unwrap()).await;
     server.apply(ArchiveAction::ArchiveRecords { entries, segment }).await;
@@ -96,6 +98,7 @@ async fn seal_events(server: &Server) -> EventSeq {
             writer.push(&event).unwrap();
         }
     }
+
     let sealed = writer.finish().unwrap();
     let up_to = sealed.up_to;
     let chain_head = sealed.head;
@@ -143,6 +146,7 @@ async fn archived_builds_are_shown_and_listed_with_those_in_state() {
         all.into_iter().map(|id| BuildId(id).to_string()).collect::<Vec<_>>()
     };
     let before = server.get(&format!("/v1/builds/{}", shop[1])).await.1;
+
     // No single number separates state from the archive: some builds of each pipeline are archived.
     archive(&server, &[shop[0], shop[1], site[1]]).await;
     archive(&server, &[shop[3], site[0]]).await;
@@ -151,6 +155,7 @@ async fn archived_builds_are_shown_and_listed_with_those_in_state() {
     assert_eq!(listed(&server, "/v1/builds?pipeline=site").await, newest_first(&[&site]));
     assert_eq!(listed(&server, "/v1/builds?state=ended").await, newest_first(&[&shop, &site]));
     assert_eq!(listed(&server, "/v1/builds?state=queued").await, Vec::<String>::new());
+
     let (status, body) = server.get("/v1/builds/b999").await;
     assert_eq!(status, StatusCode::NOT_FOUND, "{body}");
     assert_eq!(server.get("/v1/releases/shop@7").await.0, StatusCode::NOT_FOUND);
@@ -234,12 +239,14 @@ async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_n
     let former = canceled(&server, "shop", 6).await;
     archive(&server, &former[..5]).await;
     server.apply(PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
+
     // One step deletes the other build, and the next frees the name.
     for _ in 0..2 {
         server
             .apply(ClusterAction::CleanUp { subject: Subject::Pipeline("shop".parse().unwrap()) })
             .await;
     }
+
     let own = canceled(&server, "shop", 2).await;
     archive(&server, &own[..1]).await;
     assert_eq!(
@@ -260,6 +267,7 @@ async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_oth
     for number in 0..5 {
         server.done("/v1/environments", json!({ "name": format!("other-{number}") })).await;
     }
+
     server.done("/v1/environments", json!({ "name": "production" })).await;
     // No person made this change, so it is not audited.
     server
@@ -268,6 +276,7 @@ async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_oth
             why: "a test".into(),
         })
         .await;
+
     let changed_at = *server.node.last_event().borrow();
     server.pipeline("site").await;
     let first_page = async || {
@@ -280,6 +289,7 @@ async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_oth
             .map(|event| event["kind"].clone())
             .collect::<Vec<_>>()
     };
+
     assert_eq!(first_page().await, ["environment.created"]);
     while seal_events(&server).await < changed_at {}
     assert_eq!(first_page().await, ["environment.created"]);
@@ -295,10 +305,12 @@ async fn first_page_has_the_events_of_a_release_however_many_others_are_archived
         )
         .await;
     }
+
     let release = rollouts::release(&server, 1).await;
     let released_at = *server.node.last_event().borrow();
     server.pipeline("site").await;
     while seal_events(&server).await < released_at {}
+
     let subject = format!("release/{release}");
     let (_, page) = server.get(&format!("/v1/events?subject={subject}")).await;
     assert_eq!(page["items"][0]["subject"], subject, "{page}");
@@ -326,6 +338,7 @@ async fn archive_release(server: &Server, id: &str) {
     let release: Release = server.node.view().get(&key_of_release).unwrap().unwrap();
     archive(server, &[release.build]).await;
     server.apply(ArtifactAction::Abandon { digests: vec![release.artifact] }).await;
+
     let due: Vec<ArchiveEntry> = server.node.view().scan(&Scan::all(), 1000).unwrap();
     let entry = due
         .into_iter()
@@ -338,6 +351,7 @@ async fn archive_release(server: &Server, id: &str) {
         &release,
     )
     .unwrap();
+
     let segment = put(server, write(ArchiveKind::Releases, vec![record]).unwrap()).await;
     server
         .apply(ArchiveAction::ArchiveRecords {
@@ -356,6 +370,7 @@ async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
         swell_model::pipeline::PipelineEdit { retention_releases: Some(3), ..Default::default() };
     server.apply(PipelineAction::Edit { name: "shop".parse().unwrap(), edit }).await;
     server.done("/v1/environments", json!({ "name": "production" })).await;
+
     let mut releases = Vec::new();
     for number in 1..=8 {
         releases.push(rollouts::release(&server, number).await);
@@ -363,6 +378,7 @@ async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
     for release in &releases[3..5] {
         archive_release(&server, release).await;
     }
+
     releases.reverse();
     for limit in 1..=9 {
         assert_eq!(
@@ -381,6 +397,7 @@ async fn newest_events_go_on_into_the_archive_without_a_gap_or_a_repeat() {
     canceled(&server, "site", 3).await;
     seal_events(&server).await;
     canceled(&server, "wiki", 2).await;
+
     let events = async |query: &str| {
         let mut events = Vec::new();
         let mut cursor = String::new();
@@ -391,6 +408,7 @@ async fn newest_events_go_on_into_the_archive_without_a_gap_or_a_repeat() {
             cursor = format!("&cursor={next}");
         }
     };
+
     let all = events("").await;
     let middle =
         all.iter().find(|event| event["pipeline"] == "site").unwrap()["at"].as_u64().unwrap();

@@ -125,6 +125,7 @@ async fn link_signs_in_once_and_no_session_makes_one() {
         answer(session.request(&server, Method::GET, "/v1/whoami")).await.1["role"],
         "admin"
     );
+
     let (status, again) = answer(signing_in(&server, &link)).await;
     assert_eq!(
         (status, &again["detail"]),
@@ -134,6 +135,7 @@ async fn link_signs_in_once_and_no_session_makes_one() {
         answer(session.request(&server, Method::POST, "/v1/sign-in-links")).await.0,
         StatusCode::FORBIDDEN
     );
+
     // A service on the same host receives the cookie.
     let stolen = json!({ "code": session.cookie.split_once('=').unwrap().1 });
     assert_eq!(answer(signing_in(&server, &stolen)).await.0, StatusCode::UNAUTHORIZED);
@@ -188,6 +190,7 @@ async fn websocket_takes_the_key_as_a_subprotocol_and_does_not_repeat_it() {
             .ok()
             .map(|(_, response)| response.headers()["sec-websocket-protocol"].clone())
     };
+
     assert_eq!(
         connect(format!("swell, swell.session.{key}"), &server.base).await.unwrap(),
         "swell"
@@ -208,6 +211,7 @@ async fn every_path_of_the_dashboard_gets_the_page_and_files_are_compressed() {
             .await
             .unwrap()
     };
+
     for path in ["/", "/ui/rollouts/r7"] {
         let page = get(path).await;
         assert!(
@@ -219,6 +223,7 @@ async fn every_path_of_the_dashboard_gets_the_page_and_files_are_compressed() {
         assert_eq!(page.headers()["cache-control"], "no-cache");
         assert_eq!(page.text().await.unwrap(), "<!doctype html>");
     }
+
     let script = get("/ui/assets/app-1.js").await;
     let mut unpacked = Vec::new();
     assert_eq!(script.headers()["content-type"], "text/javascript; charset=utf-8");

@@ -57,10 +57,12 @@ async fn overview_lists_what_needs_a_person_now_and_forgets_what_was_mended() {
     pass_step(&server, "r2").await;
     conditions_become(&server, json!([])).await;
     server.done("/v1/rollouts/r2/pause", json!({ "why": "lunch" })).await;
+
     let paused = "The rollout of shop@2 to production needs a decision";
     server.apply(away([1])).await;
     conditions_become(&server, json!(["web-1 is unreachable", paused])).await;
     server.apply(away([0])).await;
+
     let unknown = "Service web of shop in production is on unreachable targets only";
     conditions_become(&server, json!([unknown, "web-0, web-1 are unreachable", paused])).await;
     assert_eq!(server.get("/v1/overview").await.1["rollouts"][0]["next_step"], Value::Null);
@@ -81,6 +83,7 @@ async fn overview_is_paged_and_filtered_by_name() {
     for name in ["blog", "shop-admin", "wiki"] {
         server.pipeline(name).await;
     }
+
     let page = |overview: &Value| {
         json!([
             each(&overview["pipelines"], "name"),
@@ -89,6 +92,7 @@ async fn overview_is_paged_and_filtered_by_name() {
             overview["rollout_count"]
         ])
     };
+
     until(&server, "/v1/overview?limit=2", page, json!([["blog", "shop"], "shop", 4, 1])).await;
     until(
         &server,
@@ -97,6 +101,7 @@ async fn overview_is_paged_and_filtered_by_name() {
         json!([["shop-admin", "wiki"], null, 4, 1]),
     )
     .await;
+
     until(
         &server,
         "/v1/overview?search=HOP&limit=1&cursor=shop",
@@ -105,6 +110,7 @@ async fn overview_is_paged_and_filtered_by_name() {
     )
     .await;
     until(&server, "/v1/overview?pipeline=wiki", page, json!([["wiki"], null, 1, 0])).await;
+
     let shop = server.get("/v1/overview?pipeline=shop").await.1["pipelines"][0].clone();
     assert_eq!(
         (&shop["last_build"]["release"], &shop["deployments"][0]["stable"]),
@@ -172,18 +178,22 @@ async fn placements_say_what_ran_at_a_past_time() {
     let before_all = moment(&server).await;
     server.done("/v1/rollouts", wanted.clone()).await;
     carry_out(&server, "r1").await;
+
     let settled = moment(&server).await;
     release(&server, 2).await;
     server.done("/v1/rollouts", wanted).await;
     start_or_reject(&server, "r2").await;
+
     let first_wave = moment(&server).await;
     while server.get("/v1/rollouts/r2").await.1["wave"] == 1 {
         pass_step(&server, "r2").await;
     }
+
     let second_wave = moment(&server).await;
     while server.get("/v1/rollouts/r2").await.1["ended"] == false {
         pass_step(&server, "r2").await;
     }
+
     let deployed = moment(&server).await;
     let ran = async |at: u64| {
         each(
@@ -196,6 +206,7 @@ async fn placements_say_what_ran_at_a_past_time() {
     assert_eq!(ran(first_wave).await, ["wave 1 of 2, from shop@1 to shop@2"]);
     assert_eq!(ran(second_wave).await, ["wave 2 of 2, from shop@1 to shop@2"]);
     assert_eq!(ran(deployed).await, ["shop@2"]);
+
     server.done("/v1/environments/production/undeploy", json!({ "pipeline": "shop" })).await;
     assert_eq!(ran(settled).await, ["shop@1"]);
     assert_eq!(ran(deployed).await, ["shop@2, unless it was undeployed by then"]);
@@ -208,6 +219,7 @@ async fn changes_come_newest_first_and_are_filtered_by_time_person_and_pipeline(
     start_or_reject(&server, "r2").await;
     server.done("/v1/rollouts/r2/pause", json!({})).await;
     server.done("/v1/environments/production/freeze", json!({ "why": "sale" })).await;
+
     let changes = async |query: String| {
         each(
             &server.get(&format!("/v1/events?order=newest&only=changes&{query}")).await.1["items"],
@@ -217,6 +229,7 @@ async fn changes_come_newest_first_and_are_filtered_by_time_person_and_pipeline(
     let paused = "The rollout of shop@2 to production was paused";
     assert_eq!(changes("limit=2".into()).await, ["Environment production was frozen", paused]);
     assert_eq!(changes(format!("pipeline=shop&since={}", deployed + 1)).await, [paused]);
+
     let earlier = [
         "The rollout of shop@2 to production was requested",
         "Release shop@2 is ready",
@@ -240,6 +253,7 @@ async fn rollout_names_the_targets_that_it_waits_for() {
             left_out: Default::default(),
         })
         .await;
+
     assert_eq!(
         server.get("/v1/rollouts/r2").await.1["slowest"],
         json!([{ "target": canary, "progress": null, "since": null, "problem": null }])

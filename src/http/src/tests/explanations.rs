@@ -110,6 +110,7 @@ async fn report_failure(server: &Server, release: &str, step: AssignedBy, hint: 
         output: String::new(),
         output_blob: None,
     };
+
     let report = Report {
         assigned_by: Some(step),
         progress: Progress::Failed,
@@ -135,6 +136,7 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
                 left_out: Default::default(),
             })
             .await;
+
         report_failure(&server, "shop@2", AssignedBy::Change(rollout), "correct the release").await;
         server
             .apply(RolloutAction::RecordVerdict {
@@ -146,10 +148,12 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
                 evidence: evidence(verdict),
             })
             .await;
+
         server.apply(RolloutAction::RevertTargets { rollout, targets: [0].into() }).await;
         if is_reported {
             report_failure(&server, "shop@1", AssignedBy::Revert(rollout), hint).await;
         }
+
         let elapsed = Millis::from_secs(86_400);
         server
             .apply(RolloutAction::RecordElapsed {
@@ -160,6 +164,7 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
                 elapsed,
             })
             .await;
+
         server
             .apply(RolloutAction::FinishRollback { rollout, unreachable: Default::default() })
             .await;
@@ -205,10 +210,12 @@ async fn deployments_of_a_pipeline_are_listed_without_reading_those_of_others() 
     server
         .done("/v1/environments", json!({ "name": "staging", "selector": { "tier": "staging" } }))
         .await;
+
     let labels = [("tier".to_owned(), "staging".to_owned())].into();
     server.apply(FleetAction::Join { info: TargetInfo { labels, ..info(90) } }).await;
     release(&server, 1).await;
     server.pipeline("store").await;
+
     let path = format!("/v1/pipelines/store/artifacts?commit={:040x}&file_bytes={}", 1, FILE.len());
     let body = [FILE.as_bytes(), &packed(server.dir.path(), "store")].concat();
     answer(server.request(Method::POST, &path, Role::Developer).body(body)).await;
@@ -219,11 +226,13 @@ async fn deployments_of_a_pipeline_are_listed_without_reading_those_of_others() 
             .done("/v1/rollouts", json!({ "pipeline": pipeline, "environment": environment }))
             .await;
     }
+
     let (_, first) = server.get("/v1/deployments?pipeline=shop&limit=1").await;
     assert_eq!(
         (&first["items"][0]["environment"], &first["next"]),
         (&json!("production"), &json!("production/shop"))
     );
+
     let (_, last) =
         server.get("/v1/deployments?pipeline=shop&limit=1&cursor=production/shop").await;
     assert_eq!(

@@ -20,11 +20,13 @@ async fn git(dir: &Path, arguments: &[&str]) -> (bool, String) {
         "-c",
         "init.defaultBranch=main",
     ]);
+
     command
         .args(arguments)
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
         .env("GIT_CONFIG_NOSYSTEM", "1")
         .env("GIT_TERMINAL_PROMPT", "0");
+
     let output =
         tokio::time::timeout(SOON, command.kill_on_drop(true).output()).await.unwrap().unwrap();
     let said = [output.stdout, output.stderr].concat();
@@ -92,6 +94,7 @@ async fn commits_are_described_by_id_and_between_releases() {
         ok(&work, &["commit", "-q", "--allow-empty", "-m", subject]).await;
         commits.push(ok(&work, &["rev-parse", "HEAD"]).await);
     }
+
     let url =
         server.base.replace("http://", &format!("http://ada:{}@", server.token(Role::Developer)))
             + "/git/shop.git";
@@ -106,6 +109,7 @@ async fn commits_are_described_by_id_and_between_releases() {
             StatusCode::CREATED
         );
     }
+
     let listed =
         async |query: &str| server.get(&format!("/v1/pipelines/shop/commits?{query}")).await.1;
     let between = listed("from=shop@1&to=shop@2").await["commits"].clone();

@@ -94,6 +94,7 @@ impl Server {
         };
         let hosted =
             HostedRepositories::open(dir.path().join("git"), Arc::new(push_sink)).await.unwrap();
+
         let api = Api {
             backups: None,
             node: node.clone(),
@@ -110,6 +111,7 @@ impl Server {
             commits: swell_repositories::Commits::new(node.clone(), None),
             options,
         };
+
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
@@ -290,6 +292,7 @@ impl SessionSink for Sessions {
                 }
             }
         });
+
         Box::pin(std::future::poll_fn(move |context| {
             self.polls.fetch_add(1, Ordering::Relaxed);
             serving.as_mut().poll(context)

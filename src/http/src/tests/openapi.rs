@@ -72,6 +72,7 @@ fn inputs_have_patterns_and_bounds_and_what_is_created_has_links() {
             );
         }
     }
+
     assert_eq!(
         document["components"]["schemas"]["CreateRollout"]["properties"]["environment"]["maxLength"],
         63
@@ -105,6 +106,7 @@ fn each_operation_has_an_id_of_its_own_made_of_a_verb_and_a_noun() {
     };
     let others: Vec<_> = ids.iter().filter(|id| !is_camel_case(id)).collect();
     assert!(others.is_empty(), "write them as `getRollout`: {others:?}");
+
     ids.sort_unstable();
     let twice: Vec<_> = ids.windows(2).filter(|pair| pair[0] == pair[1]).collect();
     assert!(ids.len() > 50 && twice.is_empty(), "{twice:?}");
@@ -122,6 +124,7 @@ fn openapi_descriptions_say_more_than_one_word() {
             _ => {}
         }
     }
+
     let mut found = Vec::new();
     collect(&openapi(), &mut found);
     let vague = ["Which", "Whose", "Where", "Who", "What", "How", "Its", "Why", "When"];

@@ -54,10 +54,12 @@ async fn large_artifact(server: &Server) -> String {
     let noise: Vec<u8> =
         (0..1_u64 << 19).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
     std::fs::write(tree.join("noise"), noise).unwrap();
+
     let mut archive = Vec::new();
     pack(&tree, &mut archive, PackOptions { mtime_secs: 1 }).unwrap();
     let (status, build) = rollouts::push(server, 9, FILE, archive).await;
     assert_eq!(status, StatusCode::CREATED, "{build}");
+
     let (_, release) =
         server.get(&format!("/v1/releases/{}", build["release"].as_str().unwrap())).await;
     release["artifact"].as_str().unwrap().to_owned()
@@ -165,10 +167,12 @@ async fn output_of_a_failing_fleet_leaves_pushes_their_places() {
         "POST /v1/blobs HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 9\r\nexpect: 100-continue\r\n\r\n"
     );
     stuck.write_all(head.as_bytes()).await.unwrap();
+
     // The server asks for the body once the request has its slot.
     let mut answer = [0; 12];
     tokio::time::timeout(SOON, stuck.read_exact(&mut answer)).await.unwrap().unwrap();
     assert_eq!(&answer, b"HTTP/1.1 100");
+
     let status = async |method, path, role| {
         server.request(method, path, role).body("panic").send().await.unwrap().status()
     };
@@ -176,6 +180,7 @@ async fn output_of_a_failing_fleet_leaves_pushes_their_places() {
         status(Method::POST, "/v1/blobs", Role::Agent).await,
         StatusCode::SERVICE_UNAVAILABLE
     );
+
     let fetch =
         status(Method::GET, "/git/none/info/refs?service=git-upload-pack", Role::Viewer).await;
     assert_eq!(fetch, StatusCode::NOT_FOUND, "git was asked");
@@ -238,6 +243,7 @@ async fn runner_keeps_no_place_with_a_body_that_never_comes() {
         "POST /v1/attempts/b1/1/secrets HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 9\r\n\r\n"
     );
     stalled.write_all(head.as_bytes()).await.unwrap();
+
     let mut status = [0; 12];
     tokio::time::timeout(WITHOUT_WAITING, stalled.read_exact(&mut status))
         .await

@@ -56,6 +56,7 @@ async fn consecutive_pages_of_list_have_no_gap_or_repeat() {
     for name in ["e", "b", "d", "a", "c"] {
         server.pipeline(name).await;
     }
+
     let mut names = Vec::new();
     let mut path = "/v1/pipelines?limit=2".to_owned();
     for _ in 0..5 {
@@ -66,6 +67,7 @@ async fn consecutive_pages_of_list_have_no_gap_or_repeat() {
         let Some(next) = page["next"].as_str() else { break };
         path = format!("/v1/pipelines?limit=2&cursor={next}");
     }
+
     assert_eq!(names, ["a", "b", "c", "d", "e"]);
     for bad in ["limit=0", "limit=501", "limit=x", "cursor=A!"] {
         let (status, body) = server.get(&format!("/v1/pipelines?{bad}")).await;
@@ -88,6 +90,7 @@ async fn builds_are_listed_newest_first_and_filtered() {
             "a runner: none is connected, or all are drained or have a full disk; see `swell runner ls`"
         );
     }
+
     let ids = async |query: &str| {
         let (_, page) = server.get(&format!("/v1/builds{query}")).await;
         page["items"]
@@ -97,16 +100,19 @@ async fn builds_are_listed_newest_first_and_filtered() {
             .map(|build| build["id"].as_str().unwrap().to_owned())
             .collect::<Vec<_>>()
     };
+
     assert_eq!(ids("").await, ["b3", "b2", "b1"]);
     assert_eq!(ids("?pipeline=shop").await, ["b3", "b1"]);
     assert_eq!(ids("?cursor=b3&limit=1").await, ["b2"]);
     server.done("/v1/builds/b1/cancel", json!({})).await;
     assert_eq!(ids("?state=open").await, ["b3", "b2"]);
     assert_eq!(ids("?state=canceled").await, ["b1"]);
+
     let retried = server.done("/v1/builds/b1/retry", json!({})).await;
     assert_eq!((&retried["id"], &retried["state"]), (&json!("b4"), &json!("queued")));
     let (status, body) = server.post("/v1/builds/b4/retry", json!({})).await;
     assert_problem(status, &body, "illegal_transition");
+
     let (status, body) =
         server.post("/v1/builds", json!({ "pipeline": "shop", "ref": "main" })).await;
     assert_eq!((status, &body["hint"]), (StatusCode::BAD_REQUEST, &json!("name the commit")));
@@ -121,6 +127,7 @@ async fn change_with_stale_etag_is_refused() {
             json!({ "name": "production", "min_bake": "5m", "max_first_wave": "10%" }),
         )
         .await;
+
     let shown = server
         .request(Method::GET, "/v1/environments/production", Role::Viewer)
         .send()
@@ -129,6 +136,7 @@ async fn change_with_stale_etag_is_refused() {
     let tag = shown.headers()[ETAG].to_str().unwrap().to_owned();
     let body: Value = shown.json().await.unwrap();
     assert_eq!((&body["min_bake_ms"], &body["max_first_wave"]), (&json!(300_000), &json!("10%")));
+
     let freeze = |tag: &str| {
         let request =
             server.request(Method::POST, "/v1/environments/production/freeze", Role::Admin);
@@ -140,6 +148,7 @@ async fn change_with_stale_etag_is_refused() {
         (StatusCode::OK, &json!("black friday")),
         "{frozen}"
     );
+
     let (status, body) = freeze(&tag).await;
     assert_problem(status, &body, "revision_changed");
     assert_eq!(status, StatusCode::PRECONDITION_FAILED);
@@ -183,6 +192,7 @@ async fn target_whose_agent_is_away_is_disconnected_and_can_be_removed_once_it_i
             server.get("/v1/targets/web-0").await.1["state"].clone(),
         )
     };
+
     let both = |state: &str| (json!(state), json!(state));
     server
         .apply(FleetAction::RecordPresence {
@@ -191,6 +201,7 @@ async fn target_whose_agent_is_away_is_disconnected_and_can_be_removed_once_it_i
             disconnected: Default::default(),
         })
         .await;
+
     assert_eq!(state().await, both("connected"));
     server
         .apply(FleetAction::RecordPresence {
@@ -199,10 +210,12 @@ async fn target_whose_agent_is_away_is_disconnected_and_can_be_removed_once_it_i
             disconnected: all(),
         })
         .await;
+
     assert_eq!(state().await, both("disconnected"));
     let remove = || answer(server.request(Method::DELETE, "/v1/targets/web-0", Role::Admin));
     let (status, body) = remove().await;
     assert_problem(status, &body, "not_cordoned");
+
     server.apply(FleetAction::DeclareLost { targets: all() }).await;
     assert_eq!(state().await, both("lost"));
     assert_eq!(remove().await.0, StatusCode::OK);
@@ -261,12 +274,14 @@ async fn repeated_idempotency_key_repeats_answer_not_change() {
         let replayed = response.headers().contains_key("idempotency-replayed");
         (response.status(), replayed, response.json::<Value>().await.unwrap())
     };
+
     let again = json!({ "pipeline": "shop", "commit": "1".repeat(40), "again": true });
     let (status, replayed, first) = send("/v1/builds", again.clone()).await;
     assert_eq!((status, replayed), (StatusCode::CREATED, false));
     let (status, replayed, second) = send("/v1/builds", again).await;
     assert_eq!((status, replayed), (StatusCode::CREATED, true));
     assert_eq!(first["id"], second["id"]);
+
     let (status, replayed, _) = send("/v1/repositories", json!({ "name": "shop" })).await;
     assert_eq!((status, replayed), (StatusCode::CREATED, false), "a key counts for one route");
     let other = json!({ "pipeline": "shop", "commit": "2".repeat(40), "again": true });
@@ -299,6 +314,7 @@ async fn retry_is_answered_after_branch_was_deleted() {
             .apply(RepositoryAction::Push { repository, updates: vec![update], bundle: None })
             .await;
     };
+
     moved(None, Some(&first)).await;
     let build = json!({ "pipeline": "shop", "ref": "topic" });
     let send = async || {
@@ -310,6 +326,7 @@ async fn retry_is_answered_after_branch_was_deleted() {
         )
         .await
     };
+
     let (status, made) = send().await;
     assert_eq!(status, StatusCode::CREATED, "{made}");
     moved(Some(&first), None).await;
@@ -339,6 +356,7 @@ async fn health_and_metrics_report_leader_and_counts() {
     let (status, ready) = server.get("/readyz?verbose").await;
     assert_eq!((status, &ready["ready"]), (StatusCode::OK, &json!(true)), "{ready}");
     assert_eq!(ready["checks"].as_array().unwrap().len(), 3);
+
     let (_, text) = server.get("/metrics").await;
     let text = text.as_str().unwrap();
     for line in
@@ -346,6 +364,7 @@ async fn health_and_metrics_report_leader_and_counts() {
     {
         assert!(text.lines().any(|found| found == line), "{line} in {text}");
     }
+
     assert!(text.lines().all(|line| line.starts_with("# ") || line.starts_with("swell_")));
     let (_, cluster) = server.get("/v1/cluster").await;
     assert_eq!((&cluster["server"], &cluster["leader"]), (&json!(1), &json!(1)));

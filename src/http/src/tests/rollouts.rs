@@ -33,6 +33,7 @@ pub async fn fleet_with(options: Options, count: u32) -> Server {
             json!({ "name": "production", "selector": { "tier": "production" } }),
         )
         .await;
+
     for number in 0..count {
         server.apply(FleetAction::Join { info: of_tier(number, "production") }).await;
     }
@@ -116,6 +117,7 @@ pub async fn pass_step(server: &Server, id: &str) {
             .apply(FleetAction::RecordReports { targets: targets.iter().map(report).collect() })
             .await;
     }
+
     for gate in rollout.pending.iter().chain([&rollout.gate]) {
         server.apply(rollout.verdict_of(*gate, Verdict::Pass, evidence(Verdict::Pass))).await;
     }
@@ -237,6 +239,7 @@ async fn truncated_copy_of_an_artifact_is_set_aside_and_not_served() {
     let digits = digest.trim_start_matches("sha256:");
     let object = content.join("objects").join(&digits[..2]).join(&digits[2..]);
     std::fs::File::options().write(true).open(object).unwrap().set_len(8).unwrap();
+
     let request =
         server.request(Method::GET, &format!("/v1/artifacts/{digest}/content"), Role::Viewer);
     assert_eq!(
@@ -260,6 +263,7 @@ fn with_entry(kind: tar::EntryType, path: &str, link: &str) -> Vec<u8> {
         header.set_cksum();
         header.as_bytes().to_vec()
     };
+
     let tar = [entry(tar::EntryType::Regular, "web", ""), entry(kind, path, link), vec![0; 1024]]
         .concat();
     zstd::encode_all(&tar[..], 1).unwrap()
@@ -295,6 +299,7 @@ async fn harmful_archive_is_refused_and_makes_no_release() {
         assert_problem(status, &body, "harmful_archive");
         assert!(body["detail"].as_str().unwrap().contains(why), "{why}: {body}");
     }
+
     let (_, builds) = server.get("/v1/builds").await;
     let (_, releases) = server.get("/v1/releases?pipeline=shop").await;
     assert_eq!(
@@ -313,6 +318,7 @@ async fn first_deploy_is_shown_as_one_batch() {
         .replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"\nmax_unavailable = 1");
     let (status, build) = push(&server, 1, &file, packed(server.dir.path(), "release 1")).await;
     assert_eq!(status, StatusCode::CREATED, "{build}");
+
     let asked = json!({ "pipeline": "shop", "environment": "production" });
     let (_, plan) = server.post("/v1/plans", asked.clone()).await;
     assert_eq!(
@@ -540,6 +546,7 @@ async fn deploy_to_a_frozen_environment_fails_unless_it_is_queued() {
             && problem["detail"].as_str().unwrap().ends_with("(black friday)"),
         "{problem}"
     );
+
     wanted["queue"] = json!(true);
     let queued = server.done("/v1/rollouts", wanted).await;
     assert_eq!((&queued["id"], &queued["state"]), (&json!("r1"), &json!("blocked")));
@@ -555,6 +562,7 @@ async fn deploy_without_a_release_refuses_an_unmerged_branch_by_name() {
     );
     let body = [FILE.as_bytes(), &packed(server.dir.path(), "danger")].concat();
     answer(server.request(Method::POST, &path, Role::Developer).body(body)).await;
+
     let (status, problem) = server
         .post("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" }))
         .await;
@@ -621,6 +629,7 @@ async fn plan_warns_when_it_goes_back_across_an_irreversible_release() {
             .await;
         carry_out(&server, &format!("r{number}")).await;
     }
+
     let warning = async |to| {
         server
             .done("/v1/plans", json!({ "pipeline": "shop", "rollback": true, "release": to }))

@@ -70,6 +70,7 @@ async fn pages_of_targets_are_merged_by_time() {
         };
         assert_eq!(send(&server, request.ticket, &page).await, StatusCode::NO_CONTENT);
     }
+
     assert_eq!(texts(response).await, ["1", "2", "3", "4", "5", "6"]);
     drop(requests);
     assert_eq!(

@@ -84,6 +84,7 @@ async fn resumed_stream_has_no_gap_or_repeat() {
             }
         })
     };
+
     let mut seen = Vec::new();
     let mut last = None;
     // Six followers, one after the other, while the log grows.
@@ -92,6 +93,7 @@ async fn resumed_stream_has_no_gap_or_repeat() {
         seen.extend(follower.events(10).await);
         last = seen.last().cloned();
     }
+
     writing.await.unwrap();
     let (_, page) = server.get("/v1/events?limit=500").await;
     let all: Vec<_> = page["items"]
@@ -111,6 +113,7 @@ async fn stream_from_oldest_event_has_each_event_once_in_order() {
     // Create more events than one read returns.
     let names: Vec<String> = (0..300).map(|number| format!("p{number}")).collect();
     futures::future::join_all(names.iter().map(|name| server.pipeline(name))).await;
+
     let newest = server.node.last_event().borrow().to_string();
     let mut follower = Sse::open(&server, "?after=0.0", None).await;
     let mut seen = Vec::new();
@@ -122,6 +125,7 @@ async fn stream_from_oldest_event_has_each_event_once_in_order() {
             _ => {}
         }
     }
+
     let mut all = Vec::new();
     let mut path = "/v1/events?limit=150".to_owned();
     loop {
@@ -146,6 +150,7 @@ async fn filtered_stream_has_only_wanted_subjects_and_cursor_advances() {
     let server = Server::with(options).await;
     let mut follower = Sse::open(&server, "?subject=repository/,pipeline/shop", None).await;
     assert_eq!(follower.next().await.1, "cursor", "it says at once where it begins");
+
     for name in ["a", "b"] {
         server.pipeline(name).await;
     }
@@ -159,6 +164,7 @@ async fn filtered_stream_has_only_wanted_subjects_and_cursor_advances() {
             }
         }
     };
+
     tokio::time::timeout(SOON, moved).await.expect("the cursor passes what was not wanted");
     server.pipeline("shop").await;
     server.done("/v1/repositories", json!({ "name": "r" })).await;
@@ -174,6 +180,7 @@ async fn filtered_stream_has_only_wanted_subjects_and_cursor_advances() {
             );
         }
     }
+
     assert_eq!(subjects, ["pipeline/shop", "repository/r"]);
     for bad in ["?subject=shop", "?after=yesterday"] {
         let (status, body) = server.get(&format!("/v1/events{bad}")).await;
@@ -187,6 +194,7 @@ async fn what_people_did_is_listed_without_what_machines_did() {
     server.apply(FleetAction::Join { info: info(1) }).await;
     server.pipeline("a").await;
     server.apply(FleetAction::Join { info: info(2) }).await;
+
     let kinds = async |query: &str| -> Vec<String> {
         let (_, page) = server.get(&format!("/v1/events?only=audit{query}")).await;
         page["items"]
@@ -196,6 +204,7 @@ async fn what_people_did_is_listed_without_what_machines_did() {
             .map(|event| event["kind"].as_str().unwrap().to_owned())
             .collect()
     };
+
     assert_eq!(kinds("").await, [&["token.created"; 6][..], &["pipeline.created"]].concat());
     assert_eq!(kinds("&subject=pipeline/").await, ["pipeline.created"]);
     assert_eq!(kinds("&subject=target/").await, [""; 0]);
@@ -212,6 +221,7 @@ async fn second_page_after_event_continues_first_and_both_positions_are_refused(
     for name in ["a", "b", "c", "d"] {
         server.pipeline(name).await;
     }
+
     let (_, all) = server.get("/v1/events?subject=pipeline/").await;
     let seqs = |page: &Value| -> Vec<String> {
         page["items"]
@@ -221,14 +231,17 @@ async fn second_page_after_event_continues_first_and_both_positions_are_refused(
             .map(|event| event["seq"].as_str().unwrap().to_owned())
             .collect()
     };
+
     let all = seqs(&all);
     let (_, first) =
         server.get(&format!("/v1/events?subject=pipeline/&limit=1&after={}", all[0])).await;
     assert_eq!(seqs(&first), all[1..2]);
+
     let next = first["next"].as_str().unwrap();
     let (_, second) =
         server.get(&format!("/v1/events?subject=pipeline/&limit=1&cursor={next}")).await;
     assert_eq!(seqs(&second), all[2..3]);
+
     let (status, body) = server.get(&format!("/v1/events?after={}&cursor={next}", all[0])).await;
     assert_problem(status, &body, "invalid");
     assert!(body["detail"].as_str().unwrap().contains("`after` and `cursor`"), "{body}");
@@ -240,10 +253,12 @@ async fn stream_of_one_subject_has_its_events_only() {
     server.pipeline("shop").await;
     let mut follower = Sse::open(&server, "?subject=pipeline/shop&after=0.0", None).await;
     assert_eq!(follower.events(1).await.len(), 1);
+
     let mut follower = Sse::open(&server, "?subject=build/b1", None).await;
     server.done("/v1/builds", json!({ "pipeline": "shop", "commit": "1".repeat(40) })).await;
     server.done("/v1/builds", json!({ "pipeline": "shop", "commit": "2".repeat(40) })).await;
     server.done("/v1/builds/b1/cancel", json!({})).await;
+
     let mut kinds = Vec::new();
     while kinds.len() < 2 {
         let (_, kind, data) = follower.next().await;
@@ -335,6 +350,7 @@ async fn only_sessions_of_agents_run_on_their_threads() {
     let mut agent = socket(&server, "/v1/agents/session", Role::Agent).await;
     agent.send(binary(&AgentToServer::Heartbeat)).await.unwrap();
     assert!(next(&mut agent).await.is_binary());
+
     threads.shutdown_background();
     let ended = tokio::time::timeout(SOON, agent.next()).await.unwrap();
     assert!(
@@ -353,10 +369,12 @@ async fn heartbeat_of_an_agent_wakes_its_session_once() {
         assert!(next(agent).await.is_binary());
     };
     exchange(&mut agent).await;
+
     let before = server.sessions.polls.load(Ordering::Relaxed);
     for _ in 0..100 {
         exchange(&mut agent).await;
     }
+
     let polls = server.sessions.polls.load(Ordering::Relaxed) - before;
     // The connection has one waker per direction. Sometimes the task is already running when the
     // second one is called.
@@ -407,6 +425,7 @@ async fn route_table_larger_than_agent_frame_reaches_gateway() {
         address: ([10, (number >> 16) as u8, (number >> 8) as u8, number as u8], 20_000).into(),
         state: InstanceState::Serving,
     };
+
     let instances = (0..100_000).map(instance).collect();
     let releases = BTreeMap::from([("shop@1".parse().unwrap(), instances)]);
     let service = Arc::new(ServiceRoute { releases, ..ServiceRoute::default() });
@@ -416,6 +435,7 @@ async fn route_table_larger_than_agent_frame_reaches_gateway() {
     );
     let routes = RouteUpdate::snapshot(&table);
     *server.sessions.routes.lock().unwrap() = Some(routes.clone());
+
     let mut gateway = socket(&server, "/v1/gateways/session", Role::Gateway).await;
     gateway.send(binary(&GatewayToServer::Hello(gateway_hello()))).await.unwrap();
     assert!(next(&mut gateway).await.is_binary());
@@ -437,6 +457,7 @@ async fn stopping_server_ends_streams() {
         .await
         .expect("it stops although a stream is open")
         .unwrap();
+
     let rest = async { while let Ok(Some(_)) = follower.response.chunk().await {} };
     tokio::time::timeout(SOON, rest).await.expect("the stream is cut");
     assert!(

@@ -39,6 +39,7 @@ async fn end_of_a_token_cuts_its_streams_and_no_others() {
             .into_client_request()
             .unwrap();
         upgrade.headers_mut().insert("authorization", format!("Bearer {secret}").parse().unwrap());
+
         let (mut socket, _) = tokio_tungstenite::connect_async(upgrade).await.unwrap();
         server.done(&format!("{path}/{verb}"), body).await;
         let ended = async {
@@ -46,6 +47,7 @@ async fn end_of_a_token_cuts_its_streams_and_no_others() {
             while let Some(Ok(_)) = socket.next().await {}
         };
         tokio::time::timeout(SOON, ended).await.expect("both are cut");
+
         let (status, problem) = answer(get(&server, "/v1/whoami", &secret)).await;
         assert_problem(status, &problem, "unauthorized");
         assert!(problem["detail"].as_str().unwrap().ends_with(said), "{problem}");
@@ -55,6 +57,7 @@ async fn end_of_a_token_cuts_its_streams_and_no_others() {
             verb == "renew"
         );
     }
+
     server.pipeline("shop").await;
     let seen = async {
         while !String::from_utf8_lossy(&other.chunk().await.unwrap().unwrap())
@@ -76,10 +79,12 @@ async fn secret_is_shown_once_and_tokens_are_listed_by_page_for_admins() {
                 .json(&body),
         )
     };
+
     assert_eq!(
         [create(Role::Developer).await.0, create(Role::Admin).await.0],
         [StatusCode::FORBIDDEN, StatusCode::CREATED]
     );
+
     let (status, again) = create(Role::Admin).await;
     assert_problem(status, &again, "secret_not_kept");
     let list = async |query: &str| {
@@ -94,6 +99,7 @@ async fn secret_is_shown_once_and_tokens_are_listed_by_page_for_admins() {
     assert!(first["items"][0]["token"].is_null() && second["items"][1].is_null());
     assert_eq!(list("holder=ada&state=active").await["items"].as_array().unwrap().len(), 3);
     assert_eq!(server.get("/v1/tokens").await.0, StatusCode::FORBIDDEN);
+
     for wrong in [
         json!({ "name": "edge", "role": "gateway" }),
         json!({ "name": "ada", "role": "viewer", "zone": "a" }),
@@ -111,6 +117,7 @@ async fn stranger_who_guesses_tokens_is_recorded_once() {
         answer(get(&server, &format!("/v1/builds/b{guess}"), &format!("swell_admin_{guess}")))
             .await;
     }
+
     server.get("/v1/tokens").await;
     let events = loop {
         let events = server.get(&path).await.1["items"].as_array().unwrap().clone();
@@ -119,6 +126,7 @@ async fn stranger_who_guesses_tokens_is_recorded_once() {
         }
         tokio::time::timeout(SOON, last.changed()).await.unwrap().unwrap();
     };
+
     let said: Vec<_> = events
         .iter()
         .map(|event| [&event["by"], &event["address"], &event["why"], &event["data"]["request"]])
@@ -155,6 +163,7 @@ async fn agent_with_the_name_of_a_target_and_other_labels_gets_neither_its_secre
         .done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" }))
         .await;
     rollouts::carry_out(&server, rollout["id"].as_str().unwrap()).await;
+
     let (_, shown) = server.get(&format!("/v1/releases/{release}")).await;
     let artifact = shown["artifact"].as_str().unwrap();
     for (tier, expected) in [("production", StatusCode::OK), ("staging", StatusCode::FORBIDDEN)] {

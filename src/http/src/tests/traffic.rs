@@ -162,10 +162,12 @@ async fn preview_token_is_shown_only_to_those_who_may_deploy_and_only_on_trial()
         async |role| answer(server.request(Method::GET, "/v1/rollouts/r2/preview", role)).await;
     let (status, problem) = preview(Role::Developer).await;
     assert_problem(status, &problem, "not_on_trial");
+
     start_or_reject(&server, "r2").await;
     let (_, shown) = preview(Role::Developer).await;
     assert_eq!(shown["header"], "x-swell-preview");
     assert_eq!(preview(Role::Viewer).await.0, StatusCode::FORBIDDEN);
+
     for path in ["/v1/rollouts/r2", "/v1/rollouts", "/v1/why/r2", "/v1/deployments", "/v1/events"] {
         assert!(
             !server.get(path).await.1.to_string().contains(shown["token"].as_str().unwrap()),
@@ -183,6 +185,7 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
     let deployment = async || server.get("/v1/deployments").await.1["items"][0].clone();
     let idle = deployment().await;
     assert_eq!((&idle["traffic"], &idle["split"]["phase"]), (&Value::Null, &json!("complete")));
+
     let service = ServiceKey {
         pipeline: name("shop"),
         environment: name("production"),
@@ -191,6 +194,7 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
     let recent =
         RecentTraffic { service, release: "shop@2".parse().ok(), totals: totals(471, 245) };
     server.sessions.recent.lock().unwrap().add(&recent);
+
     // The previous release gets no traffic any more, so its errors must not count.
     let replaced = RecentTraffic { release: "shop@1".parse().ok(), ..recent };
     server.sessions.recent.lock().unwrap().add(&replaced);
@@ -202,11 +206,13 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
             failing,
         })
         .await;
+
     let shown = deployment().await;
     assert_eq!(
         (&shown["traffic"]["errors"], &shown["health"]["state"]),
         (&json!(245), &json!("degraded"))
     );
+
     let (_, why) = server.get("/v1/why/r2").await;
     assert!(
         why["summary"]
@@ -216,6 +222,7 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
         "{}",
         why["summary"]
     );
+
     assert!(
         why["hint"].as_str().unwrap().contains("`swell rollback shop --env production`"),
         "{}",

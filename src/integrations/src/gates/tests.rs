@@ -113,11 +113,13 @@ async fn query_is_sent_below_the_prefix_with_its_time_and_the_current_token() {
     };
     let gates = Gates::open(Some(&settings)).unwrap();
     std::fs::write(&file, "second\n").unwrap();
+
     let query = r#"a{b=~"c&d#"} + 1"#;
     let before = unix_ms();
     assert_eq!(gates.query(query, Millis(60_000)).await, Ok(0.5));
     let head = server.await.unwrap().0;
     assert!(head.contains("authorization: Bearer second\r\n"), "{head}");
+
     let url = Url::parse(&format!("http://host{}", head.split(' ').nth(1).unwrap())).unwrap();
     let parameter = |name| url.query_pairs().find(|(key, _)| key == name).unwrap().1;
     assert_eq!((url.path(), &*parameter("query")), ("/metrics/api/v1/query", query));

@@ -17,6 +17,7 @@ pub(super) fn read(status: u16, body: &[u8]) -> Result<f64, QueryError> {
             None => format!("status {status}"),
         }));
     }
+
     let result = answer["data"].get("result").ok_or_else(malformed)?;
     match (answer["data"]["resultType"].as_str(), result) {
         (Some("scalar"), sample) => number(sample),
@@ -140,6 +141,7 @@ mod tests {
             );
             return;
         };
+
         let mut count = 0;
         let mut wrong = Vec::new();
         for file in entries
@@ -161,6 +163,7 @@ mod tests {
                 count += 1;
             }
         }
+
         println!("{count} cases");
         assert!(
             count > 0 && wrong.is_empty(),

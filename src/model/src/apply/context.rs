@@ -127,6 +127,7 @@ impl<'a, T: Tables> Context<'a, T> {
         if !is_enforced(Check::Clock) {
             cluster.clock.confirm(command.at);
         }
+
         Self {
             at: cluster.clock.real(),
             steady: cluster.clock.now,
@@ -202,12 +203,14 @@ impl<'a, T: Tables> Context<'a, T> {
                 data: draft.data,
                 previous: self.cluster.event_head,
             };
+
             self.cluster.event_head = event.chain_hash();
             self.cluster.last_event = event.seq;
             self.cluster.event_count += 1;
             self.next.ordinal += 1;
             events.push(event);
         }
+
         self.cluster.revision = self.index;
         self.tables.put(&self.cluster)?;
         let outcome = Outcome {

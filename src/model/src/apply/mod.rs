@@ -58,11 +58,13 @@ pub fn apply<T: Tables>(
             return Ok(Applied { outcome, events: Vec::new(), changes: Vec::new() });
         }
     }
+
     if let Some(sent) =
         command.epoch.filter(|sent| *sent != cluster.epoch && is_enforced(Check::Epoch))
     {
         return Err(Rejection::StaleEpoch { sent, now: cluster.epoch }.into());
     }
+
     let mut recording = RecordingTables::new(tables);
     let mut context = Context::new(&mut recording, cluster, command, first);
     let subject = dispatch(&mut context, command)?;
@@ -109,6 +111,7 @@ pub(crate) fn tried<T: ReadTables>(
         epoch: None,
         if_revision,
     };
+
     let mut after = Overlay::new(tables);
     apply(&mut after, EventSeq { index: cluster.last_event.index + 1, ordinal: 0 }, &command)?;
     Ok(after)
@@ -163,6 +166,7 @@ fn remember<T: Tables>(
         at,
         outcome: outcome.clone(),
     })?;
+
     tables.put(&IdempotencyKeyByTime { at, key: idempotency_key.to_owned() })?;
     cluster.idempotency_key_count += 1;
     for old in tables.scan::<IdempotencyKeyByTime>(&Scan::all(), KEYS_FORGOTTEN_AT_ONCE)? {

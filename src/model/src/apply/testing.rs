@@ -104,11 +104,13 @@ impl World {
             supersede: true,
             retention: Retention::default(),
         });
+
         world.ok(EnvironmentAction::Create {
             name: name("production"),
             selector: BTreeMap::new(),
             policy: PolicyLimits::default(),
         });
+
         let resources = Resources { cpu_millis: 4000, memory: ByteSize(8 << 30) };
         world.ok(FleetAction::RegisterRunner { name: name("r1"), info: resources.into() });
         for number in 0..count {
@@ -202,6 +204,7 @@ impl World {
             Err(RuleError::Rejected(rejection)) => return Err(rejection),
             Err(RuleError::Tables(error)) => panic!("{error}"),
         }
+
         let applied = self.try_apply(RolloutAction::Create {
             environment,
             release,
@@ -211,6 +214,7 @@ impl World {
             force: false,
             options: Default::default(),
         })?;
+
         let Subject::Rollout(id) = applied.outcome.subject else { panic!("not a rollout") };
         self.begin(id);
         Ok(id)
@@ -282,6 +286,7 @@ impl World {
         });
         let release = release.cloned();
         let instances = if serving { self.desired_instances_of(id, target) } else { Vec::new() };
+
         let report = Report {
             pipeline: id.pipeline.clone(),
             environment: id.environment.clone(),

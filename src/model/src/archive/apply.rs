@@ -46,6 +46,7 @@ fn remove<T: Tables>(
     {
         return Err(ArchiveRejection::SegmentKind(segment.kind).into());
     }
+
     let mut removed = 0;
     for SealedEntry { entry, revision } in entries {
         match settle(context, entry, Some(*revision))? {
@@ -59,6 +60,7 @@ fn remove<T: Tables>(
         };
         context.event(subject, kind).data(DataKey::Segment, segment.digest);
     }
+
     // If no record was removed, the segment is not listed. Nothing then refers to it, and the sweep
     // deletes it.
     if removed > 0 { add_segment(context, 0, segment) } else { Ok(()) }
@@ -106,6 +108,7 @@ fn settle<T: Tables>(
         }
         decision => decision,
     };
+
     context.tables.delete::<ArchiveEntry>(&entry.key())?;
     match decision {
         EntryDecision::Archive { .. } => match &entry.what {
@@ -164,11 +167,13 @@ fn merge<T: Tables>(
     {
         return Err(ArchiveRejection::NotOldest { kind: into.kind, level }.into());
     }
+
     let count: u64 = oldest.iter().map(|segment| segment.summary.count).sum();
     // A rewritten segment may have fewer records, because two segments can hold the same record.
     if into.count > count || into.is_index && into.count != count {
         return Err(ArchiveRejection::Count { found: into.count, expected: count }.into());
     }
+
     for segment in &oldest {
         context.tables.delete::<ArchiveSegment>(&segment.key())?;
     }

@@ -119,6 +119,7 @@ pub fn decide_entry<T: ReadTables>(
             let Some(release) = tables.get::<Release>(&release_key(id))? else {
                 return Ok(EntryDecision::Drop);
             };
+
             // The newest release stays regardless of its age, because it describes what the
             // pipeline deploys.
             let newest: Vec<Release> =
@@ -127,6 +128,7 @@ pub fn decide_entry<T: ReadTables>(
             if is_newest || is_latest(tables, &id.pipeline, &release.git_ref, &release.commit)? {
                 return Ok(EntryDecision::Postpone { until: later });
             }
+
             // Keep the release while its artifact is retained, because an artifact is deployed
             // through its release. Use the release's own age, because every build of the same bytes
             // extends the artifact's expiry.
@@ -197,6 +199,7 @@ pub fn next_record_step<T: ReadTables>(
     if !is_full && now.since(oldest.due_at) < settings.wait {
         return Ok(None);
     }
+
     let mut postponed = Vec::new();
     let mut by_kind: BTreeMap<ArchiveKind, Vec<ArchiveEntry>> = BTreeMap::new();
     for entry in due {
@@ -207,6 +210,7 @@ pub fn next_record_step<T: ReadTables>(
             EntryDecision::Postpone { .. } | EntryDecision::Drop => postponed.push(entry),
         }
     }
+
     // Handle these entries first, because they would keep later due entries out of the scan.
     if !postponed.is_empty() {
         return Ok(Some(RecordStep::Postpone(postponed)));
@@ -244,6 +248,7 @@ pub fn events_to_seal<T: ReadTables>(
     if oldest >= before {
         return Ok(None);
     }
+
     let cluster = Cluster::load(tables)?;
     let sealed: u64 =
         segments_of(tables, ArchiveKind::Events)?.iter().map(|segment| segment.summary.count).sum();
@@ -252,6 +257,7 @@ pub fn events_to_seal<T: ReadTables>(
     if !is_overdue && left < settings.events_at_once {
         return Ok(None);
     }
+
     Ok(Some(EventsToSeal {
         after: cluster.events_archived_to,
         previous: cluster.events_archived_head,

@@ -296,6 +296,7 @@ mod tests {
             subjects,
             SubjectRanges { builds: NumberRanges::of([7]), rollouts: NumberRanges::of([3]) }
         );
+
         let strangers = [Subject::Build(BuildId(3)), Subject::Rollout(RolloutId(7))];
         let known = segment(Some(subjects));
         assert!(

@@ -163,6 +163,7 @@ fn request_build<T: Tables>(
     {
         return Ok(Subject::Build(queued));
     }
+
     let has_moved = *request.cause == Cause::Push
         && consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
     let newest: Option<BuildByCommit> = context.tables.get(&BuildByCommit::key_of(
@@ -177,6 +178,7 @@ fn request_build<T: Tables>(
             return Ok(Subject::Build(existing.id));
         }
     }
+
     let is_of_default_branch =
         default_ref(context.tables, &pipeline)?.as_deref() == Some(request.git_ref);
     let load: Option<PipelineLoad> = context.tables.get(&key(request.pipeline.as_str()))?;
@@ -185,11 +187,13 @@ fn request_build<T: Tables>(
         let subject = Subject::Pipeline(request.pipeline.clone());
         return Err(Rejection::TooManyOpenBuilds { subject, max }.into());
     }
+
     let id = BuildId(context.cluster.next_build);
     context.cluster.next_build += 1;
     if pipeline.supersede && *request.cause == Cause::Push {
         supersede(context, request.pipeline, request.git_ref, id)?;
     }
+
     let build = Build {
         id,
         pipeline: request.pipeline.clone(),
@@ -210,6 +214,7 @@ fn request_build<T: Tables>(
         ended_at: None,
         revision: context.index,
     };
+
     if !build.cause.is_repetition() {
         context.tables.put(&BuildByCommit::of(&build))?;
     }
@@ -252,10 +257,12 @@ fn progress<T: Tables>(
     if !last_attempt(&mut build)?.acknowledged {
         return Err(illegal(&build, RefusedStep::ReportUnacknowledged));
     }
+
     let next = phase.phase.state();
     if build.state != next {
         move_to(context, &mut build, next)?;
     }
+
     let phases = &mut last_attempt(&mut build)?.phases;
     match phases.iter_mut().find(|kept| kept.phase == phase.phase) {
         // A repeated or late report does not reopen a phase that ended.
@@ -263,6 +270,7 @@ fn progress<T: Tables>(
         Some(kept) => *kept = phase.clone(),
         None => phases.push(phase.clone()),
     }
+
     if phase.ended_at.is_some() {
         let event = context
             .event(Subject::Build(id), EventKind::BuildPhaseEnded)
@@ -296,6 +304,7 @@ fn end_attempt<T: Tables>(
         AttemptEnd::Lost(_) if build.attempts.len() >= ATTEMPTS_MAX => BuildState::Exhausted,
         AttemptEnd::Lost(_) => BuildState::Queued,
     };
+
     let cause = end.clone();
     let end = match end {
         AttemptEnd::Failed(mut failure) => {
@@ -304,10 +313,12 @@ fn end_attempt<T: Tables>(
         }
         other => other,
     };
+
     close_attempt(context, &mut build, end, log)?;
     if let AttemptEnd::Lost(LossReason::NeedsMore(asked)) = cause {
         build.resources = asked;
     }
+
     match (build.state, next) {
         // The attempt was lost before the runner acknowledged it, so the build is still queued.
         (BuildState::Queued, BuildState::Queued) => {
@@ -334,6 +345,7 @@ fn end_attempt<T: Tables>(
             describe(&cause, move_to(context, &mut build, next)?);
         }
     }
+
     if build.state == BuildState::Queued {
         build.queued_at = context.at;
     }

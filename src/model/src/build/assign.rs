@@ -25,6 +25,7 @@ pub(super) fn assign<T: Tables>(
     if build.state != BuildState::Queued || is_live {
         return Err(illegal(&build, RefusedStep::Assign));
     }
+
     let pipeline = context.pipeline(&build.pipeline)?;
     let load: Option<PipelineLoad> = context.tables.get(&key(build.pipeline.as_str()))?;
     let running = load.map_or(0, |load| load.running);
@@ -35,6 +36,7 @@ pub(super) fn assign<T: Tables>(
     if build.attempts.len() >= ATTEMPTS_MAX {
         return Err(illegal(&build, RefusedStep::AttemptAgain));
     }
+
     record_assignment(context, runner, &pipeline)?;
     let number = build.attempts.len() as u32 + 1;
     build.attempts.push(Attempt {
@@ -49,6 +51,7 @@ pub(super) fn assign<T: Tables>(
         end: None,
         ended_at: None,
     });
+
     context
         .event(Subject::Build(id), EventKind::BuildAssigned)
         .data(DataKey::Attempt, number)

@@ -125,6 +125,7 @@ mod tests {
                     .collect::<Vec<_>>(),
             )
         };
+
         assert_eq!(
             apply(BuildAction::Assign { build, runner: name("r1") }),
             (true, vec![(1, false)])
@@ -153,6 +154,7 @@ mod tests {
             assigned_build(&world.tables, &name(runner), (build, attempt)).unwrap().is_some()
         };
         assert!(has("r1", 1) && !has("r1", 2) && !has("r2", 1));
+
         let end =
             world.command(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None });
         let by = |runner: &str| Command {

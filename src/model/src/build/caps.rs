@@ -59,6 +59,7 @@ impl BuildCaps {
                 .min(self.total.cpu_millis),
             memory: asked.resources.memory.min(most.resources.memory).min(self.total.memory),
         };
+
         BuildLimits {
             resources,
             disk: asked.disk.min(most.disk),
@@ -110,6 +111,7 @@ mod tests {
             image_disk: ByteSize(0),
             caches: ByteSize(0),
         };
+
         assert_eq!(caps(large, large).grant(&file), limits(4000, 4, 4, 4));
         assert_eq!(caps(large, small).grant(&file), small);
         let plain = PipelineFile::parse("[package]\nrun = 'true'\n").unwrap();

@@ -94,6 +94,7 @@ impl EgressLedger {
             EgressOutcome::Reached => reached >= DESTINATIONS_MAX,
             _ => self.entries.len() - reached >= REFUSALS_MAX,
         };
+
         match self.entries.binary_search_by(|kept| kept.order().cmp(&entry.order())) {
             Ok(index) => {
                 let kept = &mut self.entries[index];

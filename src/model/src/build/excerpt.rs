@@ -84,6 +84,7 @@ impl LineFilter {
         {
             return None;
         }
+
         let pattern =
             search.map_or_else(|| ERRORS.to_owned(), |text| format!("(?i){}", regex::escape(text)));
         Some(Self {
@@ -230,6 +231,7 @@ mod tests {
         assert!(
             text.contains("€NEE.dle€") && text.ends_with('…') && text.len() < LINE_BYTES_MAX + 12
         );
+
         let many = excerpt(Some("y"), 2, &[&"y\n".repeat(5000)]);
         assert_eq!((many.lines.len(), many.match_count), (LINES_MAX + 2, 5000));
         assert_eq!(

@@ -72,6 +72,7 @@ impl QueuedBuild {
         let build = *id;
         let pipeline = pipeline.clone();
         let git_ref = git_ref.clone();
+
         Some(Self {
             build,
             pipeline,
@@ -235,6 +236,7 @@ pub(crate) fn update<T: Tables>(
         (before, Some(after)) if before.as_ref() != Some(after) => tables.put(after)?,
         _ => {}
     }
+
     let open_state =
         |build: Option<&Build>| build.map(|build| build.state).filter(|state| !state.is_end());
     let state_before = open_state(before);
@@ -244,6 +246,7 @@ pub(crate) fn update<T: Tables>(
             .map_or(Ok(()), |state| change_count(tables, state, |count| count.saturating_sub(1)))?;
         state.map_or(Ok(()), |state| change_count(tables, state, |count| count + 1))?;
     }
+
     let queued_before = before.and_then(QueuedBuild::of);
     let queued = after.and_then(QueuedBuild::of);
     if queued_before != queued {
@@ -259,6 +262,7 @@ pub(crate) fn update<T: Tables>(
         }
         replace(tables, queued_before.as_ref(), queued.as_ref())?;
     }
+
     let live_before = before.and_then(LiveAttempt::of);
     let live = after.and_then(LiveAttempt::of);
     if live_before != live {
@@ -276,6 +280,7 @@ pub(crate) fn update<T: Tables>(
             })?;
         }
     }
+
     let is_open = |build: &&Build| !build.state.is_end();
     let open_of = |build: &Build| OpenBuild { build: build.id, pipeline: build.pipeline.clone() };
     let open_before = before.filter(is_open).map(open_of);
@@ -283,6 +288,7 @@ pub(crate) fn update<T: Tables>(
     if open_before != open {
         replace(tables, open_before.as_ref(), open.as_ref())?;
     }
+
     let Some(pipeline) = before.or(after).map(|build| &build.pipeline) else { return Ok(()) };
     let of = |is: bool| u32::from(is);
     let was = (of(open_before.is_some()), of(live_before.is_some()));
@@ -290,6 +296,7 @@ pub(crate) fn update<T: Tables>(
     if was == is {
         return Ok(());
     }
+
     let kept = tables.get(&key(pipeline.as_str()))?;
     let mut load =
         kept.unwrap_or_else(|| PipelineLoad { pipeline: pipeline.clone(), open: 0, running: 0 });

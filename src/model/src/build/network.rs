@@ -150,6 +150,7 @@ impl TryFrom<String> for HostPattern {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(Self { host: address.to_string(), port: None });
         }
+
         let (host, port) =
             text.split_once(':').map_or((text.as_str(), None), |(host, port)| (host, Some(port)));
         match port.map(str::parse::<u16>).transpose() {
@@ -247,6 +248,7 @@ mod tests {
                 && !allows("allow = []", "a.test")
                 && !allows("proxy = 'http://p:1'", "a.test")
         );
+
         let hosts = ["x.a.test", "b.test:9", "x.a.test:80", "a.test", "xa.test", "x.b.test"];
         assert_eq!(
             hosts.map(|host| allows("allow = ['*.A.test:443', 'b.test']", host)),
@@ -265,6 +267,7 @@ mod tests {
             assert_eq!(judge("a.test", address, false), Ok(()));
             assert_eq!(judge("a.site.test", address, true), Err(EgressOutcome::ProtectedAddress));
         }
+
         for address in ["10.0.0.1", "100.64.0.1", "fd12::1", "::ffff:192.168.0.1", "2002:a00:1::"] {
             assert_eq!(
                 judge("a.test", address, false),
@@ -273,6 +276,7 @@ mod tests {
             );
             assert_eq!(judge("a.site.test", address, false), Ok(()));
         }
+
         let metadata = [
             "169.254.169.254",
             "64:ff9b::a9fe:a9fe",
@@ -294,6 +298,7 @@ mod tests {
                 "{address}"
             );
         }
+
         assert_eq!(
             ["127.0.0.1", "::1", "127.0.0.2"]
                 .map(|address| judge("a.test:81", address, true).is_ok()),

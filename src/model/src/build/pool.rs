@@ -31,6 +31,7 @@ pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> 
                 .push(runner);
         }
     }
+
     let demand = input.schedule().demand;
     let mut advice = BTreeMap::new();
     for ((labels, is_launched), pool) in pools {
@@ -43,6 +44,7 @@ pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> 
             input.usage.get(name).is_some_and(|usage| usage.pipeline.scheduling.selects(labels))
         };
         let served = demand.iter().filter(|(name, _)| is_served(name));
+
         if is_launched {
             // Each waiting build needs a whole machine, in addition to the machines that already
             // have a build.
@@ -55,6 +57,7 @@ pub fn advise_pools(input: &SchedulerInput) -> BTreeMap<RunnerName, PoolAdvice> 
             );
             continue;
         }
+
         let shares: u64 = served.map(|(_, asked)| share(*asked, oldest.resources)).sum();
         let wanted = u32::try_from(pool.len() as u64 + shares.div_ceil(SHARES)).unwrap_or(u32::MAX);
         let (of_oldest, of_others) = if shares > 0 {

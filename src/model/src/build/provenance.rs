@@ -39,6 +39,7 @@ impl Provenance<'_> {
         let named = |name: &str, digest: Digest| json!({ "name": name, "digest": { "sha256": digest.hex() } });
         let mut subjects = vec![named("artifact", self.artifact)];
         subjects.extend(attempt.facts.sbom.map(|digest| named("sbom", digest)));
+
         let repository = match &pipeline.source {
             Source::Hosted(name) => format!("urn:groundswell:repository:{name}"),
             Source::Remote(address) => address.clone(),
@@ -48,6 +49,7 @@ impl Provenance<'_> {
         ];
         dependencies.push(named(&pipeline.file, self.file));
         dependencies.extend(attempt.facts.image.map(|digest| named("image", digest)));
+
         // SLSA requires a distinct builder id for each set of guarantees.
         let mode = if attempt.unisolated.is_some() { "unisolated" } else { "isolated" };
         let definition = json!({
@@ -61,6 +63,7 @@ impl Provenance<'_> {
             },
             "resolvedDependencies": dependencies,
         });
+
         let run = json!({
             "builder": { "id": format!("urn:groundswell:builder:{}:{mode}", self.cluster.hex()) },
             "metadata": {
@@ -143,6 +146,7 @@ mod tests {
         let other = Digest([1; 32]);
         let attempt = &build.attempts[0];
         let times = Default::default();
+
         let statement = Provenance {
             artifact,
             pipeline,
@@ -154,6 +158,7 @@ mod tests {
             times,
         }
         .statement();
+
         let wrong = |expected: Expected| expected.check(&statement).err().map(|wrong| wrong.claim);
         let pipeline = Some(build.pipeline.to_string());
         let commit = Some(build.commit.to_string());

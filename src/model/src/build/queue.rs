@@ -38,6 +38,7 @@ pub fn scheduler_input<T: ReadTables>(
         let running = tables.get(&key(name.as_str()))?.map_or(0, |load: PipelineLoad| load.running);
         usage.insert(name.clone(), PipelineUsage { pipeline: Arc::new(pipeline), running });
     }
+
     for name in connected {
         let Some(runner) =
             tables.get::<Runner>(&key(name.as_str()))?.filter(|runner| !runner.is_drained)
@@ -98,6 +99,7 @@ pub fn queue_status<T: ReadTables>(
             found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect();
         return Ok(QueueStatus { waits, demand: Vec::new(), runners: found.runners });
     }
+
     let scheduler: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Scheduler))?;
     let decided = found.schedule();
     let assigned =
@@ -110,6 +112,7 @@ pub fn queue_status<T: ReadTables>(
             *wait = BuildWait::ActorFailing { failure };
         }
     }
+
     Ok(QueueStatus {
         waits,
         demand: decided.demand.into_iter().map(|(_, asked)| asked).collect(),
@@ -179,10 +182,12 @@ mod tests {
             queue_status(&world.tables, &[name("r1")].into()).unwrap().waits[&first],
             BuildWait::Assignment { runner: runner.clone() }
         );
+
         world.ok(BuildAction::Assign { build: first, runner: runner.clone() });
         let second = world.request(2);
         let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
         assert_eq!(waits, BTreeMap::from([(second, BuildWait::Concurrency { running: 1 })]));
+
         let wait = |world: &World, build: BuildId| {
             let queued =
                 queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
@@ -192,6 +197,7 @@ mod tests {
             wait(&world, first),
             Some(BuildWait::Acknowledgement { runner: runner.clone() })
         );
+
         world.ok(BuildAction::Acknowledge { build: first, attempt: 1, unisolated: None });
         assert_eq!(wait(&world, first), None);
         world.ok(BuildAction::Cancel { build: first, why: None });
@@ -214,6 +220,7 @@ mod tests {
             assert_eq!((&failure.subject, failure.why.as_str()), (&subject, "it panics"));
             world.ok(failing(&subject, None));
         }
+
         world.ok(failing(&Subject::Cluster, Some("its disk is full")));
         let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
         assert!(

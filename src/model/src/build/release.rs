@@ -41,14 +41,17 @@ pub(super) fn create_release<T: Tables>(
             .data(DataKey::Artifact, stored.digest);
         return save(context, build.clone());
     }
+
     if build.is_of_fork() {
         move_to(context, build, BuildState::Passed)?;
         return save(context, build.clone());
     }
+
     let mut pipeline = context.pipeline(&build.pipeline)?;
     let manifest = store_artifact(context, &pipeline, &build.commit, stored)?;
     let file = pin(context, (&pipeline, &build.commit), file, None)?;
     pipeline.next_release = Restore::unused_release(context.tables, pipeline.next_release)?;
+
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
     context.tables.put(&pipeline)?;
@@ -67,12 +70,14 @@ pub(super) fn create_release<T: Tables>(
         authors: Authors { has_pusher, ..Authors::default() }.and(&build.by),
         created_at: context.at,
     };
+
     context.tables.put(&release)?;
     record_ref(context, build, &release)?;
     uses::add_release(context.tables, &release)?;
     build.artifact = Some(stored.digest);
     build.release = Some(id.clone());
     move_to(context, build, BuildState::ReadyToDeploy)?;
+
     let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
     event
         .data(DataKey::Build, build.id)
@@ -83,6 +88,7 @@ pub(super) fn create_release<T: Tables>(
         // A scheduled build must not silently redeploy a commit that somebody rolled back.
         return save(context, build.clone());
     }
+
     record_built_skip(context.tables, &release)?;
     let is_current = match RefState::of(context.tables, build)? {
         RefState::Current => true,
@@ -104,6 +110,7 @@ pub(super) fn create_release<T: Tables>(
             false
         }
     };
+
     let subject = save(context, build.clone())?;
     // A team that imports artifacts without naming branches has only one line of releases.
     if build.cause == Cause::Import && build.git_ref == "HEAD" {

@@ -131,6 +131,7 @@ mod tests {
             action,
             Ok(BuildAction::EndAttempt { build, attempt, end: lost(8192 / 3), log: None })
         );
+
         let with = |file: &str| AttemptReport::Succeeded {
             artifact: artifact(1),
             file: file.into(),
@@ -156,6 +157,7 @@ mod tests {
         };
         let action = AttemptReport::Facts(with(format!("\x1b{}", "é".repeat(81)), CACHES_MAX + 1))
             .into_action((build, attempt));
+
         assert_eq!(
             action,
             Ok(BuildAction::RecordFacts {

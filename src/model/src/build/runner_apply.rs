@@ -85,6 +85,7 @@ pub(crate) fn join<T: Tables>(
     if once.is_some() && context.tables.get::<RunnerLoad>(&key(name.as_str()))?.is_some() {
         return Err(Rejection::RunnerInUse(Subject::Runner(name)).into());
     }
+
     let once = once.map(|key| SingleUse { key, is_used: false });
     if once.is_some()
         || !labels.is_empty()
@@ -109,6 +110,7 @@ pub(crate) fn register<T: Tables>(
     {
         return Err(Rejection::TokenRevoked(Subject::Token(token)).into());
     }
+
     let known = kept.clone().unwrap_or_else(|| new_runner(name.clone(), context.at));
     // A single-use runner executes untrusted code, so it must not be able to take over the role of
     // its launcher.
@@ -119,6 +121,7 @@ pub(crate) fn register<T: Tables>(
     runner
         .labels
         .extend([(OS.to_owned(), "linux".to_owned()), (ARCH.to_owned(), info.arch.clone())]);
+
     let subject = Subject::Runner(name.clone());
     if kept.as_ref() != Some(&runner) {
         context.tables.put(&runner)?;
@@ -143,6 +146,7 @@ pub(crate) fn edit<T: Tables>(
         runner.labels.retain(|label, _| label == OS || label == ARCH);
         runner.labels.extend(labels.clone());
     }
+
     runner.is_drained = is_drained.unwrap_or(runner.is_drained);
     let subject = Subject::Runner(name.clone());
     if context.edited(&subject, EventKind::RunnerEdited, before, settings(&runner)) {
@@ -202,6 +206,7 @@ pub(super) fn record_assignment<T: Tables>(
     if let Some(once) = &mut runner.once {
         once.is_used = true;
     }
+
     runner.recent.insert(pipeline.name.clone(), context.at);
     if runner.recent.len() > RECENT_MAX
         && let Some(oldest) =

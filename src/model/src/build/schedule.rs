@@ -146,6 +146,7 @@ impl SchedulerInput {
             .into_values()
             .filter_map(|waiting| Some((waiting.turn()?, waiting)))
             .collect();
+
         // Combinations of labels and size for which no runner has capacity. Free resources only
         // shrink during this loop, so the same holds for later builds.
         let mut without_capacity = BTreeSet::new();
@@ -163,6 +164,7 @@ impl SchedulerInput {
                 queued.resources.memory,
             );
             let is_plain = !reserves && queued.avoided.is_none();
+
             // Most builds in a long queue wait for their pipeline's concurrency or for capacity.
             // Skip the search for a runner in those cases.
             let placed = if running >= pipeline.concurrency {
@@ -172,6 +174,7 @@ impl SchedulerInput {
             } else {
                 place(&mut free, pipeline, queued, reserves, ahead)
             };
+
             if is_plain && matches!(placed, Err(BuildWait::Busy { .. })) {
                 without_capacity.insert(asked);
             }
@@ -196,6 +199,7 @@ impl SchedulerInput {
                     schedule.waits.insert(queued.build, wait);
                 }
             }
+
             if let Some(turn) = waiting.turn() {
                 queues.insert(turn, waiting);
             } else {
@@ -230,6 +234,7 @@ impl SchedulerInput {
                 queued,
             ));
         }
+
         for waiting in queues.values_mut() {
             waiting.builds.make_contiguous().sort_by_key(|(priority, queued)| {
                 (
@@ -277,6 +282,7 @@ fn place(
     let needs_untried = queued.lost_by.len() >= LOSSES_BEFORE_WAITING
         && free.iter().any(|capacity| suits(&capacity.runner) && !has_lost(&capacity.runner));
     let is_candidate = |runner: &Runner| suits(runner) && !(needs_untried && has_lost(runner));
+
     let best =
         free.iter_mut().filter(|capacity| is_candidate(&capacity.runner)).max_by_key(|capacity| {
             let fits = capacity.left.holds(asked);
@@ -289,6 +295,7 @@ fn place(
                 free_cpu_millis: capacity.left.cpu_millis,
             }
         });
+
     let Some(best) = best else { return Err(why_none_suits(free, pipeline, asked)) };
     let fits = best.left.holds(asked);
     if fits || reserves {
@@ -298,6 +305,7 @@ fn place(
             best.left.less(asked)
         };
     }
+
     if fits {
         return Ok(best.runner.name.clone());
     }

@@ -28,6 +28,7 @@ pub(crate) fn apply<T: Tables>(
     };
     let subject = Subject::Certificate(host.to_string());
     let kept: Option<HostCertificate> = context.tables.get(&key(host.as_str()))?;
+
     let Some(mut certificate) =
         kept.filter(|kept| revision.is_none_or(|revision| revision == kept.revision))
     else {
@@ -37,6 +38,7 @@ pub(crate) fn apply<T: Tables>(
             Err(Rejection::NotFound(subject).into())
         };
     };
+
     match action {
         CertificateAction::SetAccount { account, .. } => {
             certificate.account = Some((account.clone(), context.at))
@@ -78,6 +80,7 @@ fn request<T: Tables>(
             format!("the settings of a certificate have at most {SETTINGS_BYTES_MAX} bytes"),
         ));
     }
+
     let kept: Option<HostCertificate> = context.tables.get(&key(host.as_str()))?;
     if kept.is_none()
         && context.tables.scan::<HostCertificate>(&Scan::all(), CERTIFICATES_MAX)?.len()
@@ -88,6 +91,7 @@ fn request<T: Tables>(
             format!("the cluster has {CERTIFICATES_MAX} certificates already; remove some"),
         ));
     }
+
     let account = kept
         .as_ref()
         .filter(|kept| kept.settings.authority == settings.authority)
@@ -103,6 +107,7 @@ fn request<T: Tables>(
         failure: None,
         revision: context.index,
     })?;
+
     let subject = Subject::Certificate(host.to_string());
     context
         .event(subject.clone(), EventKind::CertificateRequested)

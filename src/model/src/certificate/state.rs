@@ -177,6 +177,7 @@ impl HostCertificate {
         let pause =
             |count: u32| RETRY_MAX.min(Millis(RETRY_FIRST.0 << count.saturating_sub(1).min(16)));
         let retry = self.failure.as_ref().map(|failure| failure.at.plus(pause(failure.count)));
+
         // Every gateway must know the account before the authority sends a challenge to one of
         // them.
         let known = self

@@ -93,6 +93,7 @@ fn key_is_only_for_the_named_gateways_of_its_environment() {
         grant(Role::Gateway, "edge", "staging"),
         grant(Role::Agent, "edge", "production"),
     ];
+
     for (gateways, expected) in
         [(&[][..], [true, true, false, false]), (&["edge"], [true, false, false, false])]
     {

@@ -147,6 +147,7 @@ fn archive_events<T: Tables>(
             .data(DataKey::After, first)
             .data(DataKey::UpTo, lost_up_to);
     }
+
     context.cluster.events_archived_to = up_to;
     context.cluster.events_archived_head = chain_head;
     let event = context.event(Subject::Cluster, EventKind::ClusterEventsArchived);

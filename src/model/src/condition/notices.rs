@@ -109,6 +109,7 @@ mod tests {
             world.put(&BuildByPipeline { pipeline: build.pipeline, build: id, state });
             (id, failed_build(&world.tables, &name("shop")).unwrap().map(|build| build.id))
         };
+
         assert_eq!(add(1, false, BuildState::TestFailed).1, None);
         let (broken, found) = add(2, true, BuildState::TestFailed);
         assert_eq!(found, Some(broken));

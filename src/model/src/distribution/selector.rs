@@ -167,6 +167,7 @@ impl Selector {
                     self.neighbors.len() - 1
                 },
             );
+
         let known = &mut self.neighbors[place].has;
         let copies = &mut self.copies;
         has.without(known)
@@ -196,6 +197,7 @@ impl Selector {
             }
             FetchRole::Seed | FetchRole::Member => self.ask_neighbor(NEIGHBOR_REQUESTS_MAX, now),
         }?;
+
         self.set_asked(request.source, true);
         self.open.push((request, now));
         Some(request)
@@ -217,6 +219,7 @@ impl Selector {
         if outcome != Outcome::Received {
             return Vec::new();
         }
+
         self.has.insert(request.piece);
         let put_off = |at: u64, most: u64| {
             at.max((at.max(now).saturating_add(CREDIT_MS)).min(now + most + self.stagger_ms))
@@ -228,6 +231,7 @@ impl Selector {
             self.leaves_caches_at =
                 if self.is_early { u64::MAX } else { put_off(self.leaves_caches_at, 2 * STALL_MS) };
         }
+
         self.typical_ms = (3 * self.typical_ms + (now - since).max(1)).div_ceil(4);
         let useless = self.open.extract_if(.., |(other, _)| other.piece == request.piece);
         let useless: Vec<Request> = useless.map(|(other, _)| other).collect();
@@ -259,6 +263,7 @@ impl Selector {
         if timely.count() >= open_max {
             return None;
         }
+
         let idle = || {
             self.neighbors
                 .iter()
@@ -266,6 +271,7 @@ impl Selector {
         };
         let mut offered = PieceSet::empty(self.has.total());
         idle().for_each(|neighbor| offered.extend(&neighbor.has));
+
         let fresh = self.rarest(offered.without(&self.stored_or_asked(|_, _| true)));
         let piece = fresh.or_else(|| {
             self.rarest(
@@ -288,6 +294,7 @@ impl Selector {
         if open >= open_max || now < self.upstream.until {
             return None;
         }
+
         let asked = self.stored_or_asked(|_, _| true);
         let fresh = (0..self.has.total()).filter(|piece| {
             !asked.contains(*piece) && (is_direct || self.copies[*piece as usize] == 0)

@@ -292,6 +292,7 @@ fn port_is_blocked_until_anybody_reaches_it_in_the_same_or_a_later_rollout() {
             .into_iter()
             .collect::<Vec<_>>()
     };
+
     assert_eq!(report(1, &[3], &[1, 2, 9]), [1, 2]);
     assert_eq!(report(1, &[2], &[]), [1]);
     assert_eq!(report(2, &[1], &[3]), [3]);

@@ -49,6 +49,7 @@ pub(crate) fn apply<T: Tables>(
                 .1
         }
     };
+
     if *edit != FlagEdit::Undo {
         // After a restore, the targets may have another value than the state.
         if after == before && set.values.revision != FLAGS_WITHHELD {
@@ -56,6 +57,7 @@ pub(crate) fn apply<T: Tables>(
         }
         set.undo.push((name.clone(), before.clone()));
     }
+
     let text = |flag: &Option<Flag>| flag.as_ref().map_or("absent".to_owned(), Flag::to_string);
     let event =
         context.event(subject.clone(), EventKind::FlagChanged).moved(text(&before), text(&after));
@@ -71,6 +73,7 @@ pub(crate) fn apply<T: Tables>(
             "the flags of a deployment can have up to 64 KiB; remove flags or listed users",
         ));
     }
+
     while set.undo.len() > UNDO_MAX || set.undo.len() > 1 && size(&set.undo) > SET_BYTES_MAX {
         set.undo.remove(0);
     }
@@ -100,6 +103,7 @@ fn edited(
             ),
         ));
     }
+
     let mut flag = before.unwrap_or_else(|| {
         let shares = [(ON.to_owned(), BasisPoints(0)), (OFF.to_owned(), BasisPoints::ALL)].into();
         Flag { shares, buckets: vec![(OFF.to_owned(), BasisPoints::ALL.0)], users: BTreeMap::new() }
@@ -112,6 +116,7 @@ fn edited(
         }
         flag.set_shares(shares);
     }
+
     if let Some(variant) = users.values().find(|variant| !flag.shares.contains_key(*variant)) {
         let known: Vec<&str> = flag.shares.keys().map(String::as_str).collect();
         return Err(invalid(
@@ -119,6 +124,7 @@ fn edited(
             format!("the flag has no variant `{variant:.200}`, only {}", known.join(", ")),
         ));
     }
+
     flag.users.retain(|user, _| !unlisted.contains(user));
     flag.users.extend(users.clone());
     Ok(flag)

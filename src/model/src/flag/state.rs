@@ -59,6 +59,7 @@ impl Flag {
         if let [(variant, _)] = self.buckets.as_slice() {
             return Some(Evaluation { variant, reason: "STATIC" });
         }
+
         let hash = Digest::of(format!("{name}\0{}", user?).as_bytes());
         let bucket = (u64::from_be_bytes(std::array::from_fn(|byte| hash.0[byte]))
             % u64::from(BUCKETS)) as u32;
@@ -79,6 +80,7 @@ impl Flag {
             .flat_map(|(variant, count)| std::iter::repeat_n(Some(variant), *count as usize))
             .collect();
         owners.resize(BUCKETS as usize, None);
+
         let mut missing: BTreeMap<&String, u32> =
             shares.iter().map(|(variant, share)| (variant, share.0)).collect();
         // `off` keeps its last buckets and the other variants keep their first, so that a given
@@ -94,6 +96,7 @@ impl Flag {
                 None => owners[bucket] = None,
             }
         }
+
         let mut growing = missing
             .into_iter()
             .rev()
@@ -124,6 +127,7 @@ impl fmt::Display for Flag {
                     .join(", "),
             )?,
         }
+
         match self.users.len() {
             0 => Ok(()),
             1 => f.write_str(", with 1 listed user"),

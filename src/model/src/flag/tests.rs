@@ -97,6 +97,7 @@ fn each_change_can_be_undone() {
         world.ok(action);
         past.push(flag(&world, "production", "shop"));
     }
+
     for before in past.into_iter().rev().skip(1) {
         world.ok(change(FlagEdit::Undo));
         assert_eq!(flag(&world, "production", "shop"), before);

@@ -141,6 +141,7 @@ fn remove<T: Tables>(
         }
         TargetState::Disconnected | TargetState::Lost => {}
     }
+
     forget_reports(context, target.index)?;
     let none = RoaringBitmap::new();
     let only = RoaringBitmap::from([target.index]);
@@ -151,6 +152,7 @@ fn remove<T: Tables>(
     {
         change_set::<Presence, _>(context.tables, &presence.server, &none, &only)?;
     }
+
     change_lost(context, &none, &only)?;
     context.tables.delete::<TargetByAddress>(&by_address(&target).key())?;
     context.tables.delete::<TargetByName>(&key(name.as_str()))?;
@@ -178,6 +180,7 @@ fn rename<T: Tables>(
     if target_state(context.tables, target.index)? == TargetState::Connected {
         return Err(Rejection::AgentConnected(former).into());
     }
+
     (target.info.name, target.revision) = (to.clone(), context.index);
     context.tables.put(&target)?;
     context.tables.delete::<TargetByName>(&key(name.as_str()))?;
@@ -197,10 +200,12 @@ fn cordon<T: Tables>(
     if why.is_none() && target.cordoned.is_none() {
         return Ok(subject);
     }
+
     match &why {
         Some(why) => context.event(subject.clone(), EventKind::TargetCordoned).why(why),
         None => context.event(subject.clone(), EventKind::TargetUncordoned),
     };
+
     let freed = why.is_none();
     let returns = freed && std::mem::take(&mut target.is_drained);
     target.keeps_traffic = false;
@@ -210,6 +215,7 @@ fn cordon<T: Tables>(
     if returns {
         enter_environments(context, &target, Some(&target.info))?;
     }
+
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         if is_member(context.tables, &environment.name, target.index)? {
             touch(context, &mut environment)?;
@@ -272,6 +278,7 @@ fn report<T: Tables>(
     {
         return Err(invalid("reports", format!("there is no target {}", unknown.target)));
     }
+
     let reporting: RoaringBitmap = targets.iter().map(|target| target.target).collect();
     let known =
         existing_of(context.tables, &reporting)? - displaced_of(context.tables, &reporting)?;
@@ -293,6 +300,7 @@ fn report<T: Tables>(
             {
                 continue;
             }
+
             let observation = Observation {
                 target: *target,
                 report: report.bounded(),
@@ -301,12 +309,14 @@ fn report<T: Tables>(
             };
             context.tables.put(&observation)?;
             observed.observe(context.tables, &observation)?;
+
             let has_rebooted =
                 known.as_ref().is_some_and(|known| observation.shows_reboot_since(known));
             progress.observe(context, &observation, has_rebooted)?;
             events.observe(context, known.as_ref().map(|known| &known.report), &observation)?;
         }
     }
+
     observed.save(context.tables)?;
     progress.save(context)?;
     events.finish(context);

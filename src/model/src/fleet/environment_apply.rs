@@ -79,6 +79,7 @@ pub(crate) fn apply<T: Tables>(
             if deployment.quarantined.len() == before {
                 return Err(Rejection::NotFound(Subject::Release(release.clone())).into());
             }
+
             // After an undeploy, the deployment's record was kept only for its quarantines. Delete
             // it with the last one.
             if deployment.quarantined.is_empty()
@@ -92,6 +93,7 @@ pub(crate) fn apply<T: Tables>(
             } else {
                 context.put_deployment(&mut deployment)?;
             }
+
             environment.revision = context.index;
             context.tables.put(&environment)?;
             context
@@ -112,6 +114,7 @@ fn create<T: Tables>(
     if context.tables.get::<Environment>(&key(name.as_str()))?.is_some() {
         return Err(Rejection::Exists(subject).into());
     }
+
     let mut environment = Environment {
         name: name.clone(),
         selector: selector.clone(),
@@ -122,6 +125,7 @@ fn create<T: Tables>(
         created_at: context.at,
         revision: context.index,
     };
+
     check(&environment)?;
     remove_values_of(context, name)?;
     let members = selected(context.tables, selector)?;
@@ -159,6 +163,7 @@ fn edit<T: Tables>(
             .filter(|most| *most != Amount::Share(BasisPoints::ALL)),
         ..before.policy.clone()
     };
+
     let selector = edit.selector.as_ref().unwrap_or(&before.selector).clone();
     let mut after = Environment { selector, policy, revision: context.index, ..before.clone() };
     check(&after)?;
@@ -169,6 +174,7 @@ fn edit<T: Tables>(
     if context.edited(&subject, EventKind::EnvironmentEdited, settings(&before), settings(&after)) {
         context.tables.put(&after)?;
     }
+
     if after.selector != before.selector {
         let mut checks = Vec::new();
         if !edit.allow_outage {

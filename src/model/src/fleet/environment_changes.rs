@@ -71,6 +71,7 @@ pub(super) fn undeploy<T: Tables>(
         context.environment(name)?;
         context.pipeline(pipeline)?;
     }
+
     context.check_revision(&subject, environment.as_ref().map_or(0, |known| known.revision))?;
     if deployment.history.is_empty() && !deployment.is_detached() {
         return Err(Rejection::NotDeployed {
@@ -79,6 +80,7 @@ pub(super) fn undeploy<T: Tables>(
         }
         .into());
     }
+
     if let Some(environment) = &environment {
         check_operator(environment, &context.principal, "undeploy")?;
         check_not_frozen(environment, context.at)?;
@@ -89,16 +91,19 @@ pub(super) fn undeploy<T: Tables>(
             ProtectionRejection::NotOperator { environment, what: "undeploy".into() }.into()
         );
     }
+
     let event = context.event(subject.clone(), EventKind::EnvironmentPipelineUndeployed);
     event.data(DataKey::Pipeline, pipeline).why_given(why);
     if let Some(stable) = &deployment.stable {
         event.data(DataKey::Release, stable);
     }
+
     restore::attach::undeployed(context, &deployment)?;
     task::lifecycle::forget(context, pipeline, name)?;
     context.delete_deployment(&deployment)?;
     deployment.placement = placement::after_undeploy(context.tables, &deployment)?;
     context.keep_safeguards(name, pipeline, &deployment)?;
+
     let targets = context.all_targets();
     port_leases::free_all(context.tables, &targets, &DeploymentId::new(pipeline, name))?;
     Ok(subject)
@@ -113,6 +118,7 @@ pub(super) fn rename<T: Tables>(
     if context.tables.get::<Environment>(&key(to.as_str()))?.is_some() {
         return Err(Rejection::Exists(subject).into());
     }
+
     let (environment, members, deployments) = take(context, name)?;
     context.tables.put(&Environment {
         name: to.clone(),
@@ -123,6 +129,7 @@ pub(super) fn rename<T: Tables>(
     for deployment in deployments {
         context.keep_safeguards(to, &deployment.pipeline, &deployment)?;
     }
+
     rename_environment(context, name, to)?;
     task::lifecycle::relocate(context, |at, pipeline| {
         (at == name).then(|| Some((to.clone(), pipeline.clone())))
@@ -157,6 +164,7 @@ fn take<T: Tables>(
         .iter()
         .try_for_each(|deployment| task::lifecycle::forget(context, &deployment.pipeline, name))?;
     deployments.iter().try_for_each(|deployment| context.delete_deployment(deployment))?;
+
     let targets = context.all_targets();
     for deployment in &deployments {
         port_leases::free_all(context.tables, &targets, &deployment.id())?;

@@ -39,6 +39,7 @@ impl InstanceEvents {
         if report.progress.is_failing() && !was_failing {
             self.append(context, EventKind::InstanceFailed, observation, None)?;
         }
+
         for (place, instance) in report.staying().enumerate().filter(|(_, one)| one.restarts > 0) {
             // Several instances of a service may have no port that tells them apart, so they are
             // compared in their order.
@@ -54,6 +55,7 @@ impl InstanceEvents {
                 self.append(context, EventKind::InstanceRestarted, observation, Some(instance))?;
             }
         }
+
         if was_failing && report.progress == Progress::Healthy {
             self.append(context, EventKind::InstanceRecovered, observation, None)?;
         }
@@ -71,6 +73,7 @@ impl InstanceEvents {
             *self.counted.entry(kind).or_default() += 1;
             return Ok(());
         }
+
         let Some(target) = context.tables.get::<Target>(&key(*target))? else { return Ok(()) };
         self.named += 1;
         let event = context
@@ -87,6 +90,7 @@ impl InstanceEvents {
         {
             event.data(DataKey::Release, release);
         }
+
         event.data(DataKey::Environment, &report.environment);
         if let Some(instance) = restarted {
             let exit = failure

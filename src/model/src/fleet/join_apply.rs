@@ -32,6 +32,7 @@ pub(super) fn join<T: Tables>(
     let subject = Subject::Target(info.name.clone());
     let known: Option<TargetByName> = context.tables.get(&key(info.name.as_str()))?;
     take_address(context, info, known.as_ref().map(|known| known.index))?;
+
     let before = known.map(|known| known_target(context, known.index)).transpose()?;
     let target = match &before {
         Some(before) if before.claimed_info() == *info => return Ok(subject),
@@ -53,11 +54,13 @@ pub(super) fn join<T: Tables>(
         }
         context.tables.delete::<TargetByAddress>(&by_address(before).key())?;
     }
+
     put_target(context.tables, &target)?;
     context.tables.put(&by_address(&target))?;
     if before.as_ref().is_some_and(|before| before.info.ports != info.ports) {
         port_leases::follow_range(context.tables, target.index, info.ports)?;
     }
+
     joined(context, info);
     enter_environments(context, &target, before.as_ref().map(|before| &before.info))?;
     Ok(subject)
@@ -177,6 +180,7 @@ fn new_target<T: Tables>(
     context.cluster.target_count += 1;
     context.tables.put(&TargetByName { name: info.name.clone(), index })?;
     context.created.push(Subject::Target(info.name.clone()));
+
     let joined_at = context.at;
     let revision = context.index;
     Ok(Target {

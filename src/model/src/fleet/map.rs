@@ -76,6 +76,7 @@ impl FleetMap {
             for (zone, targets) in attributes.zones.iter() {
                 *map.zones.entry(zone.clone()).or_default() |= targets.bitmap(chunk);
             }
+
             let connected = TargetChunk::of(&connected, chunk);
             let mut by_health: BTreeMap<TargetHealth, TargetChunk> = BTreeMap::new();
             let add = |observed: ObservedTargets| {
@@ -88,6 +89,7 @@ impl FleetMap {
                     Some((release.clone()?, chunk, *targets & all))
                 }));
             };
+
             match pipeline {
                 Some(pipeline) => {
                     tables.for_each(Scan::prefix(key(chunk).then(pipeline.as_str())), add)?
@@ -97,6 +99,7 @@ impl FleetMap {
                     by_health.insert(TargetHealth::Unreachable, all - connected);
                 }
             }
+
             let healths = by_health.into_iter().map(|(health, targets)| (health.into(), targets));
             let layers = [(CellState::Idle, all)]
                 .into_iter()

@@ -91,11 +91,13 @@ impl ObservedTargets {
         is_changed |= self.set_instances(target, report);
         is_changed |= self.warm.set(target, report.is_some_and(is_warm));
         is_changed |= self.releases.replace(target, report.map(|report| &report.release));
+
         let answered = match report.and_then(|report| report.assigned_by) {
             Some(AssignedBy::Restart(number)) => Some(number),
             _ => None,
         };
         is_changed |= self.answered_restarts.replace(target, answered.as_ref());
+
         let restarts = report
             .into_iter()
             .flat_map(Report::staying)
@@ -279,6 +281,7 @@ impl ObservedSets {
                 *all.releases.entry(release.clone()).or_default() |= assigned;
             }
         }
+
         all.settled |= &silent;
         *all.releases.entry(None).or_default() |= silent;
         Ok(all)

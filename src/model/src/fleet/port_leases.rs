@@ -116,6 +116,7 @@ pub(crate) fn refuse<T: ReadTables>(
         }
         _ => None,
     });
+
     Err(match fixed {
         Some((service, port, number)) => {
             Rejection::FixedPortInRange { service, port, number, target, first, last }
@@ -145,6 +146,7 @@ pub(crate) fn follow_range<T: Tables>(
             None => {}
         }
     }
+
     for mut leases in outside {
         let free = first_ports(range).find(|first| taken.around(*first).is_empty());
         if let Some(first) = free {
@@ -357,6 +359,7 @@ impl ChunkLeases {
         if has_all && ports(release).all(|(_, _, kind)| *kind == Port::Auto) {
             return Ok(Self::default());
         }
+
         let ranges = places.ranges(tables)?.clone();
         let refused = ranges.iter().filter(|(range, _)| fixed(range));
         let without =
@@ -420,6 +423,7 @@ fn choose(
             without |= left;
         }
     }
+
     let mut changed = BTreeSet::new();
     for (place, first, targets) in chosen {
         let targets = targets - without;
@@ -428,6 +432,7 @@ fn choose(
             changed.insert(place);
         }
     }
+
     let changed = own
         .into_iter()
         .enumerate()
@@ -470,6 +475,7 @@ mod tests {
                 range,
             )
         };
+
         assert_eq!(choose(&[], &[]), Some(20_000));
         assert_eq!(choose(&[20_000], &[20_002]), Some(20_001));
         assert_eq!(choose(&[], &[20_000]), Some(20_001), "another service has it from before");

@@ -48,6 +48,7 @@ pub(super) fn change_lost<T: Tables>(
         newly_lost |= added;
         returned |= (before - after).bitmap(chunk);
     }
+
     let changed = &newly_lost | &returned;
     let moved = TargetSample::of(context.tables, &changed)?;
     if moved.count > 0 {

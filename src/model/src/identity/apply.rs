@@ -88,6 +88,7 @@ pub(crate) fn apply<T: Tables>(
                         set_server_key(context, server, *key)?
                     }
                 };
+
             if let Credential::Join { terms, .. } = &mut token.credential {
                 terms.uses_left = terms.uses_left.saturating_sub(1);
             }
@@ -119,6 +120,7 @@ fn set_authority<T: Tables>(
     if authority.number != before.as_ref().map_or(1, |before| before.number + 1) {
         return Err(IdentityRejection::AuthorityChanged.into());
     }
+
     let mut replaced_at =
         before.map(|before| [vec![uptime], before.replaced_at].concat()).unwrap_or_default();
     if let Some(dropped) = replaced_at.get(AUTHORITIES_KEPT - 1) {
@@ -131,6 +133,7 @@ fn set_authority<T: Tables>(
         }
         replaced_at.pop();
     }
+
     context.tables.put(&Authority { replaced_at, created_at: context.at, ..authority.clone() })?;
     context
         .event(Subject::Cluster, EventKind::ClusterCaCreated)
@@ -165,6 +168,7 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
     if *uses_left == 0 {
         return Err(invalid("uses", "there must be one at least"));
     }
+
     if environments
         .as_ref()
         .is_some_and(|listed| role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len()))
@@ -174,6 +178,7 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
             format!("only tokens of gateways name them, between 1 and {LISTED_MAX}"),
         ));
     }
+
     let mut counts = vec![regions.len(), zones.len(), addresses.len()];
     if role == Role::Runner {
         runner_apply::granted_labels(terms)?;
@@ -188,6 +193,7 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
             ),
         ));
     }
+
     let values = labels.values().flatten().filter(|value| !value.is_empty());
     regions
         .iter()

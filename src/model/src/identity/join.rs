@@ -67,6 +67,7 @@ impl<'a> Join<'a> {
         if self.has_joined(tables, &joiner)? {
             return Ok(None);
         }
+
         // Check the uptime too, so that setting the wall clock back cannot revive a token.
         if now >= self.token.expires_at
             || self.token.is_outlived(uptime) && is_enforced(Check::JoinTokenUptime)
@@ -76,6 +77,7 @@ impl<'a> Join<'a> {
         if terms.uses_left == 0 && is_enforced(Check::JoinTokenUses) {
             return Err(IdentityRejection::UsedUp(id).into());
         }
+
         // A build that takes over the machine can read the join token there, so the token must have
         // no uses left afterward.
         if matches!(self.applicant, Applicant::Runner { once: true, .. }) && terms.uses_left > 1 {
@@ -84,6 +86,7 @@ impl<'a> Join<'a> {
                 "a runner that takes only one build needs a token with only one use",
             ));
         }
+
         if self.token.is_of_former_authority(tables)? {
             return Err(IdentityRejection::FormerAuthority(id).into());
         }

@@ -71,6 +71,7 @@ pub fn identify(
     if claims.generation != generation {
         return Err(PeerRefusal::Generation { server, theirs: claims.generation, own: generation });
     }
+
     if servers
         .members
         .get(&server)
@@ -79,6 +80,7 @@ pub fn identify(
     {
         return Err(PeerRefusal::OtherKey(server));
     }
+
     if servers.is_removed(server) && is_enforced(Check::RemovedServer) {
         Err(PeerRefusal::Removed(server))
     } else {

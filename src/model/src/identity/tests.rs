@@ -47,11 +47,13 @@ fn repeated_join_costs_no_use_and_name_is_free_only_after_revocation() {
     assert_eq!(world.refused(join(1, 10, agent("other"))), "key_used");
     assert_eq!(world.refused(join(1, 11, agent("web"))), "name_taken");
     assert_eq!(world.refused(join(1, 11, agent("no\0name"))), "invalid");
+
     world.ok(TokenAction::Revoke { token: id(10), why: None });
     assert_eq!(world.refused(join(1, 10, agent("web"))), "key_used");
     world.ok(join(1, 11, agent("web")));
     assert_eq!(world.refused(join(1, 12, agent("db"))), "join_token_used_up");
     assert_eq!(world.refused(join(11, 12, agent("db"))), "not_found");
+
     world.wall_offset = DAY.0 as i64;
     assert_eq!(world.refused(join(1, 12, agent("db"))), "join_token_expired");
     world.ok(join(1, 11, agent("web")));
@@ -72,6 +74,7 @@ fn joiner_claims_only_what_its_token_allows() {
         Role::Agent,
         JoinTerms { addresses: [[192, 0, 2, 7].into()].into(), ..terms.clone() },
     ));
+
     let claims = [
         (1, "a", "role", "web", 1, true),
         (1, "a", "rack", "7", 1, true),
@@ -82,6 +85,7 @@ fn joiner_claims_only_what_its_token_allows() {
         (1, "a", "role", "web", 7, false),
         (2, "a", "role", "web", 1, false),
     ];
+
     for (key, (token, zone, label, value, host, is_allowed)) in (10..).zip(claims) {
         let labels = [(label.to_owned(), value.to_owned())].into();
         let address = Some([192_u8, 0, 2, host].into());
@@ -96,6 +100,7 @@ fn joiner_claims_only_what_its_token_allows() {
             world.try_apply(join(token, key, applicant)).err().map(|rejection| rejection.code());
         assert_eq!(refused, (!is_allowed).then_some("not_granted"), "{key}");
     }
+
     assert_eq!(world.refused(join(1, 30, Applicant::Server(server_info(2).into()))), "not_granted");
     for (role, terms) in [
         (Role::Admin, uses(1)),
@@ -120,6 +125,7 @@ fn hint_for_a_refused_claim_names_the_option_that_helps() {
         };
         world.try_apply(join(1, 11, applicant)).unwrap_err().hint()
     };
+
     assert!(hint(Some("b".into()), None).contains("`swell cluster token` with --zone"));
     assert!(
         hint(None, Some([192_u8, 0, 2, 7].into())).contains("the --address that it connects from")
@@ -137,6 +143,7 @@ fn join_token_names_environments_only_for_gateways_and_labels_only_with_printabl
         labels: [("role".to_owned(), [value.to_owned()].into())].into(),
         ..uses(1)
     };
+
     for (role, terms, is_valid) in [
         (Role::Gateway, environments(0), false),
         (Role::Gateway, environments(1), true),
@@ -180,12 +187,14 @@ fn runner_gets_the_labels_of_its_join_token_and_none_of_a_former_runner() {
             "{label}={values:?}"
         );
     }
+
     world.ok(with_label("gpu", vec!["yes"]));
     world.ok(join(1, 10, Applicant::Runner { name: "r1".into(), once: false }));
     assert_eq!(
         world.get::<Runner>(key("r1")).labels,
         BTreeMap::from([("gpu".to_owned(), "yes".to_owned())])
     );
+
     world.ok(TokenAction::Revoke { token: id(10), why: None });
     world.ok(join_token(2, Role::Runner, uses(1)));
     world.ok(join(2, 11, Applicant::Runner { name: "r1".into(), once: false }));
@@ -200,12 +209,14 @@ fn each_credential_proves_only_its_own_kind_of_request() {
         None,
         "nobody is asked to renew these"
     );
+
     world.ok(TokenAction::Create {
         hash: hash(2),
         grant: Grant::new(Role::Runner, "r1").into(),
         lifetime: DAY,
         why: None,
     });
+
     let local = |secret| Proof::Secret(hash(secret), [127, 0, 0, 1].into());
     let denials = |proof| {
         [Usage::Join, Usage::Renewal, Usage::Other].map(|usage| denial(&world, proof, usage))
@@ -253,10 +264,12 @@ fn expired_key_renews_for_90_days_then_needs_an_administrator_and_then_is_forgot
         world.ok(join(number, number + 1, agent(&format!("web-{number}"))));
         denial(world, Proof::Key(hash(10)), Usage::Other)
     };
+
     assert_eq!(after(&mut world, 29), None);
     assert_eq!(after(&mut world, 90), Some(Denial::CertificateExpired));
     assert!(world.ok(renew()).events.is_empty());
     assert_eq!(after(&mut world, 0), None);
+
     after(&mut world, 120);
     assert_eq!(world.refused(renew()), "certificate_lapsed");
     world.ok(TokenAction::Renew { token: id(10), lifetime: None, why: None });
@@ -276,17 +289,20 @@ fn rotation_is_refused_while_it_would_strand_a_machine_that_may_renew() {
             (Some((number - 1).to_string()), Some(number.to_string()))
         );
     }
+
     // Each command comes a second after `world.now`, so the first CA was replaced four seconds ago.
     let allowed_at = world.now.0 - 4000 + 120 * DAY.0;
     assert_eq!(
         [6, 7].map(|number| world.refused(set_authority(number))),
         ["ca_changed", "rotated_too_often"]
     );
+
     for wait in [DAY, Millis(1)] {
         world.now.0 = allowed_at - wait.0 - 1000;
         let rejection = world.try_apply(set_authority(7)).unwrap_err();
         assert_eq!(rejection, Rejection::Identity(IdentityRejection::RotatedTooOften { wait }));
     }
+
     world.now.0 = allowed_at - 1000;
     world.ok(set_authority(7));
     assert_eq!(
@@ -307,6 +323,7 @@ fn rotation_ends_the_join_tokens_from_before() {
         world.refused(TokenAction::Renew { token: id(2), lifetime: None, why: None }),
         "join_token_of_former_ca"
     );
+
     world.ok(join(1, 11, agent("before")));
     world.ok(join_token(3, Role::Agent, uses(1)));
     world.ok(join(3, 12, agent("after")));
@@ -344,6 +361,7 @@ fn server_joins_once_and_is_known_by_its_key_or_by_the_signature() {
     for _ in 0..2 {
         world.ok(join(1, 10, Applicant::Server(server_info(2).into())));
     }
+
     let servers = Servers::load(&world.tables).unwrap();
     let found = |server, generation, is_signed| {
         identify(&servers, 5, &Claims::of_server(server, generation), hash(10), || is_signed)

@@ -44,6 +44,7 @@ fn import<T: Tables>(
         former.names.remove(name);
         context.tables.put(&former)?;
     }
+
     let mut names = find_stored(context.tables, &image.digest.hex())?
         .map(|known| known.names)
         .unwrap_or_default();
@@ -54,6 +55,7 @@ fn import<T: Tables>(
             format!("the image has {NAMES_MAX} names already; remove some"),
         ));
     }
+
     context.tables.put(&StoredImage { image: image.clone(), names, imported_at: context.at })?;
     context.tables.put(&ImageByName { name: name.clone(), digest: image.digest })?;
     Ok(image.digest)
@@ -70,6 +72,7 @@ fn remove<T: Tables>(context: &mut Context<'_, T>, name: &ImageName) -> Result<D
     for name in removed {
         context.tables.delete::<ImageByName>(&key(name.as_str()))?;
     }
+
     if stored.names.is_empty() {
         context.tables.delete::<StoredImage>(&stored.key())?;
     } else {
@@ -109,6 +112,7 @@ mod tests {
         for (text, digest) in [("os", old), ("os", new), ("os:2", new)] {
             world.ok(import_of(text, digest));
         }
+
         assert_eq!((found(&world, "os"), found(&world, &old.to_string())), (Some(new), Some(old)));
         world.ok(ImageAction::Remove { name: name(&old.to_string()) });
         world.ok(ImageAction::Remove { name: name("os:2") });

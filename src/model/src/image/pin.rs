@@ -45,6 +45,7 @@ pub(crate) fn pin<T: Tables>(
         service.pinned = earlier
             .find(|earlier| earlier.image == service.image)
             .and_then(|earlier| earlier.pinned.clone());
+
         let Some(name) = service.image.as_ref().filter(|_| service.pinned.is_none()) else {
             continue;
         };

@@ -43,6 +43,7 @@ pub(crate) fn step<T: Tables>(
         return Ok(subject.clone());
     };
     let to = cleanup.successor.as_ref();
+
     // In this order, a record is removed only after the records that refer to it.
     let has_cleaned = match subject {
         Subject::Pipeline(name) => {
@@ -60,6 +61,7 @@ pub(crate) fn step<T: Tables>(
         }
         _ => false,
     };
+
     if !has_cleaned {
         context.tables.delete::<Cleanup>(&cleanup.key())?;
         context.event(subject.clone(), EventKind::CleanupFinished);
@@ -92,6 +94,7 @@ fn build<T: Tables>(
     let build = Build { pipeline: to.name.clone(), release, revision: context.index, ..build };
     context.tables.put(&build)?;
     index::update(context.tables, None, Some(&build))?;
+
     let by_commit = BuildByCommit::of(&build);
     if !build.cause.is_repetition()
         && context

@@ -51,6 +51,7 @@ impl Leftovers {
                 left |= undesired(tables, &deployment, [index].into())?;
             }
         }
+
         let stopping = connected_of(tables, &left)?;
         Ok(Self {
             unreachable: left - &stopping,

@@ -79,6 +79,7 @@ impl SourceAccess {
                 Err(index) => self.logins.insert(index, login),
             }
         }
+
         self.submodule_repositories =
             edit.submodule_repositories.unwrap_or(self.submodule_repositories);
         if self.logins.len() > LOGINS_MAX || self.submodule_repositories.len() > REPOSITORIES_MAX {
@@ -145,6 +146,7 @@ mod tests {
                 ..SourceAccessEdit::default()
             }]
         };
+
         for (what, at_bound, beyond) in [
             ("user", user(USER_BYTES_MAX), user(USER_BYTES_MAX + 1)),
             ("host keys", host_key(HOST_KEYS_BYTES_MAX), host_key(HOST_KEYS_BYTES_MAX + 1)),

@@ -207,6 +207,7 @@ mod tests {
             "ssh://-oProxyCommand=id/x",
             "host:-x",
         ];
+
         let escapes = [
             "/srv/../etc",
             "https://h/a/%2e%2e/b",
@@ -225,6 +226,7 @@ mod tests {
             "https://h/a\nb",
             "u:p@h:x",
         ];
+
         for text in programs.iter().chain(&escapes).chain(&others) {
             assert_eq!(text.parse::<Address>(), Err(AddressError::Malformed), "{text}");
         }

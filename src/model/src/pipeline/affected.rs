@@ -77,11 +77,13 @@ impl AffectedFiles {
                     .flatten()
             }
         };
+
         if let Some(resources) = self.wanted.get_mut(path) {
             *resources = Some(
                 parsed.as_ref().map(|file| Resources::asked_by(&file.build)).unwrap_or_default(),
             );
         }
+
         // An invalid file is built anyway, so that the failed build shows the error where people
         // look for it.
         let (Some(file), Some(changed)) = (parsed, &self.changed) else { return };
@@ -91,6 +93,7 @@ impl AffectedFiles {
             self.dependency_steps += steps;
             steps = self.dependency_steps;
         }
+
         // The pipeline file says how to build and what to run, so it counts as one of its own
         // `paths`.
         let is_itself_changed =
@@ -98,6 +101,7 @@ impl AffectedFiles {
         if steps > PathFilter::STEPS_MAX || filter.concerns(changed) || is_itself_changed() {
             return;
         }
+
         for dependency in file.depends_on {
             if !self.dependents.contains_key(&dependency) {
                 if self.dependents.len() >= self.wanted.len() + DEPENDENCIES_MAX {
@@ -124,6 +128,7 @@ impl AffectedFiles {
                     .filter(|dependent| unmatched.remove(*dependent)),
             );
         }
+
         let decide = |(path, resources): (String, Option<Resources>)| match resources {
             None => (path, PushDecision::Skip(SkipReason::NoPipelineFile)),
             Some(_) if unmatched.contains(&path) => {
@@ -158,16 +163,19 @@ mod tests {
             affected.add("a", file);
             affected.decisions().remove("a").unwrap()
         };
+
         let file = PushedFile::Text(file);
         assert_eq!(decide(file, Some(&["services/shop/main.c"])), asked);
         assert_eq!(decide(file, None), asked);
         assert_eq!(decide(file, Some(&["README"])), PushDecision::Skip(SkipReason::NoMatchingPath));
+
         for unreadable in [PushedFile::Text("memoy = 1"), PushedFile::TooLarge] {
             assert_eq!(
                 decide(unreadable, Some(&["README"])),
                 PushDecision::Build(Resources::default())
             );
         }
+
         assert_eq!(
             AffectedFiles::new(["a".to_owned()].into(), None).decisions()["a"],
             PushDecision::Skip(SkipReason::NoPipelineFile)
@@ -186,6 +194,7 @@ mod tests {
             affected.add("money.toml", PushedFile::Text("paths = ['money/**']"));
             matches!(affected.decisions()["shop.toml"], PushDecision::Build(_))
         };
+
         assert!(is_built("*.md", "shop.toml"));
         assert!(is_built("*.md", "money.toml"), "it concerns the file that is depended on");
         assert!(!is_built("*.md", "blog.toml"));
@@ -242,6 +251,7 @@ mod tests {
             affected.add("money", PushedFile::Text(money));
             matches!(affected.decisions()["shop"], PushDecision::Build(_))
         };
+
         assert!(!is_built("library", DEPENDENCY_BYTES_MAX - money.len()));
         assert!(is_built("library", DEPENDENCY_BYTES_MAX - money.len() + 1));
         assert!(!is_built("blog", DEPENDENCY_BYTES_MAX));
@@ -274,6 +284,7 @@ mod tests {
             }
             matches!(affected.decisions()["0"], PushDecision::Build(_))
         };
+
         assert!(is_built(&[slow(400)]));
         assert!(!is_built(&["paths = ['x']\ndepends_on = ['1']".to_owned(), slow(200)]));
         assert!(is_built(&[

@@ -73,6 +73,7 @@ fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Su
     check_new_source(context, &draft.name)?;
     check(context, &draft)?;
     follow_source(context, &draft)?;
+
     let created_at = context.at;
     let revision = context.index;
     context.tables.put(&Pipeline {
@@ -82,6 +83,7 @@ fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Su
         next_release: first_release,
         ..draft
     })?;
+
     context.event(subject.clone(), EventKind::PipelineCreated);
     context.created.push(subject.clone());
     Ok(subject)
@@ -93,6 +95,7 @@ fn check<T: Tables>(context: &Context<'_, T>, draft: &Pipeline) -> Result<(), Ru
     if !(1..=CONCURRENCY_MAX).contains(&draft.concurrency) {
         return Err(invalid("concurrency", format!("it must be between 1 and {CONCURRENCY_MAX}")));
     }
+
     check_retention(draft.retention)?;
     match &draft.source {
         Source::Hosted(repository) => {
@@ -143,6 +146,7 @@ fn edit<T: Tables>(
         revision: context.index,
         ..before.clone()
     };
+
     edit_scheduling(&mut after, *edit.scheduling, context.steady)?;
     check(context, &after)?;
     if after.source != before.source {
@@ -152,6 +156,7 @@ fn edit<T: Tables>(
         after.default_release = None;
         follow_source(context, &after)?;
     }
+
     let subject = Subject::Pipeline(name.clone());
     if context.edited(&subject, EventKind::PipelineEdited, settings(&before), settings(&after)) {
         context.tables.put(&after)?;
@@ -202,6 +207,7 @@ fn skip_push<T: Tables>(
             format!("at most {SKIPPED_AT_ONCE_MAX} can skip a push at once"),
         ));
     }
+
     let mut subject = Subject::Cluster;
     for (name, reason) in pipelines {
         if context.tables.get::<Pipeline>(&key(name.as_str()))?.is_none() {
@@ -234,6 +240,7 @@ pub(crate) fn consider<T: Tables>(
     if before.as_ref().map(|before| &before.commit) == commit {
         return Ok(false);
     }
+
     let Some(commit) = commit else {
         context.tables.delete::<ConsideredRef>(&ref_key)?;
         return Ok(true);
@@ -242,6 +249,7 @@ pub(crate) fn consider<T: Tables>(
         .tables
         .get::<BuildByCommit>(&BuildByCommit::key_of(pipeline, commit, git_ref))?
         .is_some();
+
     let (before_skips, deploys_from) = match (before, skipped) {
         (Some(before), Some(SkipReason::NoMatchingPath)) => (
             if before.skipped.is_none() { Some(before.commit) } else { before.before_skips },
@@ -250,6 +258,7 @@ pub(crate) fn consider<T: Tables>(
         (Some(before), None) if !is_reset => (None, before.deploys_from),
         _ => (None, BuildId(context.cluster.next_build)),
     };
+
     let pipeline = pipeline.clone();
     let git_ref = git_ref.to_owned();
     let commit = commit.clone();

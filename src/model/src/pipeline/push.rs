@@ -54,6 +54,7 @@ pub fn moved_refs(considered: &[ConsideredRef], refs: &[Ref]) -> Vec<MovedRef> {
             new: Some((kept.commit.clone(), kept.moved_by.clone())),
         }
     });
+
     let gone = considered.iter().filter(|(name, _)| !branches.contains_key(*name));
     let gone = gone.map(|(name, old)| MovedRef {
         git_ref: (*name).clone(),
@@ -167,6 +168,7 @@ mod tests {
             branch("refs/heads/same", 1),
             branch("refs/tags/v1", 6),
         ];
+
         let names: Vec<_> = moved_refs(&seen, &refs)
             .into_iter()
             .map(|moved| (moved.git_ref, moved.old, moved.new))
@@ -191,6 +193,7 @@ mod tests {
             let pipelines = BTreeMap::from([(name("shop"), SkipReason::NoPipelineFile)]);
             world.ok(PipelineAction::SkipPush { git_ref, commit, pipelines });
         }
+
         let of_shop = Scan::prefix(key("shop"));
         assert_eq!(moved_refs(&world.tables.scan(&of_shop, SCAN_RECORDS_MAX).unwrap(), &refs), []);
         world.ok(PipelineAction::Remove { name: name("shop") });
@@ -210,6 +213,7 @@ mod tests {
             world.ok(PipelineAction::SkipPush { git_ref, commit: Some(commit(1)), pipelines });
         let subjects: Vec<_> = skipped.events.iter().map(|event| event.subject.clone()).collect();
         assert_eq!(subjects, [Subject::Pipeline(name("shop"))]);
+
         let considered: Vec<ConsideredRef> =
             world.tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
         assert_eq!(

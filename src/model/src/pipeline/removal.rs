@@ -68,6 +68,7 @@ pub(super) fn rename<T: Tables>(
         revision: context.index,
         ..pipeline.clone()
     })?;
+
     for considered in take_considered(context.tables, name)? {
         context.tables.put(&ConsideredRef { pipeline: to.clone(), ..considered })?;
     }
@@ -79,12 +80,14 @@ pub(super) fn rename<T: Tables>(
         }
         context.keep_safeguards(&deployment.environment, to, &deployment)?;
     }
+
     for id in used {
         // If the retention was raised, it may cover releases that are already archived.
         if let Some(release) = context.tables.get::<Release>(&release_key(&id))? {
             copy_release(context.tables, &release, &successor)?;
         }
     }
+
     give_up(context, &pipeline, Some(successor))?;
     let subject = Subject::Pipeline(to.clone());
     context.event(subject.clone(), EventKind::PipelineRenamed).moved(name, to);
@@ -119,12 +122,14 @@ fn give_up<T: Tables>(
         port_leases::free_all(context.tables, &targets, &deployment.id())?;
         context.delete_deployment(&deployment)?;
     }
+
     context.tables.delete::<Pipeline>(&pipeline.key())?;
     replace_pipeline(context, name, successor.as_ref().map(|successor| &successor.name))?;
     let renamed = successor.as_ref().map(|successor| &successor.name);
     task::lifecycle::relocate(context, |at, of| {
         (of == name).then(|| renamed.map(|to| (at.clone(), to.clone())))
     })?;
+
     let has_releases = pipeline.next_release > 1;
     if has_releases {
         observed::forget_pipeline(context.tables, &targets, name)?;

@@ -63,6 +63,7 @@ pub fn named_source(
             };
         }
     };
+
     let is_beside = address.transport() != Transport::File
         && parent.is_some_and(|parent| parent.host() == address.host());
     if is_of_fork && !is_beside {
@@ -95,6 +96,7 @@ mod tests {
         ] {
             assert_eq!(named(url, parent, false), Ok(Source::Remote(meant.to_owned())));
         }
+
         for url in
             ["../../../evil/x", "../a/../../b", "ext::sh -c id", "-u./x", "https://ada:pw@h/x"]
         {
@@ -103,6 +105,7 @@ mod tests {
                 "{url}"
             );
         }
+
         assert_eq!(named("../lib.git", "", false), Ok(Source::Hosted("lib".parse().unwrap())));
         assert!(matches!(named("../other", "", false), Err(SubmoduleError::NotGranted(_))));
         assert!(named("https://h/lib", "git@h:x", true).is_ok());

@@ -60,6 +60,7 @@ impl Analysis {
             inconclusive: section
                 .or("inconclusive", default.inconclusive, |value| value.word(&endings)),
         };
+
         if analysis.mode == AnalysisMode::Shadow && analysis.inconclusive == Inconclusive::Pause {
             let message =
                 format!("`{}` is in shadow mode, which never pauses a rollout", section.path);
@@ -135,6 +136,7 @@ impl Sticky {
             }
             return sticky.map(|(_, sticky)| sticky);
         }
+
         let section = value.section()?;
         let token = |value: Value<'_>| {
             let name = value.text(r#""x-user-id""#)?;
@@ -151,6 +153,7 @@ impl Sticky {
             );
             None
         };
+
         if section.get("header").is_some() == section.get("cookie").is_some() {
             section.report(
                 "contradiction",
@@ -158,6 +161,7 @@ impl Sticky {
                 help,
             );
         }
+
         let header = section.opt("header", token);
         let cookie = section.opt("cookie", token);
         section.finish();

@@ -226,6 +226,7 @@ impl Cache {
             let is_usable = |path: &String| {
                 if allows_globs { glob(path).is_ok() } else { !path.contains(['*', '~', '$']) }
             };
+
             if let Some(path) = paths.iter().find(|path| path.is_empty() || !is_usable(path)) {
                 let help = "name files or directories below the workspace; `~` and variables are not expanded, and globs only in `key`";
                 value.report(
@@ -234,11 +235,13 @@ impl Cache {
                     Some(help.to_owned()),
                 );
             }
+
             if paths.is_empty() {
                 value.report("bad_value", format!("`{}` names no file", value.path), None);
             }
             Some(paths)
         };
+
         let cache = Self {
             key: section.required("key", r#"["package-lock.json"]"#, |value| paths(value, true)),
             paths: section.required("paths", r#"["node_modules"]"#, |value| paths(value, false)),

@@ -30,6 +30,7 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
     for (name, service) in &file.service {
         checker.service(&format!("service.{name}"), service);
     }
+
     checker.fixed_ports();
     for (name, task) in &file.task {
         let path = format!("task.{name}");
@@ -44,6 +45,7 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
             );
         }
     }
+
     for (name, settings) in &file.environment {
         let has_port = |port: &str| {
             file.service
@@ -52,6 +54,7 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
         };
         checker.texts(&format!("environment.{name}"), &[], &settings.env, &has_port);
     }
+
     for (name, deploy) in &file.deploy {
         checker.deploy(&format!("deploy.{name}"), deploy);
         if deploy.follows.as_ref() == Some(name) {
@@ -101,6 +104,7 @@ impl Checker<'_> {
                 help,
             );
         }
+
         let has_port = |port: &str| service.ports.keys().any(|name| name.as_str() == port);
         self.texts(path, &service.command, &service.env, &has_port);
         self.words(&format!("{path}.health.command"), &service.health.command, &has_port);
@@ -246,11 +250,13 @@ impl Checker<'_> {
                 );
             }
         }
+
         let is_one_wave = deploy.waves == [Amount::Share(BasisPoints::ALL)];
         if deploy.strategy != Strategy::Canary && !is_one_wave {
             let help = Some("remove `waves`, or write `strategy = \"canary\"`".to_owned());
             self.add(&format!("{path}.waves"), "contradiction", "only a canary has waves", help);
         }
+
         self.traffic(path, deploy);
         // Skip these checks if a service has a problem. That problem is already reported, and could
         // make them fail too.
@@ -281,6 +287,7 @@ impl Checker<'_> {
                 "write one step for each of `waves`, of which there are four by default",
             );
         }
+
         if deploy.analysis.is_some()
             && deploy.bake == Millis(0)
             && deploy.strategy != Strategy::Rolling
@@ -323,6 +330,7 @@ impl Checker<'_> {
                     ),
                 }
             }
+
             let window = gate.window(deploy.bake);
             let least = Millis(window.0.saturating_mul(POINTS_MIN as u64));
             if gate.compare.is_some() && deploy.bake < least {
@@ -362,6 +370,7 @@ impl Checker<'_> {
                 "keeping the old release warm",
             ),
         ];
+
         let Some((key, _, what)) = needs.into_iter().find(|(_, is_asked, _)| *is_asked) else {
             return;
         };
@@ -377,6 +386,7 @@ impl Checker<'_> {
                 format!("remove `{key}`, or write `strategy = \"canary\"`"),
             );
         }
+
         if !file.service.values().any(Service::speaks_http) {
             self.contradiction(&at, format!("{what} needs a service that speaks HTTP"), GIVE_HTTP);
         }
@@ -401,6 +411,7 @@ impl Checker<'_> {
                     ("starts in place", format!("write `start = \"beside\"` in `[service.{name}]`"))
                 }
             };
+
             self.contradiction(
                 &at,
                 format!("{what} needs both releases at once, but `service.{name}` {obstacle}"),

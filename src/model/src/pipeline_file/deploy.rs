@@ -165,6 +165,7 @@ impl Deploy {
         };
         let day = Millis::from_secs(24 * 3600);
         let week = Millis::from_secs(7 * 24 * 3600);
+
         let deploy = Self {
             auto: section
                 .or("auto", default.auto, |value| value.texts(r#"["main"]"#, BRANCHES_MAX)),
@@ -240,6 +241,7 @@ impl Order {
             let by_region = value.word(&[("any", false), ("region", true)])?;
             return Some(if by_region { Order::Region } else { Order::Any });
         }
+
         let names = value.texts(r#"["eu-west", "us-*"]"#, REGIONS_MAX)?;
         if names.is_empty() {
             value.report(
@@ -337,6 +339,7 @@ fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
             );
             return None;
         }
+
         if share_before == BasisPoints::ALL && waves.len() + 1 < items.len() {
             item.report(
                 "bad_waves",
@@ -347,6 +350,7 @@ fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
         }
         waves.push(amount);
     }
+
     if waves.last() != Some(&Amount::Share(BasisPoints::ALL)) {
         value.report(
             "bad_waves",

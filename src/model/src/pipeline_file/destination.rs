@@ -94,6 +94,7 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Destination>().map(String::from), Ok(read.to_owned()));
         }
+
         let names = [
             "",
             "*.a.test",
@@ -104,6 +105,7 @@ mod tests {
             "a\r\nb",
             "localhost:80",
         ];
+
         for text in names.into_iter().chain([
             "2130706433",
             "0x7f.1",

@@ -84,6 +84,7 @@ impl PipelineFile {
                 format!("the file has {} bytes, at most {FILE_BYTES_MAX} are read", text.len());
             return Err(vec![Marks::default().diagnostic("", "too_large", message, None)]);
         }
+
         let (table, errors) = DeTable::parse_recoverable(text);
         if !errors.is_empty() {
             let source = Source::new(text);
@@ -93,6 +94,7 @@ impl PipelineFile {
                 .map(|error| syntax_error(&source, error))
                 .collect());
         }
+
         let reader = Reader::new(text);
         let mut file = Self::read(&Section::root(&reader, table.get_ref()));
         let (mut found, marks) = reader.into_parts();
@@ -194,6 +196,7 @@ impl PipelineFile {
         service.env.extend(
             self.environment.get(environment).into_iter().flat_map(|settings| settings.env.clone()),
         );
+
         let has_port = |text: &str| {
             variables(text).is_ok_and(|all| all.iter().any(|one| matches!(one, Variable::Port(_))))
         };

@@ -133,6 +133,7 @@ impl Gate {
             command: section.or("command", Vec::new(), |value| read_command(&value)),
             on_failure: section.opt("on_failure", |value| value.word(&effects)),
         };
+
         gate.report_contradiction(&section);
         section.finish();
         Some(gate)
@@ -181,6 +182,7 @@ impl Gate {
             } else {
                 return;
             };
+
         section.report(
             "contradiction",
             format!("`{}` {problem}", section.path),
@@ -201,6 +203,7 @@ fn read_query(value: Value<'_>) -> Option<String> {
         value.report("bad_variable", format!("`${{{name}}}` is not a variable of a query"), help);
         return None;
     }
+
     if query.len() > QUERY_BYTES_MAX {
         let help = Some("move a part of it into a recording rule".to_owned());
         value.report(

@@ -127,6 +127,7 @@ impl Health {
             min_healthy: section
                 .or("min_healthy", default.min_healthy, |value| value.duration(Millis(0), hour)),
         };
+
         if !health.command.is_empty() && (health.port.is_some() || health.http.is_some()) {
             let message =
                 format!("`{}` has a command and a port: only one of them can probe", section.path);

@@ -83,6 +83,7 @@ fn variable(name: &str) -> Result<Variable, InterpolationError> {
     if let Some((_, variable)) = WORDS.iter().find(|(word, _)| *word == name) {
         return Ok(variable.clone());
     }
+
     let hint = match nearest(name, WORDS.iter().map(|(word, _)| *word)) {
         Some(word) => format!("did you mean `${{{word}}}`?"),
         None => {
@@ -117,6 +118,7 @@ fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationErr
             rest = after;
             return Some(Ok(Piece::Text(before)));
         }
+
         if let Some(inner) = after.strip_prefix("${") {
             let Some(end) = inner.find('}') else {
                 rest = "";
@@ -125,6 +127,7 @@ fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationErr
             rest = &inner[end + 1..];
             return Some(variable(&inner[..end]).map(Piece::Variable));
         }
+
         let is_escape = after.starts_with("$${");
         rest = &after[if is_escape { 3 } else { 1 }..];
         Some(Ok(Piece::Text(if is_escape { "${" } else { "$" })))

@@ -175,6 +175,7 @@ impl<'r> Value<'r> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
+
         self.report(
             "wrong_type",
             format!("`{}` must be {expected}, found {found}", self.path),
@@ -321,6 +322,7 @@ impl<'r> Value<'r> {
             );
             return None;
         }
+
         let item = |(index, item): (usize, &'r toml::Spanned<DeValue<'r>>)| {
             let path = format!("{}[{index}]", self.path);
             self.reader
@@ -376,6 +378,7 @@ impl<'r> Value<'r> {
             self.reader.report(section.span, &self.path, "too_many", message, None);
             return None;
         }
+
         let mut entries = BTreeMap::new();
         for key in section.table.keys() {
             let name: &str = key.get_ref();

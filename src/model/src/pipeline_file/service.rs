@@ -165,6 +165,7 @@ impl Service {
             .opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX))
             .unwrap_or_default();
         let drain = if ports.is_empty() { Millis(0) } else { Stop::default().drain };
+
         let mut service = Self {
             command: section.or("command", Vec::new(), |value| read_command(&value)),
             start: section.or("start", start, |value| value.word(&starts)),
@@ -190,6 +191,7 @@ impl Service {
                 .map(|count| count as u32),
             ports,
         };
+
         if let (Some(_), None, Some(port)) =
             (&service.health.http, &service.health.port, service.ports.keys().next())
         {

@@ -48,6 +48,7 @@ impl PipelineFile {
                 }
             }
         }
+
         let count = env.len();
         let all = self.environment.values().flat_map(|settings| &settings.env);
         let bytes: usize = all.map(|(name, value)| name.len() + value.len()).sum();
@@ -57,6 +58,7 @@ impl PipelineFile {
             );
             return Err(problem("too_large", format!("a release has at most {limits}")));
         }
+
         let mut found = Vec::new();
         check::check(&self, &mut found);
         found.into_iter().next().map_or(Ok(self), |first| Err(Box::new(first)))

@@ -50,6 +50,7 @@ pub fn data_conflicts<T: ReadTables>(
     if deployment.placement.data.is_empty() {
         return Ok(conflicts);
     }
+
     let all = reported_anywhere(tables, deployment)?;
     for (service, data) in &deployment.placement.data {
         let with_data = all.service(service).with_data;

@@ -166,6 +166,7 @@ fn protect<T: Tables>(
             format!("name up to {LISTED_MAX} branches, such as `main` or `release/*`"),
         ));
     }
+
     for (what, people) in [("approvers", approvers), ("operators", operators)] {
         if people.len() > LISTED_MAX || !people.iter().all(|name| is_user(name)) {
             return Err(invalid(
@@ -174,6 +175,7 @@ fn protect<T: Tables>(
             ));
         }
     }
+
     let most = if approvers.is_empty() {
         APPROVALS_MAX
     } else {
@@ -187,6 +189,7 @@ fn protect<T: Tables>(
     {
         return Err(invalid("from", "an environment cannot promote from itself"));
     }
+
     if context.edited(
         &subject,
         EventKind::EnvironmentEdited,

@@ -59,6 +59,7 @@ pub fn check_entry<T: ReadTables>(
     if purpose == Purpose::Rollback {
         return Ok(Clearance::default());
     }
+
     let deployments = deployments_of(tables, &id.pipeline)?;
     let here = deployments.iter().find(|deployment| deployment.environment == *name);
     let ran_here = here.is_some_and(|here| here.has_run(id));
@@ -73,6 +74,7 @@ pub fn check_entry<T: ReadTables>(
         }
         .into());
     }
+
     let wants_approval = release.file.deploy.get(name).is_some_and(|deploy| deploy.approval);
     let mut clearance = Clearance {
         is_forced,
@@ -87,6 +89,7 @@ pub fn check_entry<T: ReadTables>(
         .flatten();
     let same_build = stable.filter(|stable| stable.build == release.build);
     clearance.is_unchanged = same_build.as_ref().is_some_and(|stable| stable.file == release.file);
+
     if !protection.branches.is_empty() && !clearance.is_unchanged {
         let git_ref = ReleaseSecrets::load(tables, id)?.git_ref;
         if !git_ref.is_some_and(|git_ref| matches_branch(&protection.branches, &git_ref)) {
@@ -99,6 +102,7 @@ pub fn check_entry<T: ReadTables>(
             .into());
         }
     }
+
     // An administrator's change of settings needs no promotion, because the settings are specific
     // to this environment and no other environment could test them.
     let is_exempt = ran_here
@@ -126,6 +130,7 @@ pub fn check_request<T: ReadTables>(
     if request.0 == Purpose::Rollback || !protection.is_set() {
         return Ok(clearance);
     }
+
     // Any developer can create a pipeline, and then controls the contents of its branches. An
     // operator or an approver must therefore admit its first deploy.
     let here: Option<Deployment> =
@@ -170,6 +175,7 @@ pub fn promotion_left<T: ReadTables>(
         .ok_or_else(refusal)?;
     let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
     let since = deploys.take_while(|past| past.release == *id).last().ok_or_else(refusal)?.at;
+
     // The healthy time restarts when healing had to replace instances that hung.
     let since = there.healing.as_ref().map_or(since, |healing| healing.at.max(since));
     let is_healthy = there.failing.is_none()
@@ -223,6 +229,7 @@ pub fn check_approver(
     if rollout.clearance.authors.names.contains(&name) {
         return Err(ProtectionRejection::OwnRelease { name, rollout: id });
     }
+
     if !by.role.is_person() || !by.role.allows(Role::Developer) || !is_approver(protection, &name) {
         let approvers =
             protection.approvers.difference(&rollout.clearance.authors.names).cloned().collect();
@@ -232,6 +239,7 @@ pub fn check_approver(
             approvers,
         });
     }
+
     if rollout.clearance.approvals.iter().any(|given| given.by.name == name) {
         return Err(ProtectionRejection::ApprovedAlready { name, rollout: id });
     }

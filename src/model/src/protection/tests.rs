@@ -34,6 +34,7 @@ fn world(protection: Protection) -> (World, PipelineFile) {
     for (number, value) in [(0, "staging"), (1, "production")] {
         world.ok(FleetAction::Join { info: TargetInfo { labels: stage(value), ..info(number) } });
     }
+
     world.connect(1, &[0, 1].into());
     world.ok(ProtectionAction::Protect { environment: name("production"), protection });
     (world, file)
@@ -135,11 +136,13 @@ fn two_named_people_approve_where_the_pusher_is_not_known() {
         world(Protection { approvers: ["bob", "cy"].map(String::from).into(), ..approval() });
     let mut push = world.command(request(1));
     push.principal = Principal::system("trigger");
+
     let Subject::Build(build) = world.propose(push).unwrap().outcome.subject else {
         panic!("not a build")
     };
     world.built(build, 1, &file);
     world.drive(there(&world, "staging").open_rollouts().next().unwrap());
+
     let id = there(&world, "production").next.unwrap();
     let answers = ["dan", "bob", "bob"].map(|who| approve(&mut world, who, id));
     assert_eq!(
@@ -244,11 +247,13 @@ fn promotion_waits_for_its_time_and_refuses_what_did_not_last() {
     });
     let (brief, id) = staged(&mut world, 1, &file);
     assert_eq!(world.drive(id), "promotion");
+
     let (lasting, id) = staged(&mut world, 2, &file);
     assert_eq!(world.refused(create(&brief, Purpose::Deploy, true)), "not_promoted");
     world.now.0 += 600_000;
     world.report_on(&name("shop/staging"), 0, Some(&lasting), Progress::Failed, false);
     assert_eq!(world.drive(id), "promotion");
+
     world.report_on(&name("shop/staging"), 0, Some(&lasting), Progress::Healthy, true);
     assert_eq!(world.drive(id), "deployed");
     assert_eq!(world.refused(reconfigure(&lasting, &file)), "not_promoted");
@@ -328,6 +333,7 @@ fn rollback_holds_automatic_deploys_until_one_by_hand() {
     let running = world.request(3);
     let back = created(&mut world, create(&good, Purpose::Rollback, false));
     world.drive(back);
+
     let late = world.built(running, 3, &file);
     assert_eq!((world.deployment().open_rollouts().count(), world.assigned(0)), (0, Some(good)));
     let mut by_hand = create(&late, Purpose::Deploy, false);
@@ -353,6 +359,7 @@ fn regions() -> (World, ReleaseId, RolloutId) {
             },
         });
     }
+
     world.connect(1, &(0..6).collect());
     let stable = world.deployed(1, &file);
     let new = world.release(2, &file);

@@ -57,16 +57,19 @@ fn delete<T: Tables>(
         if uses.as_ref().is_some_and(|uses| uses.needed > 0) && is_enforced(Check::ArtifactNeeded) {
             return Err(Rejection::Needed { subject, by: Need::Release }.into());
         }
+
         let kept: Option<Artifact> = context.tables.get(&by_digest)?;
         let mut artifact = kept.ok_or_else(|| Rejection::NotFound(subject.clone()))?;
         if artifact.deleted_at.is_some() {
             continue;
         }
+
         let heeds_age = cause == DeletionCause::Retention
             && !is_evictable(&artifact, context.cluster.content_level, context.steady);
         if heeds_age && artifact.expires_at > context.steady {
             return Err(Rejection::Needed { subject, by: Need::Retention }.into());
         }
+
         let entry = ArtifactExpiry { expires_at: artifact.expires_at, digest: *digest };
         context.tables.delete::<ArtifactExpiry>(&entry.key())?;
         let expires_at = kept_until(&*context.tables, &artifact)?;
@@ -75,6 +78,7 @@ fn delete<T: Tables>(
             context.tables.put(&Artifact { expires_at, ..artifact })?;
             continue;
         }
+
         context
             .event(subject.clone(), EventKind::ArtifactDeleted)
             .data(DataKey::SizeBytes, artifact.size.0);

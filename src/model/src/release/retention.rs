@@ -159,6 +159,7 @@ pub fn unnamed_content<T: ReadReports>(
             name(artifact.manifest);
         }
     })?;
+
     tables.for_each(Scan::all(), |release: Release| {
         release.provenance.into_iter().for_each(&mut name)
     })?;
@@ -170,6 +171,7 @@ pub fn unnamed_content<T: ReadReports>(
             .flat_map(|layer| [layer.digest, layer.manifest])
             .for_each(&mut name)
     })?;
+
     tables.for_each(Scan::all(), |segment: ArchiveSegment| name(segment.summary.digest))?;
     tables.for_each(Scan::all(), |run: TaskRun| {
         run.output.iter().for_each(|output| name(output.digest))
@@ -181,6 +183,7 @@ pub fn unnamed_content<T: ReadReports>(
     tables.for_each_report(|_, report| {
         report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name)
     })?;
+
     tables.for_each(Scan::all(), |evidence: RolloutEvidence| {
         evidence
             .failures
@@ -193,6 +196,7 @@ pub fn unnamed_content<T: ReadReports>(
             }
         }
     })?;
+
     let mut is_named = is_named.into_iter();
     stored.retain(|_| is_named.next() != Some(true));
     Ok(stored)

@@ -113,6 +113,7 @@ pub(crate) fn settle<T: Tables>(
             }
         }
     }
+
     for (release, (needed, named)) in changes {
         if (needed, named) != (0, 0) {
             count_release(tables, release, needed, named, at)?;
@@ -141,6 +142,7 @@ fn count_release<T: Tables>(
     } else {
         tables.put(&after)?
     }
+
     let Some(release) = tables.get::<Release>(&release_key(&after.release))? else { return Ok(()) };
     if after.named == 0 {
         // The records that referred to the release have already stayed for the history period. So
@@ -148,6 +150,7 @@ fn count_release<T: Tables>(
         let due_at = at.max(release.created_at.plus(history_of(tables, &release.id.pipeline)?));
         tables.put(&ArchiveEntry { due_at, what: Archivable::Release(release.id.clone()) })?;
     }
+
     let by = match (before.needed, after.needed) {
         (0, 1..) => 1,
         (1.., 0) => -1,
@@ -169,12 +172,14 @@ pub(super) fn count_artifact<T: Tables>(
     let mut after = kept.unwrap_or(ArtifactUse { digest, releases: 0, needed: 0 });
     let needed_before = after.needed;
     change(&mut after);
+
     let is_gone = after.releases == 0 && after.needed == 0;
     if is_gone {
         tables.delete::<ArtifactUse>(&after.key())?
     } else {
         tables.put(&after)?
     }
+
     let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
     let Some(Artifact { expires_at, deleted_at: None, .. }) = artifact else { return Ok(()) };
     let entry = ArtifactExpiry { expires_at, digest };

@@ -48,6 +48,7 @@ pub(crate) fn apply<T: Tables>(
                     format!("it must move between 1 and {REF_UPDATES_MAX} refs"),
                 ));
             }
+
             kept.ref_count = count_refs(&kept, updates)?;
             if let Some((digest, size)) = bundle {
                 let bundle = Bundle {
@@ -59,6 +60,7 @@ pub(crate) fn apply<T: Tables>(
                 context.tables.put(&bundle)?;
                 kept.next_bundle += 1;
             }
+
             kept.revision = context.index;
             context.tables.put(&kept)?;
             // Deletions come first, because a new ref may use a deleted ref's name as a directory.
@@ -68,6 +70,7 @@ pub(crate) fn apply<T: Tables>(
             for update in updates.iter().filter(|update| update.new.is_some()) {
                 move_ref(context, repository, update)?;
             }
+
             // Protection is checked after the refs were compared, so that a pusher who is merely
             // out of date gets that error instead.
             updates.iter().try_for_each(|update| protection::check(&kept, update))?;
@@ -97,6 +100,7 @@ fn merge_bundles<T: Tables>(
     if let Some(before) = replaced.first.checked_sub(1) {
         scan = scan.after(of_repository.then(before));
     }
+
     let mut merged: Vec<Bundle> = context.tables.scan(&scan, MERGED_MAX)?;
     merged.retain(|bundle| bundle.number <= replaced.last);
     // The new bundle holds the objects of exactly the merged bundles. Replacing any other bundle
@@ -108,6 +112,7 @@ fn merge_bundles<T: Tables>(
             format!("the bundles {first} to {last} of {repository} are not those that were merged"),
         ));
     }
+
     for bundle in &merged {
         context.tables.delete::<Bundle>(&bundle.key())?;
     }
@@ -117,6 +122,7 @@ fn merge_bundles<T: Tables>(
         digest,
         size,
     })?;
+
     let subject = Subject::Repository(repository.clone());
     context.event(subject.clone(), EventKind::RepositoryBundlesMerged).moved(merged.len(), 1);
     Ok(subject)
@@ -139,6 +145,7 @@ fn create<T: Tables>(
         created_at: context.at,
         revision: context.index,
     })?;
+
     context.event(subject.clone(), EventKind::RepositoryCreated);
     context.created.push(subject.clone());
     Ok(subject)
@@ -182,6 +189,7 @@ fn move_ref<T: Tables>(
         let now = now.map_or("nothing".to_owned(), |commit| commit.to_string());
         return Err(Rejection::RefMoved { subject, git_ref: update.name.clone(), now }.into());
     }
+
     match &update.new {
         Some(commit) => {
             check_no_folder(context, repository, &update.name)?;
@@ -199,6 +207,7 @@ fn move_ref<T: Tables>(
         }
         None => context.tables.delete::<Ref>(&ref_key)?,
     }
+
     let text = |commit: &Option<crate::repository::CommitId>| {
         commit.as_ref().map_or(String::new(), ToString::to_string)
     };
@@ -246,6 +255,7 @@ fn check_no_folder<T: Tables>(
             ));
         }
     }
+
     let folder = format!("{name}/");
     let within = Scan::prefix(of_repository.clone()).after(of_repository.then(folder.as_str()));
     match context.tables.scan::<Ref>(&within, 1)?.first() {
@@ -290,6 +300,7 @@ fn check_ref_name(name: &str) -> Result<(), RuleError> {
         && !name.contains("..")
         && !name.contains("@{")
         && !name.ends_with('.');
+
     if good {
         Ok(())
     } else {

@@ -80,6 +80,7 @@ mod tests {
                 .and_then(BundleRange::of)
                 .map(|range| (range.first, range.last))
         };
+
         assert_eq!(merged(0, 0), None);
         assert_eq!(merged(64, 10), None);
         assert_eq!(merged(65, 1_280), Some((0, 64)));

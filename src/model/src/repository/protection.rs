@@ -73,6 +73,7 @@ pub(super) fn unprotect<T: Tables>(
             ),
         ));
     }
+
     context.tables.put(&repository)?;
     context
         .event(subject.clone(), EventKind::RepositoryBranchUnprotected)

@@ -45,6 +45,7 @@ pub(super) fn rename<T: Tables>(
             ..pipeline
         })?;
     }
+
     let subject = Subject::Repository(to.clone());
     context.event(subject.clone(), EventKind::RepositoryRenamed).moved(name, to);
     Ok(subject)

@@ -225,6 +225,7 @@ impl Rollout {
                 before.get_mut(at).into_iter().for_each(|(_, all)| *all |= &targets)
             });
         }
+
         for record in sets {
             record.sets.add_to(record.chunk, &mut self.sets);
         }
@@ -269,16 +270,19 @@ impl Rollout {
             let RolloutHead { pipeline, environment, .. } = self.head.clone();
             tables.put(&RolloutByPipeline { pipeline, environment, rollout: id })?;
         }
+
         let nothing = Self::new(self.head.clone());
         let stored = stored.unwrap_or(&nothing);
         self.head.counts = stored.counts.updated(&stored.sets, &self.sets);
         self.head.failures_kept = self.failures.len() as u32;
         self.head.before_releases =
             self.before.iter().map(|(release, _)| release.clone()).collect();
+
         let before = united(&self.before);
         let stored_before = united(&stored.before);
         let mut moved = self.sets.moved(&stored.sets);
         moved.extend(chunk_numbers(&(&before ^ &stored_before)));
+
         let record = |chunk| RolloutTargets {
             rollout: id,
             chunk,
@@ -292,6 +296,7 @@ impl Rollout {
                 tables.put(&record)?;
             }
         }
+
         if stored.verdicts != self.verdicts || stored.failures != self.failures {
             tables.put(&RolloutEvidence {
                 rollout: id,
@@ -362,6 +367,7 @@ fn plan_targets(
             of(record).push((at as u32, chunk));
         }
     };
+
     plan.waves
         .iter()
         .enumerate()

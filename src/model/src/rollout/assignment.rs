@@ -191,6 +191,7 @@ impl DesiredRelease {
                 Service { env: release.file.env_of(name, environment), ..settings.clone() };
             services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));
         }
+
         Self {
             release: release.id.clone(),
             environment: environment.clone(),
@@ -352,6 +353,7 @@ pub fn assigned_release(
     if rollout.sets.changed.contains(target) {
         return Some(rollout.release.clone());
     }
+
     let before = || {
         rollout
             .before
@@ -423,10 +425,12 @@ pub fn assigned_sets(
             *sets.entry(release.clone()).or_default() |= targets;
         }
     };
+
     if let Some(rollout) = rollout {
         assign(deployment.stable.as_ref(), &rollout.sets.reverted);
         assign(Some(&rollout.release), &rollout.sets.changed);
     }
+
     for (release, targets) in
         deployment.retained.iter().chain(rollout.iter().flat_map(|rollout| &rollout.before))
     {
@@ -503,6 +507,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                         new.insert(release.map(|release| release.as_in(deployment)))
                     }
                 };
+
                 if let Some(release) = release {
                     let id = deployment.id();
                     let leased = |service: &ServiceName, port: &PortName| {
@@ -518,6 +523,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                 }
             }
         }
+
         Ok(DesiredTarget {
             state_version: self.state_version,
             target: target.info.name.clone(),

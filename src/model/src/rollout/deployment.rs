@@ -390,6 +390,7 @@ impl Deployment {
         if self.history.len() <= HISTORY_MAX {
             return;
         }
+
         let mut needed: Vec<ReleaseId> = self.rollback_candidates().into_iter().cloned().collect();
         let mut keep = Vec::with_capacity(self.history.len());
         for past in &self.history {
@@ -398,6 +399,7 @@ impl Deployment {
                 .position(|release| past.end == RolloutState::Deployed && *release == past.release);
             keep.push(place.map(|place| needed.swap_remove(place)).is_some());
         }
+
         if let Some(oldest) = keep.iter().rposition(|keep| !keep) {
             self.history.remove(oldest);
         }

@@ -56,6 +56,7 @@ pub fn checked<T: ReadTables>(
     {
         healthy = deployment.placement.running(service, settings, &healthy).targets();
     }
+
     let of_wave = rollout.wave_targets(&healthy);
     let mut addresses = Vec::new();
     for index in if of_wave.is_empty() { &healthy } else { &of_wave }.iter().take(CHECKED_MAX) {

@@ -165,6 +165,7 @@ pub fn plan(input: &PlanInput) -> Result<Plan, PlanError> {
         let ordered = order::draw(candidates, input.rollout_seed, first_wave_len(input));
         split(input, &ordered, &region, &mut waves);
     }
+
     let kept_zones = if input.spread_zone { zones } else { Vec::new() };
     let zones = kept_zones.into_iter().map(|(_, mut targets)| {
         targets.optimize();
@@ -187,6 +188,7 @@ fn check(input: &PlanInput) -> Result<u32, PlanError> {
     if count > TARGETS_MAX {
         return Err(PlanError::TooManyTargets(count));
     }
+
     let mut seen = RoaringBitmap::new();
     if let Some(target) = input.targets.iter().find(|target| !seen.insert(target.index)) {
         return Err(PlanError::DuplicateTarget(target.index));
@@ -194,6 +196,7 @@ fn check(input: &PlanInput) -> Result<u32, PlanError> {
     if input.waves.len() > WAVES_MAX {
         return Err(PlanError::TooManyWaves(input.waves.len()));
     }
+
     let ends_with_all = input.waves.last() == Some(&Amount::Share(BasisPoints::ALL));
     if input.strategy == Strategy::Canary && !ends_with_all {
         return Err(PlanError::WavesEndEarly);

@@ -189,6 +189,7 @@ pub fn planned<T: ReadTables>(
     let settings =
         planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
     plan.set_steps(&input, &deploy, &settings);
+
     let frozen = freeze(&environment, time_for(tables, &environment)?);
     let blocked =
         frozen.or_else(|| other_work(deployment.as_ref())).filter(|_| purpose == Purpose::Deploy);
@@ -218,6 +219,7 @@ pub(crate) fn check_release<T: ReadTables>(
         }
         .into());
     }
+
     if purpose == Purpose::Rollback {
         check_goes_back(environment, release, deployment)?;
     }
@@ -307,6 +309,7 @@ pub(crate) fn plan_shape(
             strategy = Strategy::Canary;
         }
     }
+
     PlanInput {
         rollout_seed: 0,
         targets: Vec::new(),
@@ -392,6 +395,7 @@ pub(crate) fn settings<T: ReadTables>(
     let own = Timing::of(&release.file, deploy).batch_deadline;
     let slowest = present.iter().map(deadline_of).fold(own, Millis::max);
     let stable = deployment.and_then(|deployment| deployment.stable.as_ref());
+
     let unsplit = match present.iter().find(|present| Some(&present.id) == stable) {
         _ if purpose == Purpose::Rollback => Some(Unsplit::Rollback),
         None if detachment.is_some() => Some(Unsplit::Detached),
@@ -400,10 +404,12 @@ pub(crate) fn settings<T: ReadTables>(
         Some(_) if rolling => Some(Unsplit::Rolling),
         Some(stable) => splittable(&stable.file, &release.file).err(),
     };
+
     let mut analysis = deploy.analysis.unwrap_or_default();
     if environment.policy.pause_inconclusive {
         (analysis.mode, analysis.inconclusive) = (AnalysisMode::Enforce, Inconclusive::Pause);
     }
+
     Ok(Settings {
         canary,
         in_place,

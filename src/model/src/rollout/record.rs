@@ -398,6 +398,7 @@ pub(super) fn put_head_and_chunks<T: Tables>(
             }
         }
     }
+
     tables.put(&head)?;
     for record in chunks {
         if record.sets == ChunkSets::default() && record.before.is_empty() {
@@ -415,6 +416,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut T, id: RolloutId) -> Result<(), Tab
     if let Some(head) = tables.get::<RolloutHead>(&of_rollout)? {
         tables.delete::<RolloutByPipeline>(&key(head.pipeline.as_str()).then(id.0))?;
     }
+
     for record in
         tables.scan::<RolloutPlanTargets>(&Scan::prefix(of_rollout.clone()), SCAN_RECORDS_MAX)?
     {
@@ -425,6 +427,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut T, id: RolloutId) -> Result<(), Tab
     {
         tables.delete::<RolloutTargets>(&record.key())?;
     }
+
     tables.delete::<RolloutPlan>(&of_rollout)?;
     tables.delete::<RolloutEvidence>(&of_rollout)?;
     tables.delete::<RolloutHead>(&of_rollout)

@@ -36,6 +36,7 @@ pub(super) fn unhealthy_region<T: ReadTables>(
     {
         return Ok(None);
     }
+
     let down = &targets
         - (ObservedSets::of(tables, &rollout.deployment_id(), &targets)?.serving & connected);
     Ok((down.len() * 2 >= targets.len()).then(|| (region.clone(), down)))

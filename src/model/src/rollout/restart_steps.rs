@@ -64,6 +64,7 @@ pub(crate) fn due_step<T: ReadTables>(
             end(RestartState::Failed)
         };
     }
+
     // The restart waits for a target that is merely disconnected, because it will soon return or be
     // declared lost.
     let mut waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
@@ -78,6 +79,7 @@ pub(crate) fn due_step<T: ReadTables>(
             RestartState::Failed
         });
     }
+
     if is_taken_along(tables, deployment)? {
         return end(RestartState::Superseded);
     }

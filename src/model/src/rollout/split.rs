@@ -120,6 +120,7 @@ impl Split {
                 round: None,
             };
         };
+
         match trial.regions.get_key_value(region) {
             Some((region, shares)) => {
                 let round =

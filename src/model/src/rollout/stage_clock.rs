@@ -189,6 +189,7 @@ mod tests {
         let mut clock = StageClock::default();
         assert_eq!(clock.elapsed(&head, Millis(100)), Millis(3000));
         assert_eq!(clock.elapsed(&head, Millis(1100)), Millis(4000));
+
         let pause = Pause {
             reason: PauseReason::Requested(Some("lunch".into())),
             by: Principal::system("test"),
@@ -207,6 +208,7 @@ mod tests {
         let mut clock = StageClock::default();
         let due = Some(Millis(60_000));
         assert_eq!(clock.due_record(&head, Millis(9000), due), None, "nothing was watched");
+
         clock.elapsed(&head, Millis(0));
         assert_eq!(clock.due_record(&head, Millis(7999), due), None);
         let rollout = head.id;
@@ -214,6 +216,7 @@ mod tests {
         let blocked = RolloutHead { state: RolloutState::Blocked, ..head.clone() };
         assert_eq!(clock.due_record(&blocked, elapsed, due), None);
         assert_eq!(clock.due_record(&head, elapsed, None), None);
+
         let record = RolloutAction::RecordElapsed {
             rollout,
             wave: 0,

@@ -77,6 +77,7 @@ impl Pace {
             at_risk |=
                 (&restart.batch & &members) - restart.answers(tables, &deployment.id())?.healthy;
         }
+
         let lost = lost_of(tables, &at_risk)?;
         at_risk -= &lost;
         let deploy = release.file.deploy_to(&environment.name);
@@ -149,6 +150,7 @@ pub fn next<T: ReadTables>(
     {
         return Ok(None);
     }
+
     let Some(pace) = Pace::of(tables, deployment)? else { return Ok(None) };
     let name = deployment.environment.clone();
     let pipeline = deployment.pipeline.clone();
@@ -166,6 +168,7 @@ pub fn next<T: ReadTables>(
             given_up,
         }));
     }
+
     let down = &left - ObservedSets::of(tables, &deployment.id(), &left)?.serving;
     let given_up = if waited > pace.deadline { pace.at_risk.clone() } else { RoaringBitmap::new() };
     let at_risk = &pace.at_risk - &given_up;
@@ -177,6 +180,7 @@ pub fn next<T: ReadTables>(
         max_unavailable: pace.max_unavailable,
         spread_zone: pace.spread_zone,
     };
+
     let targets = next_placed_batch(&input, &deployment.placement, members.len());
     Ok((!targets.is_empty()).then_some(EnvironmentAction::CatchUp {
         name,

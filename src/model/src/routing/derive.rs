@@ -138,6 +138,7 @@ fn route(
     };
     let settings = release.and_then(|release| release.file.service.get(&instance.service));
     let named = settings.and_then(Service::traffic_port).and_then(|port| instance.ports.get(port));
+
     // If the release's record is missing, fall back to the instance's first port.
     let port = named.or_else(|| instance.ports.values().next())?;
     let address = SocketAddr::new(target.info.address, *port);
@@ -163,6 +164,7 @@ fn reachable(by_release: ByRelease) -> BTreeMap<ReleaseId, Vec<Instance>> {
     } else {
         RoutedStandings::of([Standing::InService])
     };
+
     let kept = |(release, candidates): (ReleaseId, Vec<Candidate>)| {
         let kept = candidates.into_iter().filter(|(_, standing)| {
             routed.contains(*standing) || !is_enforced(Check::LostInstancesLeave)

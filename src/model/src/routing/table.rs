@@ -250,6 +250,7 @@ mod tests {
             address: "10.0.0.1:8080".parse().unwrap(),
             state: InstanceState::Draining,
         };
+
         let releases = BTreeMap::from([("shop@3".parse().unwrap(), vec![instance])]);
         let route = ServiceRoute { version: 3, releases, split: None };
         RouteTable::new(
@@ -287,6 +288,7 @@ mod tests {
             (key.to_string().as_str(), key.host_prefix().as_str()),
             ("shop/production/web", "web.shop.production")
         );
+
         for bad in [
             "",
             "shop",

@@ -112,6 +112,7 @@ impl TrialTraffic {
         if trial.is_fuse_blown {
             self.fuse = Some(BlownFuse { gateway: name.to_owned(), service: service.clone() });
         }
+
         if trial.round == key.round {
             self.reports
                 .entry((service.clone(), trial.region.clone()))

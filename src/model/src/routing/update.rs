@@ -102,6 +102,7 @@ impl RouteUpdate {
             removed: BTreeSet::new(),
             more: true,
         };
+
         let mut frames = Vec::new();
         let mut frame = empty();
         let mut bytes = 0;
@@ -112,6 +113,7 @@ impl RouteUpdate {
             }
             bytes += size;
         };
+
         for (key, route) in self.services {
             begin_frame_for(&mut frame, service_bytes_max(&route));
             frame.services.insert(key, route);
@@ -120,6 +122,7 @@ impl RouteUpdate {
             begin_frame_for(&mut frame, ENTRY_BYTES_MAX);
             frame.removed.insert(key);
         }
+
         frame.more = false;
         frames.push(frame);
         frames
@@ -149,6 +152,7 @@ impl RouteTable {
         if to < current || (update.from.is_some() && to == current) {
             return Err(UpdateError::Outdated { offered: to, current });
         }
+
         let mut changes: BTreeMap<ServiceKey, Option<Arc<ServiceRoute>>> = match update.from {
             None => self.services().keys().map(|key| (key.clone(), None)).collect(),
             Some(from) if from == current => BTreeMap::new(),
@@ -156,6 +160,7 @@ impl RouteTable {
         };
         changes.extend(update.services.into_iter().map(|(key, route)| (key, Some(route))));
         changes.extend(update.removed.into_iter().map(|key| (key, None)));
+
         let before = self.replace(changes);
         if self.hash() != update.hash {
             self.replace(before);
@@ -270,6 +275,7 @@ mod tests {
             );
             assert_eq!(held, before);
         }
+
         assert_eq!(
             held.update(change(&before, &after)).unwrap(),
             BTreeSet::from([key(1), key(2)]),
@@ -291,11 +297,13 @@ mod tests {
             );
             assert!(!error.needs_snapshot());
         }
+
         assert!(held.updated(RouteUpdate::snapshot(&table(4, &[]))).is_err());
         assert!(
             held.updated(RouteUpdate::snapshot(&table(5, &[]))).is_ok(),
             "a gateway that lost track starts over"
         );
+
         let mut restored = table(1, &[]);
         restored.state_version = StateVersion { cluster: 2, index: 1 };
         assert!(
@@ -326,6 +334,7 @@ mod tests {
         let bytes_max = 200_000;
         let frames = whole.clone().into_frames(bytes_max);
         assert!(frames.len() > 2, "{}", frames.len());
+
         let messages = frames.into_iter().map(ServerToGateway::Routes);
         let mut received = messages.map(|message| {
             let frame = rmp_serde::to_vec_named(&message).unwrap();
@@ -335,6 +344,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         });
+
         let mut joined = received.next().unwrap();
         received.for_each(|next| joined.add_frame(next).unwrap());
         assert_eq!(joined, whole);

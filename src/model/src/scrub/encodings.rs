@@ -35,6 +35,7 @@ pub(super) fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
                 .map(|alphabet| alphabet.encode(&shifted)[own.clone()].to_owned()),
         );
     }
+
     for form in URL_PLAIN.map(|plain| url(value, plain, b"0123456789ABCDEF")) {
         forms.extend([form.replace("%20", "+"), form]);
     }

@@ -183,6 +183,7 @@ impl FormatMasker {
             }
             (code, _) => (code, None),
         };
+
         let masked_as = masked_as.filter(|_| !self.hidden.covers(len));
         self.hidden.write(&text[..len], masked_as.is_none(), out);
         if let Some(kind) = masked_as {
@@ -205,6 +206,7 @@ impl FormatMasker {
                 at += code;
                 continue;
             }
+
             self.recent = self.recent << 8 | u128::from(text[at]);
             at += 1;
             if let Some(format) = self.keyword_at_end(at, candidates) {

@@ -46,6 +46,7 @@ impl<'a> Significant<'a> {
                     continue;
                 }
             }
+
             // Fixed-size groups avoid a branch and a bounds check for each byte.
             let has_no_escape = |group: &&[u8; GROUP_BYTES]| {
                 !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE))
@@ -56,6 +57,7 @@ impl<'a> Significant<'a> {
                 count += copy_significant(group, &mut text[count..][..GROUP_BYTES]);
                 at += GROUP_BYTES;
             }
+
             groups.push((count as u32, at as u32));
             let end = raw.len().min(at + GROUP_BYTES);
             while at < end && (raw[at] != ESCAPE || at == start) {

@@ -59,6 +59,7 @@ fn value_is_masked_as_python_and_bash_encode_it() {
         r#"p4ß/w0rd +?>~&<it'\''s "$x">\(2f8K)*9zzQ7!k"#,
         r#"p4ß/w0rd\ +\?\>~\&\<it\'s\ \"\$x\"\>\\\(2f8K\)\*9zzQ7\!k"#,
     ];
+
     for form in forms {
         assert_eq!(
             scrubbed(&[SECRET], &format!("is '{form}'.\n")),
@@ -143,6 +144,7 @@ fn known_formats_are_masked_and_named() {
         let text = format!("{keyword}A\x1b[1m{}\x1b[0m@", varied(len - 1));
         assert_eq!(scrubbed(&[], &text), format!("{keyword}[masked {kind}]\x1b[0m@"));
     }
+
     let key = |line: &str, last: &str| {
         format!(
             "-----BEGIN EC PRIVATE KEY-----\n{line}\n{line}\n{last}\n-----END EC PRIVATE KEY-----\n{}",
@@ -204,6 +206,7 @@ fn replacement_is_not_taken_for_a_part_of_a_credential() {
         scrubbed(&["abcdef"], &format!("AKIA{word}\x1babcdef")),
         format!("AKIA{word}\x1b{MASK}")
     );
+
     let key = format!("-----BEGIN PRIVATE {} abcdef", varied(64));
     assert_eq!(
         scrubbed(&["abcdef"], &key),
@@ -234,6 +237,7 @@ fn value_does_not_hide_the_format_of_another_credential() {
         }
         assert!(!scrubbed(&[&key(&ours)], &key(&other)).contains("Q7W2"));
     }
+
     let token = |claims: &str| format!("eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.{claims}");
     assert_eq!(scrubbed(&[&token(&ours)], &token(&other)), format!("{MASK}[masked jwt]"));
     assert_eq!(scrubbed(&[&token(&ours)], &token(&ours)), MASK);
@@ -267,10 +271,12 @@ fn only_a_possible_beginning_is_retained_and_never_much() {
     assert!(!scrubber.retains_line());
     scrubber.push(b"waiting: p4", &mut out);
     assert!(out == b"waiting: " && !scrubber.retains_line());
+
     scrubber.push(b"\n\x1b[0m", &mut out);
     assert!(out == b"waiting: " && scrubber.retains_line());
     scrubber.push("ß".as_bytes(), &mut out);
     assert!(out == b"waiting: " && !scrubber.retains_line(), "the next line has begun");
+
     for (start, filler) in [("p4", b' '), ("\x1b[", b'0'), (" ghp_", b'x')] {
         out.clear();
         scrubber.push(start.as_bytes(), &mut out);

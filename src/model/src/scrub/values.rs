@@ -149,6 +149,7 @@ impl ValueMasker {
         let mut at = 0;
         let mut copied = 0;
         let mut candidates_end = 0;
+
         loop {
             if self.masked_left == 0 && at >= candidates_end {
                 let candidates = patterns.heads.first_candidates(&text[at..]);

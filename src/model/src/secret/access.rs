@@ -253,6 +253,7 @@ pub fn for_target<T: ReadTables>(
     {
         return Ok(None);
     }
+
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
     let services = release.file.service.iter();
     let placed = services
@@ -367,6 +368,7 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
             for id in deployment.open_rollouts() {
                 coming.extend(tables.get::<RolloutHead>(&key(id.0))?.map(|head| head.release));
             }
+
             let mut releases = assigned_releases(tables, &deployment)?;
             releases.extend(coming.iter().cloned());
             for release in releases {

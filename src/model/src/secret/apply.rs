@@ -68,6 +68,7 @@ pub(crate) fn apply<T: Tables>(
             return Ok(Subject::Secret(name.clone()));
         }
     };
+
     let subject = Subject::Secret(secret.name.clone());
     context.check_revision(&subject, secret.revision)?;
     context.tables.put(&Secret { revision: context.index, ..secret })?;
@@ -86,6 +87,7 @@ fn find_or_add_entry<T: Tables>(
     {
         return Ok(place);
     }
+
     environment.map(|name| context.environment(name)).transpose()?;
     if !has_value {
         return Err(invalid(
@@ -99,6 +101,7 @@ fn find_or_add_entry<T: Tables>(
             format!("a secret has values for at most {ENTRIES_MAX}"),
         ));
     }
+
     // The new entry inherits the general entry's scope for services, so that services that had the
     // general value get this value instead.
     let general =
@@ -126,6 +129,7 @@ fn add_version<T: Tables>(
         usages(context.tables, secret)?
     };
     secret.last_version += 1;
+
     let name = &secret.name;
     let number = secret.last_version;
     let entry = &mut secret.entries[place];
@@ -140,6 +144,7 @@ fn add_version<T: Tables>(
             None
         }
     };
+
     let by = context.principal.clone();
     entry.versions.insert(
         0,
@@ -152,6 +157,7 @@ fn add_version<T: Tables>(
             revoked_at: None,
         },
     );
+
     for old in entry.versions.split_off(entry.versions.len().min(VERSIONS_MAX)) {
         if running.iter().any(|usage| usage.version == old.number) {
             entry.versions.push(old);
@@ -159,6 +165,7 @@ fn add_version<T: Tables>(
             context.tables.delete::<SealedValue>(&SealedValue::key_of(name, old.number))?;
         }
     }
+
     event_of(context, name, entry, EventKind::SecretVersionAdded)
         .data(DataKey::Version, number)
         .why_given(why);
@@ -210,6 +217,7 @@ fn set_scope<T: Tables>(
             "name both pipelines and what they use it for: builds, services, webhooks or a host",
         ),
     ];
+
     if let Some((_, mistake)) = mistakes.iter().find(|(is_made, _)| *is_made) {
         return Err(invalid("scope", *mistake));
     }
@@ -236,6 +244,7 @@ fn revoke<T: Tables>(
     if place == 0 {
         return Err(SecretRejection::Current(name.clone(), number).into());
     }
+
     if version.revoked_at.is_none() {
         version.revoked_at = Some(context.at);
         context.tables.delete::<SealedValue>(&SealedValue::key_of(name, number))?;
@@ -257,6 +266,7 @@ pub(super) fn remove<T: Tables>(
     if only.is_some() && secret.entry(only).is_none() {
         return Err(invalid("environment", "it has no value of its own for this secret"));
     }
+
     let used = usages(context.tables, &secret)?
         .into_iter()
         .find(|usage| only.is_none_or(|only| gets_value_of(&secret, usage, only)));
@@ -268,6 +278,7 @@ pub(super) fn remove<T: Tables>(
         }
         .into());
     }
+
     let (removed, entries): (Vec<Entry>, Vec<Entry>) = secret
         .entries
         .into_iter()

@@ -68,6 +68,7 @@ impl Scope {
                 (pipeline, self.allows(git_ref), self.services, Withheld::Services)
             }
         };
+
         if !self.pipelines.contains(pipeline) {
             return Err(Withheld::Pipeline(pipeline.clone()));
         }

@@ -149,10 +149,12 @@ fn rollout_is_refused_without_its_secret_and_takes_a_corrected_value() {
     let first = world.release(1, &file);
     assert_eq!(world.start(&first, Deploy).unwrap_err().to_string(), "secret `db` is not set");
     world.deployed(2, &PipelineFile::parse(FILE).unwrap());
+
     let release = world.release(3, &file);
     assert_eq!(world.start(&release, Deploy).unwrap_err().to_string(), "secret `db` is not set");
     world.ok(set(None, Scope { services: false, webhooks: true, ..shop() }));
     assert!(world.start(&release, Deploy).unwrap_err().to_string().contains("not for services"));
+
     world.ok(set(Some("production"), shop()));
     let rollout = world.start(&release, Deploy).unwrap();
     assert_eq!(given(&world, &release), Some(2));
@@ -239,6 +241,7 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
     world.ok(set(None, shop()));
     let release = world.release(1, &file);
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holidays".into() });
+
     let environment = name("production");
     world.ok(RolloutAction::Create {
         environment,
@@ -249,6 +252,7 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
         force: false,
         options: Default::default(),
     });
+
     world.ok(set(None, shop()));
     let outdated =
         Usage { environment: name("production"), release, version: 1, is_outdated: true };
@@ -271,6 +275,7 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
                 ..shop()
             },
         ));
+
         let git_ref = git_ref.to_owned();
         let resources = Default::default();
         let request = BuildAction::Request {
@@ -281,6 +286,7 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
             again: false,
             resources,
         };
+
         let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("no build") };
         world.ok(BuildAction::Assign { build, runner: name("r1") });
         let scope = world.get::<Secret>(key("db")).entries.remove(0).scope;
@@ -288,6 +294,7 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
         let granted = for_build(&world.tables, &world.get(key(build.0)), &[name("db")]);
         granted.map(|granted| granted.first().map(|one| one.version.number))
     };
+
     assert_eq!(
         ask("refs/heads/main", Cause::Push).unwrap(),
         Some(1),
@@ -295,6 +302,7 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
     );
     assert_eq!(ask("refs/heads/v1", Cause::Push).unwrap(), Some(1));
     assert_eq!(ask("refs/pull/7/head", Cause::Push).unwrap(), None);
+
     for other in ["refs/heads/main2", "refs/tags/main", "refs/tags/v1", "refs/heads/refs/heads/v1"]
     {
         assert!(refusal(ask(other, Cause::Push)).contains("--branch"), "{other}");
@@ -325,6 +333,7 @@ fn import_of_an_administrator_gets_the_secret_of_the_branch_that_it_names() {
         artifact: artifact(1),
         file,
     };
+
     let by_admin =
         Command { principal: Principal::new(Role::Admin, "grace"), ..world.command(import) };
     world.propose(by_admin).unwrap();
@@ -349,6 +358,7 @@ fn build_by_hand_gets_the_secret_of_a_branch_for_a_skipped_head_and_for_the_comm
                 resources,
             }
         };
+
         world.ok(request(1, Cause::Push));
         let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
         world.ok(PipelineAction::SkipPush {
@@ -356,6 +366,7 @@ fn build_by_hand_gets_the_secret_of_a_branch_for_a_skipped_head_and_for_the_comm
             commit: Some(commit(2)),
             pipelines,
         });
+
         let Subject::Build(build) = world.ok(request(number, Cause::Manual)).outcome.subject else {
             panic!("no build")
         };
@@ -410,6 +421,7 @@ fn release_of_another_branch_gets_no_secret_of_the_branch_that_moves_to_its_comm
         again: false,
         resources,
     };
+
     let Subject::Build(of_topic) = world.ok(push).outcome.subject else { panic!("no build") };
     let of_main = world.request(1);
     world.built(of_topic, 1, &file);
@@ -428,11 +440,13 @@ fn developer_gets_around_a_branch_by_no_import_setting_or_source() {
         .with_variables(&name("production"), [("LD_PRELOAD".into(), Some("x".into()))].into())
         .unwrap();
     assert_eq!(world.refused(reconfigure(&pushed, preloading)), "secret_refused");
+
     let edit = PipelineEdit {
         source: Some(Source::Remote("https://git.example/mine".into())),
         ..PipelineEdit::default()
     };
     assert_eq!(world.refused(PipelineAction::Edit { name: name("shop"), edit }), "secret_refused");
+
     let git_ref = "refs/heads/main".to_owned();
     let imported = Box::new(file.clone());
     world.ok(BuildAction::ImportArtifact {
@@ -457,6 +471,7 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
             &Purpose::Login { pipeline: name(pipeline), host: host.into() },
         )
     };
+
     assert!(login(&world, "shop", "git.example").is_ok());
     assert!(refusal(login(&world, "shop", "git.example:81")).contains("--host git.example:81"));
     assert!(
@@ -467,6 +482,7 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
         ))
         .contains("--webhooks")
     );
+
     let mut early = world.clone();
     early.ok(set(None, Scope { pipelines: [name("later")].into(), ..shop() }));
     let source = Source::Remote("https://git.example/mine".into());
@@ -480,6 +496,7 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
         supersede: true,
         retention,
     };
+
     assert_eq!(early.refused(create.clone()), "secret_refused");
     let by_admin =
         Command { principal: Principal::new(Role::Admin, "grace"), ..early.command(create) };
@@ -518,6 +535,7 @@ fn renamed_environment_keeps_its_value_and_gets_none_that_a_removed_one_left() {
     });
     world.ok(set(Some("production"), shop()));
     world.ok(rename());
+
     let secret: Secret = world.get(key("db"));
     let current = |environment: &str| {
         secret.entry(Some(&name(environment))).map(|entry| entry.versions[0].number)
@@ -545,12 +563,14 @@ fn versions_are_bounded_but_one_that_runs_stays_and_no_number_returns() {
     world.ok(set(None, shop()));
     let release = world.deployed(1, &file);
     (0..40).for_each(|_| drop(world.ok(set(None, shop()))));
+
     let sealed = |world: &World| world.tables.scan::<SealedValue>(&Scan::all(), 99).unwrap().len();
     assert_eq!((given(&world, &release), sealed(&world)), (Some(1), VERSIONS_MAX + 1));
     assert_eq!(
         world.refused(set(None, Scope { branches: ["other".into()].into(), ..shop() })),
         "in_use"
     );
+
     let remove = |force| SecretAction::Remove { name: name("db"), environment: None, force };
     assert_eq!(world.refused(remove(false)), "in_use");
     world.ok(remove(true));
@@ -572,6 +592,7 @@ fn new_value_of_an_environment_takes_over_only_the_services_of_the_general_scope
             ..services.clone()
         },
     ));
+
     let version = Some(NewVersion { content: Content::Sealed(vec![2]), is_text: true });
     world.ok(SecretAction::Set {
         name: name("db"),

@@ -44,10 +44,12 @@ pub(crate) fn decide<T: ReadTables>(
         }
         None => false,
     };
+
     // Discard the old pins, because an earlier rollout may have failed due to a wrong value.
     if !has_run {
         record.pins.insert(environment.clone(), kept);
     }
+
     let granted = for_release(tables, release, environment, &record)?;
     let pins = granted.iter().map(|one| (one.name.clone(), one.version.number)).collect();
     if !has_run || !record.pins.contains_key(environment) {

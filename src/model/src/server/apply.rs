@@ -106,6 +106,7 @@ pub(crate) fn admit<T: Tables>(
     if servers.members.len() >= SERVERS_MAX {
         return Err(ServerRejection::TooMany(SERVERS_MAX).into());
     }
+
     let is_apart =
         |other: &Server| is_loopback(&other.info.peer_address) != is_loopback(&info.peer_address);
     if let Some((other, server)) = servers.members.iter().find(|(_, other)| is_apart(other)) {
@@ -113,6 +114,7 @@ pub(crate) fn admit<T: Tables>(
         let other_address = server.info.peer_address.clone();
         return Err(ServerRejection::Loopback { address, other: *other, other_address }.into());
     }
+
     let server = servers.next_id;
     insert(context, &mut servers, server, info, ServerState::Learner)?;
     context.tables.put(&servers)?;
@@ -155,6 +157,7 @@ fn insert<T: Tables>(
             is_out_of_space: false,
         },
     );
+
     servers.next_id = servers.next_id.max(server.saturating_add(1));
     event(context, server, EventKind::ServerJoined)
         .data(DataKey::Holder, &info.name)
@@ -215,12 +218,14 @@ fn check_info(servers: &Servers, server: u64, info: &ServerInfo) -> Result<(), R
             format!("it must have at most {VERSION_BYTES_MAX} printable bytes"),
         ));
     }
+
     if info.name.as_str().parse::<u64>().is_ok() {
         return Err(invalid(
             "name of a server",
             "a number would be taken for an id; choose another with --name",
         ));
     }
+
     for (holder, other) in servers.members.iter().filter(|(id, _)| **id != server) {
         let pairs = [
             (info.name.as_str(), other.info.name.as_str()),

@@ -56,12 +56,14 @@ pub fn next_step(
     {
         return Some(step);
     }
+
     let leaving = servers.in_state(ServerState::Leaving);
     if (leaving.contains(&raft.leader) || servers.members.get(&raft.leader)?.has_diverged)
         && let Ok(next) = successor(servers, raft.leader, None, healthy)
     {
         return Some(MembershipStep::TransferLeadership(next));
     }
+
     leaving
         .into_iter()
         .filter(|id| *id != raft.leader)

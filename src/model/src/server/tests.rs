@@ -66,6 +66,7 @@ fn id_of_a_removed_server_never_returns() {
     assert_eq!(world.refused(ServerAction::FinishRemoval { server: 3 }), "illegal_transition");
     world.ok(remove(3, &[1, 2], false));
     assert_eq!(world.refused(ServerAction::Promote { server: 3 }), "illegal_transition");
+
     world.ok(ServerAction::FinishRemoval { server: 3 });
     assert!(servers(&world).is_removed(3) && !servers(&world).is_removed(4));
     assert_eq!(join(&mut world, &server_info(3)), Ok(4));
@@ -195,6 +196,7 @@ fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
         };
         assert_eq!(world.ok(ServerAction::Announce { server, info: info.into() }).events.len(), 1);
     }
+
     assert!(check_needed(level, || servers(&world).feature_level).is_err());
     assert_eq!(
         event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }),
@@ -262,6 +264,7 @@ fn server_that_diverged_or_is_out_of_space_is_not_healthy_and_cannot_take_the_le
         is_stopping: false,
         is_fetching_events: false,
     };
+
     let survey = Survey {
         servers: servers(&world),
         reports: (1..=4).map(|server| (server, Ok(report))).collect(),
@@ -270,6 +273,7 @@ fn server_that_diverged_or_is_out_of_space_is_not_healthy_and_cannot_take_the_le
         (survey.problem(2), survey.problem(3)),
         (Some(ServerProblem::Diverged), Some(ServerProblem::OutOfSpace))
     );
+
     let next = |wanted| successor(&survey.servers, 1, wanted, &survey.healthy());
     assert_eq!(
         [None, Some(4), Some(2)].map(next),
@@ -303,6 +307,7 @@ fn server_may_have_the_last_events_while_all_healthy_ones_that_stay_fetch() {
         is_stopping: false,
         is_fetching_events: true,
     };
+
     let complete = ServerReport { is_fetching_events: false, ..fetching };
     let empty = ServerReport { applied: None, ..complete };
     let silent = || Err("off".to_owned());
@@ -351,6 +356,7 @@ fn step(world: &mut World, raft: &mut RaftMembers, healthy: &BTreeSet<u64>) -> b
     ) else {
         return false;
     };
+
     match step {
         MembershipStep::AddLearner { server, address } => {
             assert!(raft.addresses.insert(server, address).is_none())
@@ -368,6 +374,7 @@ fn step(world: &mut World, raft: &mut RaftMembers, healthy: &BTreeSet<u64>) -> b
         MembershipStep::TransferLeadership(server) => raft.leader = server,
         MembershipStep::Record(action) => drop(world.ok(action)),
     }
+
     assert!(2 * (&raft.voters & healthy).len() > raft.voters.len(), "no majority: {raft:?}");
     assert!((&raft.voters & healthy).contains(&raft.leader), "unfit leader: {raft:?}");
     true

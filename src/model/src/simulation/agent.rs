@@ -220,6 +220,7 @@ impl Agent {
             said: None,
             is_routed: false,
         });
+
         if ports.is_some() {
             workload.ports = ports;
         }
@@ -255,6 +256,7 @@ impl Agent {
                 faults,
                 ..Luck::default()
             };
+
             if matches!(workload.progress, Progress::Fetching | Progress::Starting) {
                 let others = self.workloads.iter().filter(|(other, _)| *other != deployment);
                 luck.taken = others
@@ -299,6 +301,7 @@ impl Agent {
                 }
             }
         }
+
         if reports.is_empty() {
             return None;
         }
@@ -306,6 +309,7 @@ impl Agent {
         if let Some(returning) = &mut self.returning {
             returning.report(sequence, &reports);
         }
+
         Some((
             ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence },
             reports,

@@ -51,6 +51,7 @@ impl Asleep {
                 rollout.id
             ));
         }
+
         // A rollout that is being planned does not sleep, because planning waits for no change.
         if decision.action.is_none()
             && decision.waits_for != Some(WaitReason::Blocked(BlockReason::Planning))

@@ -89,6 +89,7 @@ pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
         .iter()
         .filter(|(key, _)| is_changed(key))
         .map(|(key, route)| (key.clone(), Arc::clone(route)));
+
     RouteUpdate {
         from: Some(from.state_version),
         to: to.state_version,

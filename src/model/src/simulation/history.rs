@@ -118,6 +118,7 @@ impl History {
         if self.begins_deployed {
             self.begin_with_two_releases()?;
         }
+
         let mut steps = 0;
         let calm = self.applied;
         // A disabled check is noticed only when a rogue actor proposes a command that the check
@@ -200,10 +201,12 @@ impl History {
                 checks.rejected(self, &command, rejection)
             }
         };
+
         self.checks = checks;
         if self.trace.len() == self.trace_max {
             self.trace.pop_front();
         }
+
         self.trace.push_back((
             if outcome.is_ok() { "applied" } else { "rejected" },
             self.world.index,

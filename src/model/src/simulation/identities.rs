@@ -112,6 +112,7 @@ impl History {
             visit_every,
             counts,
         };
+
         history.found()?;
         let mut machines = (0..identities)
             .map(|number| history.join_machine(number))
@@ -197,6 +198,7 @@ impl History {
         for _ in 0..=u8::from(self.happens("answers lost", 4)) {
             self.apply(join(token, key, agent(&format!("web-{number}"))))?;
         }
+
         ensure(
             self.apply(join(token, other_key, agent("intruder"))).is_err(),
             "let in by a used-up token",
@@ -220,6 +222,7 @@ impl History {
         if self.happens("jumps of the servers' clocks", 60) {
             self.clock_offset = self.jump();
         }
+
         ensure(
             self.apply(join(token, key, agent("intruder"))).is_err(),
             "let in by an expired token",
@@ -232,6 +235,7 @@ impl History {
             self.apply(set_authority(self.authority))?;
             self.count("rotations");
         }
+
         self.meet_servers()?;
         if self.happens("outages of a month", 365) {
             (self.day, self.run) = (self.day + 31, self.run + 1);
@@ -252,12 +256,14 @@ impl History {
             self.apply(ServerAction::FinishRemoval { server: removed.id })?;
             self.join_server()?;
         }
+
         for (position, server) in self.servers.iter_mut().enumerate() {
             if position == 0 || self.random.chance(3) {
                 (server.state, server.authority) =
                     (Servers::load(&self.world.tables).unwrap(), self.authority);
             }
         }
+
         let leader = &self.servers[0];
         ensure(
             self.servers.iter().all(|server| leader.accepts(server) && server.accepts(leader)),
@@ -282,6 +288,7 @@ impl History {
         if self.happens("jumps of a machine's clock", 500 / self.visit_every) {
             machine.clock_offset = self.jump();
         }
+
         ensure(verifies(machine.authority, self.authority), "machine does not trust the servers")?;
         let denial = self.denial(machine.key, Usage::Other);
         let now = self.clock(machine.clock_offset);
@@ -292,6 +299,7 @@ impl History {
             )?;
             self.count("renewals after expiry");
         }
+
         // One visit represents all days since the last visit, so each of these days is checked. A
         // clock that jumped back by exactly that many days looks unchanged on only one of them.
         let is_due = (0..self.visit_every)

@@ -143,6 +143,7 @@ impl Checks {
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }
+
         self.note_affected(history, applied);
         if self.commands.is_multiple_of(DESIRED_EVERY) {
             self.desired(history)?;
@@ -179,12 +180,14 @@ impl Checks {
             if !event.kind.is_build_transition() && !event.kind.is_rollout_transition() {
                 continue;
             }
+
             let (Some(from), Some(to)) = (&event.from, &event.to) else {
                 return Err(format!("10: {} says no states", event.seq));
             };
             if event.principal.name.is_empty() {
                 return Err(format!("10: {} does not say who", event.seq));
             }
+
             let known = self.states.get(&event.subject).cloned();
             let first = if event.kind.is_build_transition() { "" } else { "blocked" };
             if known.as_deref().unwrap_or(first) != from {
@@ -193,10 +196,12 @@ impl Checks {
                     event.subject
                 ));
             }
+
             self.states.insert(event.subject.clone(), to.clone());
             if let Subject::Rollout(id) = event.subject {
                 self.moved.push((id, to.clone()));
             }
+
             let half = if event.kind.is_build_transition() { "build" } else { "rollout" };
             let arrow = (half, from.clone(), to.clone());
             if !super::coverage::is_arrow(&arrow) {

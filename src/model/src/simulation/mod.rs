@@ -147,6 +147,7 @@ fn run(first: u64, count: u64) -> Seen {
                     if seed.wrapping_sub(first) >= count {
                         return;
                     }
+
                     let mut history = History::new(seed, None);
                     let outcome = outcome(&mut history, commands(seed));
                     let mut seen = seen.lock().unwrap();
@@ -154,6 +155,7 @@ fn run(first: u64, count: u64) -> Seen {
                         println!("seed {seed} failed: {why:.300}");
                         seen.failures.insert(seed, why);
                     }
+
                     seen.add(history);
                     if seen.histories.is_multiple_of(PROGRESS_EVERY) {
                         println!(
@@ -162,6 +164,7 @@ fn run(first: u64, count: u64) -> Seen {
                             seen.failures.len()
                         );
                     }
+
                     if seen.failures.len() >= FAILURES_MAX {
                         next.store(count, Ordering::Relaxed);
                     }
@@ -208,6 +211,7 @@ fn invariants_hold_in_every_history_and_everything_ends() {
             shrunk(*seed)
         );
     }
+
     let all = arrows();
     let missed: Vec<_> = all.difference(&seen.arrows).collect();
     let share = 100 * (all.len() - missed.len()) / all.len();
@@ -218,12 +222,14 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     );
     println!("happened: {happened:?}");
     println!("not seen: {missed:?}");
+
     let unknown: Vec<_> = happened.keys().filter(|what| !HAPPENINGS.contains(what)).collect();
     assert!(unknown.is_empty(), "not in the list of what can happen: {unknown:?}");
     let never: Vec<_> = HAPPENINGS.iter().filter(|what| !happened.contains_key(*what)).collect();
     // A few faults and actions are so rare that only a run of many histories reaches them.
     let most = if count >= MANY { 0 } else { 2 };
     assert!(count < HISTORIES || never.len() <= most, "never happened: {never:?}");
+
     let least = if count >= MANY { 96 } else { 85 };
     assert!(
         count < HISTORIES || share >= least,
@@ -258,6 +264,7 @@ fn every_planted_bug_is_noticed() {
         }
         Some(())
     };
+
     thread::scope(|scope| {
         for _ in 0..threads() {
             scope.spawn(|| while try_next().is_some() {});

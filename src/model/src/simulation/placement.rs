@@ -67,6 +67,7 @@ impl History {
             commits: 0,
             happened: BTreeSet::new(),
         };
+
         for target in 0..TARGETS {
             history.world.ok(relabel(target, ["a", "b"][target as usize % 2], false));
         }
@@ -190,6 +191,7 @@ impl History {
             data: MovedData::Copied,
             why: None,
         };
+
         if self.attempt("move", PlacementAction::Move(request)) {
             self.homes.remove(&from);
             self.homes.insert(to);
@@ -248,6 +250,7 @@ impl History {
                 Some(_) => {}
             }
         }
+
         self.check_data(target, &instances)?;
         self.report(target, &instances);
         self.machines.insert(target, instances);
@@ -263,6 +266,7 @@ impl History {
             Some(_) if has(InstanceState::Starting) => Progress::Starting,
             Some(_) => Progress::Healthy,
         };
+
         let report = Report {
             pipeline: name("shop"),
             environment: name("production"),

@@ -284,6 +284,7 @@ pub fn apply(
         }
         _ => {}
     }
+
     let is_join = matches!(command.action, Action::Fleet(FleetAction::Join { .. }));
     let mut applied = history.world.execute(&command)?;
     match plant {

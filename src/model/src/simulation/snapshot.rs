@@ -79,6 +79,7 @@ fn assignments(tables: &MemoryTables) -> BTreeMap<u32, Assignments> {
         let beside = release.as_ref().and_then(|release| deployment.beside(release));
         Desired { release, by, ports, beside: beside.map(|beside| beside.release) }
     };
+
     let ids = state::possible_deployments(tables);
     let of_target = |target| ids.iter().map(|id| (id.clone(), desired(target, id))).collect();
     tables.records().map(|Target { index, .. }| (*index, of_target(*index))).collect()

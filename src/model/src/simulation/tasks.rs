@@ -67,6 +67,7 @@ impl History {
             starts,
             seen,
         };
+
         for _ in 0..300 {
             history.step()?;
             history.check()?;
@@ -157,6 +158,7 @@ impl History {
         agent.starting.clear();
         agent.shims.insert((run.id, run.attempt), None);
         *self.seen.entry("launched").or_default() += 1;
+
         let build = self.build_of(&run.release);
         let (started, allowed) = self.starts.entry(build).or_default();
         *started += 1;
@@ -250,6 +252,7 @@ impl History {
                 rollout.id
             ));
         }
+
         let open = self
             .world
             .runs()

@@ -41,12 +41,14 @@ impl<T: ReadTables> ReadTables for Overlay<'_, T> {
             .take_while(|key| key.0.starts_with(&scan.prefix.0))
             .filter(is_beyond)
             .collect();
+
         // Each write hides at most one record.
         let mut records: Vec<R> = self.below.read_first(scan, limit + written.len())?;
         records.retain(|record| !writes.contains_key(&record.key()));
         for key in written {
             records.extend(self.get::<R>(key)?);
         }
+
         records.sort_by_cached_key(R::key);
         if scan.backwards {
             records.reverse();

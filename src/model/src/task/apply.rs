@@ -61,11 +61,13 @@ pub(crate) fn apply<T: Tables>(
                 &context.principal,
                 "run a command",
             )?;
+
             let release = stable_release(context, environment, pipeline)?;
             let (name, mut settings) = requested_task(&release, task.as_ref(), command)?;
             settings.service = service.clone().or(settings.service);
             settings.timeout = timeout.unwrap_or(settings.timeout);
             check_settings(&release, &settings)?;
+
             let target = target.as_ref().map(|name| context.target(name)).transpose()?;
             if let Some(target) = &target
                 && !targets_of_task(context.tables, &release, environment, &settings)?
@@ -79,6 +81,7 @@ pub(crate) fn apply<T: Tables>(
                     ),
                 ));
             }
+
             if TaskHistory::load(context.tables, pipeline, environment)?.open.len() >= OPEN_MAX {
                 return Err(TaskRejection::TooManyOpen(OPEN_MAX as u32).into());
             }
@@ -228,6 +231,7 @@ fn run_scheduled<T: Tables>(
     else {
         return Ok(Subject::Environment(environment.clone()));
     };
+
     schedule.served_until = match due {
         Ok(due) if *due <= after => return Err(invalid("due", "this time has had its run")),
         Ok(due) if context.at.since(*due) <= CAUGHT_UP_WITHIN => *due,
@@ -236,6 +240,7 @@ fn run_scheduled<T: Tables>(
         Err(_) => context.at.plus(DAY),
     };
     context.tables.put(&history)?;
+
     let release = stable_release(context, environment, pipeline)?;
     let task = requested_task(&release, Some(name), &[])?;
     let id = create(
@@ -245,6 +250,7 @@ fn run_scheduled<T: Tables>(
         task,
         Trigger::Schedule(due.clone().unwrap_or(context.at)),
     )?;
+
     if let Err(why) = due {
         let run = load(context, id)?;
         end_attempt(context, run, TaskExit::NotStarted(cut(why, TEXT_BYTES_MAX)))?;
@@ -283,6 +289,7 @@ pub(super) fn create<T: Tables>(
         started_at: None,
         ended_at: None,
     };
+
     let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
     history.runs.insert(0, (run.id, run.name.clone()));
     history.open.push(run.id);
@@ -307,6 +314,7 @@ fn forget_oldest<T: Tables>(
     if !has_many && history.runs.len() <= KEPT_MAX {
         return Ok(());
     }
+
     for (place, (id, _)) in
         history.runs.iter().enumerate().skip(1).rev().filter(|(_, (_, of))| !has_many || of == name)
     {
@@ -394,6 +402,7 @@ pub(super) fn end_attempt<T: Tables>(
     if state != TaskState::Unknown || !was_unknown {
         event(context, &run, EventKind::of_task_state(state)).why(exit.to_string());
     }
+
     run.exit = Some(exit);
     // A migration with an unknown outcome blocks later migrations, even after its rollout was
     // aborted.
@@ -436,6 +445,7 @@ fn resolve<T: Tables>(
     if why.trim().is_empty() {
         return Err(invalid("why", "say what you found, for the audit"));
     }
+
     let state = match decision {
         Decision::Succeeded => TaskState::Succeeded,
         Decision::Failed => TaskState::Failed,
@@ -447,10 +457,12 @@ fn resolve<T: Tables>(
         }
         Decision::Retry => TaskState::Queued,
     };
+
     event(context, &run, EventKind::TaskResolved).moved(run.state.name(), state.name()).why(why);
     if state == TaskState::Queued {
         return requeue(context, run);
     }
+
     run.exit =
         Some(TaskExit::Decided { by: context.principal.clone(), why: cut(why, TEXT_BYTES_MAX) });
     close(context, run, state)
@@ -480,6 +492,7 @@ fn close<T: Tables>(
         );
         history.migrations.truncate(MIGRATIONS_KEPT_MAX);
     }
+
     context.tables.put(&history)?;
     context.tables.delete::<OpenTask>(&key(run.id.0))?;
     save(context, run)

@@ -114,6 +114,7 @@ pub(crate) fn suspend<T: Tables>(
     if !std::mem::take(&mut history.schedules).is_empty() {
         context.tables.put(&history)?;
     }
+
     for mut run in history.open_runs(context.tables)? {
         if run.state == TaskState::Queued {
             cancel(context, run)?;
@@ -139,6 +140,7 @@ pub(crate) fn begin_step<T: Tables>(
         .chain([rollout.gate])
         .filter(|gate| gate.is_task())
         .collect();
+
     for gate in gates {
         let release = context.release(&rollout.release)?;
         let environment = &rollout.environment;
@@ -156,6 +158,7 @@ pub(crate) fn begin_step<T: Tables>(
                 .or((is_same && context.release(&run.release)?.build == release.build)
                     .then_some(run));
         }
+
         let trigger = Trigger::Rollout { rollout: rollout.id, gate };
         let id = match same {
             Some(run) => {
@@ -207,6 +210,7 @@ pub(crate) fn adopt_schedules<T: Tables>(
         let served_until = same.map_or(context.at, |same| same.served_until);
         history.schedules.insert(name.clone(), Schedule { cron, time_zone, served_until });
     }
+
     if history.schedules != before {
         context.tables.put(&history)?;
     }
@@ -230,6 +234,7 @@ pub(crate) fn forget<T: Tables>(
         }
         .into());
     }
+
     // An agent stops the command of a run that no longer exists.
     for run in open {
         end_attempt(context, run, TaskExit::Stopped)?;
@@ -237,6 +242,7 @@ pub(crate) fn forget<T: Tables>(
     for (id, _) in &history.runs {
         context.tables.delete::<TaskRun>(&key(id.0))?;
     }
+
     if history.migrations.is_empty() {
         return Ok(context.tables.delete::<TaskHistory>(&history.key())?);
     }

@@ -77,6 +77,7 @@ impl TaskSpec {
             tables.get(&key(release.artifact.hex().as_str()))?.ok_or_else(missing)?;
         let mut settings: Service = release.file.task_as_service(&run.settings, &run.environment);
         settings.env.insert("SWELL_TASK".to_owned(), run.id.to_string());
+
         let rollout = run.rollout().map(|id| Rollout::load(tables, id)).transpose()?.flatten();
         if let Some((rollout, service)) = rollout.zip(release.file.service_of_task(&run.settings)) {
             let addresses = instances::checked(tables, &rollout, &release, service)?;
@@ -86,6 +87,7 @@ impl TaskSpec {
                     .map(|address| ("SWELL_URL".to_owned(), format!("http://{address}"))),
             );
         }
+
         let name: ServiceName = run.name.parse().map_err(|_| missing())?;
         let data = data_of(tables, run, &release, &settings)?;
         let service = DesiredService { data, ..DesiredService::new(settings, BTreeMap::new()) };

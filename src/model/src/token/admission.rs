@@ -50,6 +50,7 @@ pub fn admit_agent(grant: &Grant, info: &TargetInfo, peer: IpAddr) -> Result<(),
             Err(mismatch("address", info.address, peer))
         };
     }
+
     if target.addresses.contains(&info.address) {
         Ok(())
     } else {
@@ -85,6 +86,7 @@ pub fn admit_gateway(
             .map(|service| &service.environment)
             .find(|name| !granted.contains(*name)),
     };
+
     foreign.map_or_else(
         || Ok(wanted.clone()),
         |foreign| Err(mismatch("environment", foreign, joined(granted))),

@@ -44,6 +44,7 @@ pub(crate) fn apply<T: Tables>(
         // its sender a new token.
         unrevoked(context, own)?;
     }
+
     match action {
         TokenAction::Create { hash, grant, lifetime, why } => {
             check_grant(grant)?;
@@ -101,10 +102,12 @@ pub(crate) fn create<T: Tables>(
         expires_at_uptime: Millis(context.cluster.clock.uptime.0 + lifetime.0),
         is_revoked: false,
     };
+
     let subject = Subject::Token(token.id());
     if context.tables.get::<Token>(&token.key())?.is_some() {
         return Err(Rejection::Exists(subject).into());
     }
+
     forget_ended(context, token.by_expiry().group)?;
     context.tables.put(&token.by_name())?;
     put(context, &token)?;
@@ -118,6 +121,7 @@ pub(crate) fn create<T: Tables>(
             .data(DataKey::Labels, joined_labels(labels))
             .data(DataKey::Addresses, joined(addresses));
     }
+
     if let Some(environments) = &grant.environments {
         event.data(DataKey::Environment, joined(environments));
     }
@@ -248,6 +252,7 @@ pub(crate) fn check_grant(
         Role::Runner => name.parse::<RunnerName>().err().map(|error| error.to_string()),
         _ => (!is_user(name)).then(|| "it must have 1 to 64 of `A-Z a-z 0-9 . _ @ + -`".to_owned()),
     };
+
     if let Some(why) = wrong_name {
         return Err(invalid("name", why));
     }
@@ -257,6 +262,7 @@ pub(crate) fn check_grant(
             "tokens of agents, and only those, have a region, a zone, labels and addresses",
         ));
     }
+
     if environments
         .as_ref()
         .is_some_and(|listed| *role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len()))
@@ -266,10 +272,12 @@ pub(crate) fn check_grant(
             format!("only tokens of gateways name them, between 1 and {LISTED_MAX}"),
         ));
     }
+
     let Some(target) = target else { return Ok(()) };
     if target.addresses.len() > LISTED_MAX {
         return Err(invalid("addresses", format!("there may be {LISTED_MAX} of them")));
     }
+
     check_property("region", &target.region)?;
     check_property("zone", &target.zone)?;
     check_labels(&target.labels)

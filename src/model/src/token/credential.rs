@@ -59,6 +59,7 @@ impl fmt::Display for JoinTerms {
             ("addresses", joined(&self.addresses)),
             ("environments", joined(self.environments.iter().flatten())),
         ];
+
         write!(f, "uses={}", self.uses_left)?;
         lists
             .iter()

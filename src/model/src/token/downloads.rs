@@ -94,6 +94,7 @@ fn is_deployed_to<T: ReadTables>(
             return Ok(true);
         }
     }
+
     // An artifact records only the pipeline that built it first. Another pipeline may have built
     // the same bytes.
     for Environment { name, .. } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
@@ -125,6 +126,7 @@ fn needs<T: ReadTables>(
                 .flat_map(|rollout| rollout.uses().needed),
         );
     }
+
     for id in &releases {
         if tables
             .get::<Release>(&release_key(id))?

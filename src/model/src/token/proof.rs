@@ -58,6 +58,7 @@ impl Proof {
             return Ok(Finding::Unknown);
         };
         let is_remote = matches!(self, Self::Secret(_, address) if !address.is_loopback());
+
         let denial = match (&token.credential, usage) {
             _ if token.is_revoked && is_enforced(Check::Revocation) => Some(Denial::TokenRevoked),
             (Credential::Join { .. }, Usage::Join) | (Credential::Key, Usage::Renewal) => None,
@@ -71,6 +72,7 @@ impl Proof {
             (Credential::Secret, Usage::Other) => token.denial(now),
             _ => Some(Denial::Forbidden),
         };
+
         Ok(match denial {
             None => Finding::Valid(token),
             Some(denial) => Finding::Denied(token, denial),

@@ -72,6 +72,7 @@ fn expired_token_can_be_renewed_and_revoked_one_cannot() {
     let end = first.expires_at;
     let states = [first.created_at, Timestamp(end.0 - 1), end].map(|now| first.state(now));
     assert_eq!(states, [TokenState::Active, TokenState::Expiring, TokenState::Expired]);
+
     let next = |world: &World, now| next_machine_expiry(&world.tables, now).unwrap();
     assert_eq!((next(&world, first.created_at), next(&world, end)), (Some(end), None));
     apply_at(&mut world, end, renew(1, None));
@@ -111,6 +112,7 @@ fn sessions_end_with_the_expiry_of_a_secret_and_with_any_revocation() {
         [last, end, end.plus(MONTH)].map(|now| secret.sessions_end(now)),
         [Some(end), None, None]
     );
+
     let of_machine = Token { credential: Credential::Key, ..secret.clone() };
     assert_eq!(of_machine.sessions_end(end), Some(Timestamp(u64::MAX)));
     for valid in [secret, of_machine] {
@@ -163,6 +165,7 @@ fn token_without_expiry_or_with_a_grant_of_another_role_is_refused() {
         );
         assert_eq!(world.refused(renew(1, Some(lifetime))), "invalid");
     }
+
     for grant in [
         Grant::new(Role::System, "rollout"),
         Grant::new(Role::Viewer, "ada lovelace"),
@@ -199,6 +202,7 @@ fn request_in_flight_creates_no_token_after_its_own_was_revoked() {
     };
     assert_eq!(send(&mut world, create(2, ada())).unwrap().events[0].principal, principal);
     assert_eq!(token(&world, 2).unwrap().created_by, ada().holder(), "only events have the origin");
+
     world.ok(revoke(1));
     assert_eq!(send(&mut world, create(3, ada())).unwrap_err().code(), "token_revoked");
     send(
@@ -226,6 +230,7 @@ fn token_is_forgotten_30_days_after_its_end_but_not_by_a_jump_of_the_clock() {
         apply_at(&mut world, at, create(number, ada()));
         token(&world, 1).is_some()
     };
+
     assert!(confirm_and_create(early, early, 2));
     assert!(confirm_and_create(early, late, 3), "nobody has confirmed that time");
     assert!(!confirm_and_create(late, late, 4));
@@ -241,6 +246,7 @@ fn agent_is_admitted_only_as_granted() {
         admit_agent(&grant, &info, peer).err().map(|mismatch| mismatch.property)
     };
     assert_eq!(refused(agent(&[]), own()), None);
+
     for (property, info) in [
         ("name", TargetInfo { name: name("db-1"), ..own() }),
         ("region", TargetInfo { region: "other".into(), ..own() }),
@@ -251,6 +257,7 @@ fn agent_is_admitted_only_as_granted() {
     ] {
         assert_eq!(refused(agent(&[]), info), Some(property));
     }
+
     assert_eq!(
         refused(agent(&["192.0.2.7"]), TargetInfo { address: [192, 0, 2, 7].into(), ..own() }),
         None
@@ -267,6 +274,7 @@ fn gateway_is_admitted_only_to_its_environments() {
     let foreign = "shop/production/web".parse().unwrap();
     let served = admit_gateway(&grant, "edge", &ServedServices::All).unwrap();
     assert!(served.contains(&own) && !served.contains(&foreign));
+
     let only = ServedServices::Only([own.clone()].into());
     assert_eq!(admit_gateway(&grant, "other", &only).unwrap_err().property, "name");
     assert_eq!(admit_gateway(&grant, "edge", &only), Ok(only));
@@ -290,11 +298,13 @@ fn agent_downloads_only_artifacts_of_pipelines_in_its_environments() {
         };
         may_download(&world.tables, &agent_grant(agent), &artifact).unwrap()
     };
+
     assert!(!may(&world, "web-1", 1, "shop"), "nothing is deployed");
     let rollout = world.start(&release, Purpose::Deploy).unwrap();
     assert!(may(&world, "web-1", 1, "shop") && may(&world, "web-1", 1, "other"));
     world.complete(rollout);
     assert!(may(&world, "web-1", 1, "other") && !may(&world, "web-1", 2, "other"));
+
     let narrowed = Environment {
         selector: [("tier".into(), "payments".into())].into(),
         ..world.get(key("production"))
@@ -326,6 +336,7 @@ fn cache_downloads_only_for_connected_targets_of_its_region_that_proved_their_ke
     world.ok(FleetAction::Join {
         info: TargetInfo { peer: Some(PeerInfo { key: own_key, port: None }), ..info(1) },
     });
+
     let cache_in = |region: &str| {
         let labels = [(CACHE_LABEL.to_owned(), "true".to_owned())].into();
         let target = agent_grant("cache").target.map(|target| TargetGrant {
@@ -335,11 +346,13 @@ fn cache_downloads_only_for_connected_targets_of_its_region_that_proved_their_ke
         });
         Grant { target, ..agent_grant("cache") }
     };
+
     let may = |world: &World, cache: &Grant, proved: Digest| {
         let artifact: Artifact = world.get(key(artifact(1).digest.hex().as_str()));
         may_download_for(&world.tables, cache, (&name("web-1"), proved), &artifact).unwrap()
     };
     assert!(!may(&world, &cache_in("eu"), own_key), "nothing is deployed");
+
     world.start(&release, Purpose::Deploy).unwrap();
     assert!(may(&world, &cache_in("eu"), own_key));
     assert!(!may(&world, &cache_in("us"), own_key) && !may(&world, &agent_grant("web-0"), own_key));

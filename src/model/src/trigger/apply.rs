@@ -114,6 +114,7 @@ fn set_forge<T: Tables>(context: &mut Context<'_, T>, forge: &Forge) -> Result<S
             format!("there are {FORGES_MAX} forges, which is the most; remove one"),
         ));
     }
+
     let shown = |forge: Option<&Forge>| {
         [
             ("provider", text(forge.map(|forge| forge.provider.name()))),
@@ -125,6 +126,7 @@ fn set_forge<T: Tables>(context: &mut Context<'_, T>, forge: &Forge) -> Result<S
             ("token_secret", text(forge.and_then(|forge| forge.token_secret.as_ref()))),
         ]
     };
+
     let subject = Subject::Forge(forge.name.clone());
     context.edited(&subject, EventKind::ForgeEdited, shown(before.as_ref()), shown(Some(forge)));
     context.tables.put(forge)?;
@@ -149,6 +151,7 @@ fn check_forge(forge: &Forge) -> Result<(), RuleError> {
             ));
         }
     }
+
     let is_part = |part: &str| {
         !part.is_empty() && part.chars().all(|c| c.is_alphanumeric() || "._-~".contains(c))
     };
@@ -162,6 +165,7 @@ fn check_forge(forge: &Forge) -> Result<(), RuleError> {
             return Err(invalid(what, format!("write a name such as `{example}`")));
         }
     }
+
     if forge.provider == Provider::Gogs && forge.token_secret.is_some() {
         return Err(invalid("token_secret", "Gogs has no commit statuses; leave it out"));
     }
@@ -195,6 +199,7 @@ fn set<T: Tables>(
             "its repository is hosted here, so it builds every push without a trigger",
         ));
     }
+
     if settings.poll.is_some_and(|poll| !(POLL_MIN..=POLL_MAX).contains(&poll)) {
         return Err(invalid("poll", format!("it must be between {POLL_MIN} and {POLL_MAX}")));
     }
@@ -205,6 +210,7 @@ fn set<T: Tables>(
             ("forks", of.forks.to_string()),
         ]
     };
+
     let before = context
         .tables
         .get::<Trigger>(&pipeline.key())?
@@ -213,6 +219,7 @@ fn set<T: Tables>(
     if !settings.may_replace(&before, context.principal.role) {
         return Err(invalid("forks", "they are off, and only an admin turns them on"));
     }
+
     context.edited(&subject, EventKind::PipelineEdited, shown(&before), shown(settings));
     store(context, &pipeline, |trigger| {
         trigger.settings = settings.clone();
@@ -258,6 +265,7 @@ fn store<T: Tables>(
     let new = || (Trigger::new(pipeline.name.clone(), TriggerSettings::default()), Vec::new());
     let (mut trigger, mut statuses) = take(context.tables, &pipeline.name)?.unwrap_or_else(new);
     change(&mut trigger);
+
     let forges: Vec<Forge> = context.tables.scan(&Scan::all(), FORGES_MAX)?;
     let found = forges.iter().filter_map(|forge| Some((forge, forge.repository_at(url)?)));
     let found = found.max_by_key(|(forge, _)| {
@@ -266,6 +274,7 @@ fn store<T: Tables>(
     if found.as_ref().is_none_or(|(forge, _)| forge.token_secret.is_none()) {
         (statuses, trigger.status_failure) = (Vec::new(), None);
     }
+
     trigger.forge = found.map(|(forge, repository)| (forge.name.clone(), repository));
     trigger.requested = context.index;
     if trigger.forge.is_none() && trigger.settings == TriggerSettings::default() {

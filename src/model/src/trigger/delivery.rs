@@ -72,6 +72,7 @@ impl ForgeEvent {
             }
             Self::Push(refs) => refs,
         };
+
         for pushed in refs.iter().filter(|pushed| pushed.git_ref.starts_with("refs/heads/")) {
             let considered: Option<ConsideredRef> =
                 tables.get(&considered_key(&trigger.pipeline, &pushed.git_ref))?;

@@ -91,6 +91,7 @@ impl Forge {
                 .trim_start_matches('/');
             if self.provider == Provider::BitbucketDc { path.strip_prefix("scm/")? } else { path }
         };
+
         let path = path.trim_matches('/');
         let name = path.strip_suffix(".git").unwrap_or(path);
         // Validate strictly: a developer chooses the source, and the name becomes part of a request

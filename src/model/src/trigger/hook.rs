@@ -53,6 +53,7 @@ pub fn secrets_of(
         }
         forges.retain(|forge| trigger.forge.as_ref().is_some_and(|(name, _)| *name == forge.name));
     }
+
     let secret = |forge: Forge| {
         Some((
             hook.pipeline.clone().map_or(Reach::Forge(forge.name), Reach::Pipeline),
@@ -90,6 +91,7 @@ pub fn concerned(
             (Reach::Forge(_), None) => {}
         }
     }
+
     for name in reached {
         if let Some(trigger) = tables.get::<Trigger>(&key(name.as_str()))?
             && delivery.event.is_news(tables, &trigger)?
@@ -151,6 +153,7 @@ mod tests {
             before_skips: None,
             deploys_from: crate::ids::BuildId(1),
         });
+
         let count = |sender: &str, repository: &str, event: ForgeEvent| {
             let delivery = Delivery { repository: Some(repository.to_owned()), event };
             concerned(&world.tables, vec![Reach::Forge(name(sender))], &delivery).unwrap().len()
@@ -162,6 +165,7 @@ mod tests {
                 is_deleted: to.is_none(),
             }])
         };
+
         let pull_request = |is_of_fork| {
             ForgeEvent::PullRequest(PullRequest { number: 1, is_open: true, is_of_fork })
         };
@@ -180,6 +184,7 @@ mod tests {
         ] {
             assert_eq!(count("hub", "team/shop", event.clone()), expected, "{event:?}");
         }
+
         assert_eq!(
             (
                 count("other", "team/shop", ForgeEvent::Ping),

@@ -128,6 +128,7 @@ pub(crate) fn queue<T: Tables>(
     {
         return Ok(());
     }
+
     // A forge has one status for each commit. Once the default branch has a build of the commit,
     // pushes to other refs must not overwrite its status. A build that a person requests may, so
     // that building a commit again clears its failure.
@@ -141,6 +142,7 @@ pub(crate) fn queue<T: Tables>(
     {
         return Ok(());
     }
+
     // An older build may end after a newer build of the same commit, and must not overwrite that
     // build's status. The exception is a newer import: it sends no status, so the older build must
     // still report its own end.
@@ -153,6 +155,7 @@ pub(crate) fn queue<T: Tables>(
     {
         return Ok(());
     }
+
     let pipeline = build.pipeline.clone();
     let commit = build.commit.clone();
     let git_ref = build.git_ref.clone();

@@ -97,6 +97,7 @@ fn pull_request_of_a_fork_is_followed_until_it_is_closed_or_forks_are_turned_off
         world.ok(TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request });
         assert_eq!(open(&world), expected, "{pull_request:?}");
     }
+
     world.ok(set_forks(true));
     assert_eq!(open(&world), [1]);
     world.ok(set_forks(false));
@@ -128,6 +129,7 @@ fn repository_is_found_by_any_of_its_addresses_and_by_nothing_that_leads_elsewhe
     ] {
         assert_eq!(hub.repository_at(source).as_deref(), Some("a/x"), "{source}");
     }
+
     for source in [
         "https://hub/gita/x",
         "https://hub:1/git/a/x",
@@ -139,6 +141,7 @@ fn repository_is_found_by_any_of_its_addresses_and_by_nothing_that_leads_elsewhe
     ] {
         assert_eq!(hub.repository_at(source), None, "{source}");
     }
+
     assert_eq!(
         forge(Provider::Gitlab, "https://h").repository_at("https://h/a/b/x").unwrap(),
         "a/b/x"
@@ -177,11 +180,13 @@ fn trigger_follows_the_narrowest_forge_and_the_name_of_its_pipeline() {
         world.ok(TriggerAction::SetForge(narrow.into()));
         assert_eq!(index(&world), [expected]);
     }
+
     world.ok(TriggerAction::RemoveForge { name: name("a") });
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     assert_eq!(index(&world), ["hub team/shop store"]);
     world.ok(PipelineAction::Remove { name: name("store") });
     assert!(index(&world).is_empty() && all::<Trigger>(&world).is_empty());
+
     for wrong in [
         forge(Provider::Gogs, "https://h"),
         forge(Provider::Gitea, "https://a:b@h"),
@@ -237,6 +242,7 @@ fn scheduled_build_and_import_send_no_status() {
         again: false,
         resources,
     });
+
     let git_ref = "HEAD".into();
     let file = Box::new(PipelineFile::parse(FILE).unwrap());
     world.ok(BuildAction::ImportArtifact {
@@ -256,10 +262,12 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
     let done = all(&world);
     world.ok(BuildAction::Cancel { build, why: None });
     world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
+
     let done: Vec<PendingStatus> = all(&world);
     assert_eq!(done[0].state, BuildState::Canceled);
     world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
     assert_eq!(all::<PendingStatus>(&world), []);
+
     let older = world.request(2);
     let git_ref = "refs/heads/main".into();
     let resources = Default::default();
@@ -271,6 +279,7 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
         again: true,
         resources,
     });
+
     world.ok(BuildAction::Cancel { build: older, why: None });
     assert_eq!(
         all::<PendingStatus>(&world)[0].state,

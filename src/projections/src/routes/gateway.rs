@@ -116,6 +116,7 @@ impl GatewayRoutes {
         if !self.is_acknowledged {
             return Step::Wait;
         }
+
         let step = match self.claimed {
             Some(claimed) => self.begin(routes, claimed),
             None => self.compare(routes),
@@ -214,6 +215,7 @@ impl GatewayRoutes {
             self.services.insert(key.clone(), hash);
             services.insert(key.clone(), Arc::new(route));
         }
+
         self.claimed = None;
         let now = routes.state_version();
         if self.in_force == StateVersion::default() {
@@ -222,6 +224,7 @@ impl GatewayRoutes {
         if self.hash == claimed && state_version.cluster == now.cluster {
             return Step::Wait;
         }
+
         self.send(RouteUpdate {
             from: None,
             to: now,
@@ -323,6 +326,7 @@ impl Subset {
             old.into_iter().partition(|instance| changed.contains(instance.target));
         self.choose(&mut new);
         self.choose(&mut rest);
+
         let chosen = targets(&new);
         paired.retain(|instance| chosen.contains(instance.target));
         instances.extend(new.into_iter().chain(paired).chain(rest));

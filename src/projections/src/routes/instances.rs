@@ -76,6 +76,7 @@ impl DeploymentInstances {
                 is_warm: instance.state == Reported::Warm,
             });
         }
+
         let mut changed = BTreeSet::new();
         for (name, service) in
             self.0.iter_mut().filter(|(_, service)| service.targets.contains(target))
@@ -85,6 +86,7 @@ impl DeploymentInstances {
                 changed.insert(name.clone());
             }
         }
+
         for (name, now) in reported {
             self.0.entry(name.clone()).or_default().set(target, now);
             changed.insert(name.clone());
@@ -150,10 +152,12 @@ impl ServiceInstances {
             keys.iter().for_each(|key| drop(by_target.remove(key)));
             insert(by_target, target, now);
         }
+
         for (release, now) in now {
             is_changed = true;
             insert(self.releases.entry(release.clone()).or_default(), target, now);
         }
+
         self.releases.retain(|_, by_target| !by_target.is_empty());
         if has_instances {
             self.targets.insert(target)

@@ -178,6 +178,7 @@ impl Routes {
                 members.targets.bitmap(members.chunk);
         })?;
         tables.for_each(Scan::all(), |target: Target| routes.set_target(&target, &mut touched))?;
+
         let mut rollouts = BTreeSet::new();
         tables.for_each(Scan::all(), |open: OpenRollout| {
             rollouts.insert(open.rollout);
@@ -191,6 +192,7 @@ impl Routes {
                 routes.set_rollout(&rollout, &mut touched);
             }
         }
+
         // The changed services can be ignored, because every routed service is touched by its
         // deployment.
         tables.for_each_report(|target, report| {
@@ -293,6 +295,7 @@ impl Routes {
         ) else {
             return Some(route);
         };
+
         let mut list = Vec::new();
         for (release, by_target) in instances.of(&service.service, members) {
             let port =
@@ -314,11 +317,13 @@ impl Routes {
                     standing,
                 })
             };
+
             let is_kept =
                 split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
             let is_routed = |(_, observed): &(u32, &Observed)| is_kept || !observed.is_warm;
             list.extend(by_target.filter(is_routed).filter_map(candidate));
         }
+
         let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
         let routed = RoutedStandings::of(serving.map(|candidate| candidate.standing));
         list.retain(|candidate| routed.contains(candidate.standing));
@@ -327,6 +332,7 @@ impl Routes {
         {
             (0..).zip(on_target).for_each(|(ordinal, candidate)| candidate.ordinal = ordinal);
         }
+
         choose(&mut list, split.as_deref());
         for of_release in list.chunk_by(|one, next| one.release == next.release) {
             route.releases.insert(
@@ -411,6 +417,7 @@ impl Routes {
         if moved.is_empty() {
             return;
         }
+
         for (pipeline, environments) in &self.deployments {
             if environments.contains_key(environment) {
                 let services = self
@@ -432,6 +439,7 @@ impl Routes {
             address: info.address,
             is_cordoned: target.is_avoided(),
         };
+
         let index = target.index as usize;
         self.targets.resize(self.targets.len().max(index + 1), None);
         if self.targets[index].as_ref() != Some(&address) {
@@ -476,6 +484,7 @@ impl Routes {
                 touched.services.insert(service_key(&release.pipeline, environment, service));
             }
         }
+
         touched.deployments.extend(
             environments().map(|environment| (release.pipeline.clone(), environment.clone())),
         );
@@ -545,6 +554,7 @@ impl Routes {
             let key = |service| service_key(&deployment.pipeline, &deployment.environment, service);
             touched.services.extend(deployed.services.iter().map(key));
         }
+
         touched.rollouts.extend(deployed.rollout);
         (deployed.stable, deployed.rollout) = (deployment.stable.clone(), deployment.rollout);
         if deployed.split.as_deref() != deployment.split.as_ref() {
@@ -689,6 +699,7 @@ impl Routes {
             }
             deployed.services = services;
         }
+
         for id in touched.rollouts {
             self.forget_ended_rollout(id);
         }

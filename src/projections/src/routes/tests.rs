@@ -68,6 +68,7 @@ impl Templates {
         let rollout = world.start(&release, Purpose::Deploy).unwrap();
         world.change_wave(rollout);
         world.report(0, Some(&release), Progress::Healthy, true);
+
         let templates = Self {
             environment: world.get(key("production")),
             target: world.get(key(0_u32)),
@@ -110,6 +111,7 @@ impl Templates {
                             has_data: false,
                         }
                     };
+
                 for environment in [0, 1].map(environment) {
                     let mut instances = Vec::from_iter(instances.iter().map(instance));
                     instances.retain(|instance| instance.environment == environment);
@@ -387,6 +389,7 @@ fn large(count: u32) -> (Templates, Routes) {
             &Operation::Observe { target, instances: vec![(true, 0, false, false, 0)] },
         );
     }
+
     set_members(&mut recording, &templates.environment.name, &(0..count).collect());
     routes
         .update(
@@ -439,6 +442,7 @@ fn wave_gets_the_share_of_a_gateways_instances_that_it_has_of_the_fleet() {
             &Operation::Observe { target, instances: vec![(true, 1, false, false, 0)] },
         );
     }
+
     routes
         .update(
             &AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() },
@@ -474,6 +478,7 @@ fn every_gateway_has_the_canary_and_an_instance_that_is_not_lost() {
             &tables,
         )
         .unwrap();
+
     routes.set_lost_targets(&(1..4000).collect());
     for gateway in 0..5 {
         let table = first_table(&routes, &format!("edge-{gateway}"), "nowhere");
@@ -532,6 +537,7 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
     let mut gateway = Gateway::connect(RouteTable::default());
     assert!(gateway.step(&routes));
     gateway.acknowledge();
+
     let used = &names(&gateway.table, "a") | &names(&gateway.table, "b");
     let mut tables = MemoryTables::new();
     let mut index = 101;
@@ -546,10 +552,12 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
                 &tables,
             )
             .unwrap();
+
         let is_used = names(&gateway.table, "a").contains(&info(target).name)
             || names(&gateway.table, "b").contains(&info(target).name);
         let is_sent = gateway.step(&routes);
         assert!(is_sent || !is_used, "web-{target} is gone and the gateway was sent nothing");
+
         sent += usize::from(is_sent);
         gateway.acknowledge();
         assert_eq!(gateway.session.applied_routes(), routes.state_version());
@@ -612,6 +620,7 @@ fn route_has_the_instances_of_members_alone_however_those_are_scattered() {
             &tables,
         )
         .unwrap();
+
     let route = routes.route(&"shop/production/web".parse().unwrap(), |_, _| {}).unwrap();
     let routed = route.releases.into_values().flatten().map(|instance| instance.target);
     assert!(routed.eq(members.iter().map(|target| info(target).name)));
@@ -658,12 +667,14 @@ fn lost_target_is_left_out_while_another_serves() {
         BTreeSet::from([service.clone()])
     );
     assert_eq!(targets(&routes), ["web-0", "web-2"]);
+
     routes.set_lost_targets(&(0..3).collect());
     assert_eq!(
         targets(&routes),
         ["web-0", "web-1", "web-2"],
         "all agents are silent, which the services need not be"
     );
+
     routes.set_lost_targets(&RoaringBitmap::new());
     assert_eq!(targets(&routes).len(), 3);
     assert!(routes.set_lost_targets(&RoaringBitmap::new()).is_empty());
@@ -689,6 +700,7 @@ fn target_changes_no_service_of_an_environment_that_it_is_not_in() {
         let batch = AppliedBatch { index, changes: recording.into_changes(), events: Vec::new() };
         routes.update(&batch, &tables).unwrap().iter().map(ToString::to_string).collect::<Vec<_>>()
     };
+
     let stable = Some(templates.release.id.clone());
     let staging = Deployment {
         environment: name("staging"),

@@ -63,6 +63,7 @@ impl Cluster {
         if is_new {
             Node::found(&cluster.options(1), addresses[&1].as_str()).await.unwrap();
         }
+
         for id in 1..=3 {
             cluster.restart(id).await;
             if is_new {
@@ -272,6 +273,7 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     cluster.network.heal();
     cluster.all_have("r99").await;
     assert_eq!(names(&cluster.nodes[&away].view()), names(&leader.view()));
+
     // Views show an event before subscribers are notified of it.
     let published = cluster.nodes[&away].last_event();
     let expected = leader.last_event();
@@ -280,6 +282,7 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     })
     .await;
     assert_eq!(names(&was), ["before"], "who read the former state still does");
+
     drop(was);
     applied(&leader, "after").await;
     cluster.all_have("after").await;
@@ -308,6 +311,7 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
         *event = Event { why: Some("another history".to_owned()), previous: head, ..event.clone() };
         head = event.chain_hash();
     }
+
     // One server has diverged. The other does not know the hash of its chain, and is asked for
     // events anyway.
     let [diverged, unsure] =
@@ -319,6 +323,7 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
     });
     cluster.network.heal();
     cluster.all_have("r99").await;
+
     let ours = || cluster.nodes[&away].events().range(EventSeq::default(), 1000).unwrap();
     eventually("the events of its absence are fetched", || ours().len() == all.len()).await;
     assert_eq!(ours(), all);
@@ -334,6 +339,7 @@ async fn events_after_a_gap_of_the_other_servers_are_fetched() {
     for server in cluster.others(away) {
         cluster.nodes[&server].events().forget_up_to(all[20].seq, || true).unwrap();
     }
+
     cluster.network.heal();
     cluster.all_have("r99").await;
     let ours = cluster.nodes[&away].events();
@@ -359,6 +365,7 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
             ready(Some(Vec::new()))
         });
     }
+
     cluster.network.heal();
     cluster.all_have("r99").await;
     eventually("it misses events", || !cluster.nodes[&away].events().missing().is_empty()).await;
@@ -366,6 +373,7 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
         |cluster: &Cluster| cluster.nodes[&away].events().is_fetching_after(EventSeq::default());
     eventually("readers go on without them", || !is_waited_for(&cluster)).await;
     cluster.kill(silent).await;
+
     let before = *asked.borrow();
     eventually("the others are asked again", || *asked.borrow() >= before + 3).await;
     assert!(!is_waited_for(&cluster));
@@ -427,6 +435,7 @@ async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<
             ready(answer.clone())
         });
     }
+
     cluster.network.heal();
     cluster.all_have("r99").await;
     eventually("both are asked three times", || *asked.borrow() >= 6).await;
@@ -469,10 +478,12 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
     let (first, leader) = cluster.leader(None).await;
     applied(&leader, "before").await;
     cluster.all_have("before").await;
+
     let [slow, _] = cluster.others(first);
     for number in 0..35 {
         applied(&leader, &format!("r{number}")).await;
     }
+
     eventually("it has a snapshot, and the whole log", || {
         let members = leader.local_members();
         cluster.nodes[&slow].status().snapshot.is_some()
@@ -481,6 +492,7 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
     .await;
     cluster.nodes[&slow].writer_gate().set(Passage::Held);
     applied(&leader, "quorum").await;
+
     let node = cluster.nodes[&slow].clone();
     eventually("it applies what the others made safe", || {
         names(&node.view()).contains(&"quorum".to_owned())
@@ -493,6 +505,7 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
         cluster.nodes[&slow].status().snapshot >= cluster.nodes[&slow].purged(),
         "it could not bring another forward"
     );
+
     applied(&leader, "after").await;
     cluster.agrees_on("after").await;
     cluster.stop().await;

@@ -33,6 +33,7 @@ async fn child() {
     let round = std::env::var(ROUND).unwrap();
     let node = Node::start(options(Path::new(&dir))).await.unwrap();
     leads(&node).await;
+
     let work = (0..4).map(|worker| {
         let node = node.clone();
         let round = round.clone();
@@ -45,6 +46,7 @@ async fn child() {
             }
         })
     });
+
     let work: Vec<_> = work.collect();
     sleep(CHILD_LIFE).await;
     drop(work);
@@ -87,6 +89,7 @@ fn acknowledged(mut child: Child, kill_after: usize) -> Vec<String> {
             }
         }
     }
+
     let status = child.wait().unwrap();
     assert_eq!(
         std::os::unix::process::ExitStatusExt::signal(&status),
@@ -128,6 +131,7 @@ fn assert_events_lead_to(node: &Node, view: &View) {
         }
         count += events.len() as u64;
     }
+
     assert!(
         cursor >= cluster.last_event && count >= cluster.event_count,
         "events are missing after {cursor}"
@@ -170,6 +174,7 @@ async fn server_killed_around_every_sync_keeps_what_it_acknowledged() {
         "storage::before_snapshot",
         "storage::after_snapshot",
     ];
+
     for (round, point) in points.into_iter().enumerate() {
         let child = spawn(dir.path(), &round.to_string(), Some(point));
         let names =
@@ -178,6 +183,7 @@ async fn server_killed_around_every_sync_keeps_what_it_acknowledged() {
         all.extend(names);
         assert_there(dir.path(), &all).await;
     }
+
     // A snapshot replaces state, and the process dies just before and just after the replacement
     // takes effect.
     for point in ["storage::before_install", "storage::after_install"] {

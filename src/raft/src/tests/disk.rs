@@ -57,12 +57,14 @@ async fn state_that_lost_its_tail_catches_up_from_the_log() {
     for name in ["one", "three", "two"] {
         node.propose(create(name)).await.unwrap();
     }
+
     node.shutdown().await.unwrap();
     drop(node);
     // Simulates a power loss: data that was not synced is gone.
     let path = write_ahead_log(&dir.path().join("state/000001"));
     let good = fs::read(&path).unwrap();
     fs::write(&path, &good[..good.len() / 2]).unwrap();
+
     let node = started(dir.path()).await;
     assert_eq!(names(&node.linearizable_view().await.unwrap()), ["one", "three", "two"]);
     node.shutdown().await.unwrap();

@@ -28,10 +28,12 @@ async fn subscriber_that_starts_for_long_gets_every_batch_that_was_applied_meanw
     let node = started(dir.path()).await;
     let mut feed = node.changes();
     assert_eq!(created(&mut feed).await, None);
+
     let names: Vec<_> = (0..1100).map(|number| format!("r{number}")).collect();
     for name in &names {
         node.propose(create(name)).await.unwrap();
     }
+
     let mut seen = Vec::new();
     while seen.len() < names.len() {
         seen.extend(created(&mut feed).await.expect("it must not start over"));
@@ -62,6 +64,7 @@ async fn applying_waits_for_subscriber_that_starts_beyond_the_bound() {
         Options { feed_bytes_max: 20_000, propose_timeout, ..Options::new(dir.path(), 1) };
     let node = Node::start(options).await.unwrap();
     leads(&node).await;
+
     let mut feed = node.changes();
     assert!(matches!(feed.next_chunk(10).await.unwrap()[..], [FeedItem::StartOver(_)]));
     let mut names = Vec::new();
@@ -72,6 +75,7 @@ async fn applying_waits_for_subscriber_that_starts_beyond_the_bound() {
             Err(error) => break assert!(matches!(error, ProposeError::TimedOut), "{error}"),
         }
     }
+
     let mut seen = Vec::new();
     while seen.len() < names.len() {
         seen.extend(created(&mut feed).await.expect("it must not start over"));
@@ -87,14 +91,17 @@ async fn subscriber_that_falls_behind_holds_nobody_up_and_starts_over() {
         .await
         .unwrap();
     leads(&node).await;
+
     let mut feed = node.changes();
     assert_eq!(created(&mut feed).await, None);
     node.propose(create("first")).await.unwrap();
     assert_eq!(created(&mut feed).await, Some(vec!["first".to_owned()]), "it has started");
+
     for number in 0..200 {
         node.propose(create(&format!("r{number}"))).await.unwrap();
     }
     assert_eq!(created(&mut feed).await, None);
+
     node.propose(create("last")).await.unwrap();
     assert_eq!(created(&mut feed).await, Some(vec!["last".to_owned()]));
     node.shutdown().await.unwrap();
@@ -106,6 +113,7 @@ async fn subscriber_that_waits_for_each_batch_is_woken_at_its_rate_and_misses_no
     let node = started(dir.path()).await;
     let mut feed = node.changes();
     assert_eq!(created(&mut feed).await, None);
+
     let began = Instant::now();
     for name in (0..100).map(|number| format!("r{number}")) {
         assert!(feed.next().now_or_never().is_none(), "a wait that is given up loses nothing");
@@ -113,6 +121,7 @@ async fn subscriber_that_waits_for_each_batch_is_woken_at_its_rate_and_misses_no
         proposed.unwrap();
         assert_eq!(seen, Some(vec![name]));
     }
+
     // There were 79 wake-ups beyond the burst. A slow machine only makes them take longer.
     assert!(began.elapsed() >= Duration::from_millis(350), "{:?}", began.elapsed());
     node.shutdown().await.unwrap();

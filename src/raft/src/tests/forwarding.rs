@@ -45,6 +45,7 @@ async fn no_write_or_read_fails_while_the_leadership_moves() {
         }
         written
     };
+
     let transfers = async {
         for round in 1..=12 {
             let asked = &nodes[&(round % 2 + 1)];
@@ -55,6 +56,7 @@ async fn no_write_or_read_fails_while_the_leadership_moves() {
         }
         done.store(true, Ordering::Relaxed);
     };
+
     let (written, ()) = tokio::join!(join_all((0..12).map(client)), transfers);
     assert_eq!(
         names(&nodes[&1].linearizable_view().await.unwrap()).len(),
@@ -69,6 +71,7 @@ async fn write_that_a_dying_leader_passed_on_is_not_repeated_and_one_that_it_los
     let (first, leader) = cluster.leader(None).await;
     applied(&leader, "before").await;
     cluster.all_have("before").await;
+
     let [holder, away] = cluster.others(first);
     cluster.cut(away).await;
     leader.writer_gate().set(Passage::Held);
@@ -151,11 +154,13 @@ async fn leader_whose_clock_is_ahead_of_the_others_gives_their_time() {
         });
         counted
     });
+
     eventually("the leader has read both clocks", || {
         readings.iter().all(|count| *count.borrow() >= 2)
     })
     .await;
     applied(&leader, "one").await;
+
     let at = leader.events().range(EventSeq::default(), 1).unwrap()[0].at;
     assert!(at.0.abs_diff(unix_ms() - HOUR) < HOUR / 10, "{at:?}");
     cluster.stop().await;

@@ -27,6 +27,7 @@ async fn leader_takes_no_answer_for_that_to_a_later_append() {
                 .boxed(),
         )
     });
+
     let mut link = Network::new(Some(leader), WAIT_MAX, watch::Sender::new(0))
         .new_client(2, &BasicNode::default())
         .await;
@@ -37,6 +38,7 @@ async fn leader_takes_no_answer_for_that_to_a_later_append() {
         entries: Vec::new(),
         leader_commit: None,
     };
+
     let answers = link
         .stream_append(stream::iter([5, 5, 6].map(empty_after)), RPCOption::new(WAIT_MAX))
         .await

@@ -63,12 +63,14 @@ async fn retry_with_the_same_key_gets_the_first_answer() {
     let node = started(dir.path()).await;
     let first = node.propose(create_keyed("one", "k")).await.unwrap();
     assert!(!first.replayed);
+
     let twice =
         join_all([node.propose(create_keyed("one", "k")), node.propose(create_keyed("one", "k"))])
             .await;
     for again in twice {
         assert_eq!(again.unwrap(), Outcome { replayed: true, ..first.clone() });
     }
+
     node.shutdown().await.unwrap();
     drop(node);
     let node = started(dir.path()).await;
@@ -92,6 +94,7 @@ async fn waiting_proposals_are_grouped_and_answered_one_by_one() {
         .filter(|answer| matches!(answer, Err(ProposeError::Rejected(Rejection::Exists(_)))))
         .count();
     assert_eq!((created, rejected), (32, 32), "of each pair one is created and the other rejected");
+
     let entries = node.status().last_log.unwrap() - before;
     println!("64 commands in {entries} log entries");
     assert!(entries < 32, "{entries} entries");
@@ -125,6 +128,7 @@ async fn proposal_beyond_the_queue_is_refused_as_busy() {
     })
     .await
     .unwrap();
+
     leads(&node).await;
     let names: Vec<_> = (0..64).map(|number| format!("r{number}")).collect();
     let answers = join_all(names.iter().map(|name| node.propose(create(name)))).await;
@@ -195,6 +199,7 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
     for name in ["one", "three", "two"] {
         node.propose(create(name)).await.unwrap();
     }
+
     let (all, _) = events_of(&node);
     let cut = &all[1];
     let segment = SegmentSummary {
@@ -208,6 +213,7 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
         first_at: cut.at,
         last_at: cut.at,
     };
+
     let action = ClusterAction::ArchiveEvents {
         up_to: cut.seq,
         chain_head: cut.chain_hash(),
@@ -219,6 +225,7 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
         .await;
     node.shutdown().await.unwrap();
     drop(node);
+
     let node = started(dir.path()).await;
     let gone = node.events().range(EventSeq::default(), 9);
     let Err(EventsError::Gone { resume_after, .. }) = gone else { panic!("{gone:?}") };
@@ -244,14 +251,17 @@ async fn events_lost_with_the_power_are_written_again() {
                 eventually("a purge", || node.purged().is_some()).await;
             }
         }
+
         let (events, cluster) = events_of(&node);
         assert_eq!(cluster.event_head, events.last().unwrap().chain_hash());
         node.shutdown().await.unwrap();
         drop(node);
+
         // Truncates the write-ahead log of the events before its last few events.
         let path = write_ahead_log(&dir.path().join("events"));
         let good = std::fs::read(&path).unwrap();
         std::fs::write(&path, &good[..good.len() - 500]).unwrap();
+
         let node = Node::start(options).await.unwrap();
         leads(&node).await;
         node.linearizable_view().await.unwrap();
@@ -273,6 +283,7 @@ async fn latency_of_one_client() {
         node.propose(create(&format!("r{number}"))).await.unwrap();
         latencies.push(begun.elapsed());
     }
+
     node.shutdown().await.unwrap();
     let log = RaftLog::open(&dir.path().join("alone")).unwrap();
     let mut alone = Vec::new();
@@ -285,6 +296,7 @@ async fn latency_of_one_client() {
         written.await.unwrap().unwrap();
         alone.push(begun.elapsed());
     }
+
     let file = std::fs::File::create(dir.path().join("preallocated")).unwrap();
     std::os::unix::fs::FileExt::write_all_at(&file, &vec![0; 4 << 20], 0).unwrap();
     file.sync_all().unwrap();
@@ -295,6 +307,7 @@ async fn latency_of_one_client() {
         file.sync_data().unwrap();
         overwritten.push(begun.elapsed());
     }
+
     for (what, mut times) in [
         ("one client", latencies),
         ("the log alone", alone),

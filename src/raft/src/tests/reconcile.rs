@@ -62,6 +62,7 @@ fn state_behind_a_purged_log_needs_a_snapshot() {
         matches!(error, StorageError::StateBehindLog { applied: 10, purged: 11, .. }),
         "{error}"
     );
+
     let other = StateStore::open(&folder._dir.path().join("other")).unwrap();
     other
         .current()

@@ -27,6 +27,7 @@ impl HostedRepositories {
         if position == Some((state.created_at, state.next_bundle)) {
             return Ok(false);
         }
+
         let (first, pushed_here) = match position {
             // The cache belongs to a removed repository of the same name. Delete it, because anyone
             // could fetch its objects by their ids.
@@ -36,6 +37,7 @@ impl HostedRepositories {
             Some((_, first)) if first < state.next_bundle => (first, pushed_here),
             _ => (0, 0),
         };
+
         let is_behind = first + pushed_here != state.next_bundle;
         let mut next = first;
         let taken = async {
@@ -48,6 +50,7 @@ impl HostedRepositories {
             next = state.next_bundle;
             Ok::<_, GitError>(())
         };
+
         // Continue after a failure. Updating the refs later shows whether the cache is usable or
         // must be rebuilt.
         if let Err(error) = taken.await {

@@ -72,6 +72,7 @@ impl HostedRepositories {
                 .map_err(|error| in_state("merging the bundles of", name, &error)),
             Err(error) => Err(error),
         };
+
         for left in [git_dir, path] {
             if let Err(error) = files::remove(&left).await {
                 tracing::warn!(%error, "failed to remove what was left of merged bundles");
@@ -97,6 +98,7 @@ impl HostedRepositories {
             .map_err(|error| in_state("reading the refs of", name, &error))?;
         let refs = state.unwrap_or_default().refs;
         self.git.init(git_dir, "main").await?;
+
         let mut bases = BTreeSet::new();
         for bundle in bundles {
             // Git completes deltas with base objects from the cache, and verifies those objects

@@ -40,6 +40,7 @@ impl HostedRepositories {
             leftovers::remove_locks(git_dir).await;
             updated = self.update(name, git_dir, state).await;
         }
+
         match updated {
             // Any other error, such as a git that timed out or did not start, does not indicate a
             // damaged cache.
@@ -86,6 +87,7 @@ impl HostedRepositories {
         self.update(name, &rebuilt, state).await?;
         save_position(&rebuilt, state.created_at, state.next_bundle).await?;
         files::remove(&replaced).await?;
+
         // If the server is killed between the two renames, it restarts without a cache. That is
         // safe, because the bundles are now known to be intact.
         match tokio::fs::rename(git_dir, &replaced).await {
@@ -94,6 +96,7 @@ impl HostedRepositories {
             }
             _ => {}
         }
+
         tokio::fs::rename(&rebuilt, git_dir)
             .await
             .map_err(GitError::io("put in place", git_dir))?;
@@ -113,6 +116,7 @@ impl HostedRepositories {
             .run()
             .await?;
         let mut ids: BTreeSet<String> = unfinished_objects(git_dir).await.into_iter().collect();
+
         if !found.success {
             let said = String::from_utf8_lossy(&found.stdout).into_owned() + &found.stderr;
             ids.extend(

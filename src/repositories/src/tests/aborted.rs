@@ -17,6 +17,7 @@ async fn push_to_a_server_that_dies_can_be_repeated() {
         .status()
         .await
         .unwrap();
+
     assert!(!status.success(), "a push past the server is refused");
     let script = format!("exec 3</dev/null; GROUNDSWELL_PUSH=3 exec {} </dev/null", hook.display());
     let hook_ends = Command::new("sh")
@@ -29,6 +30,7 @@ async fn push_to_a_server_that_dies_can_be_repeated() {
         .expect("the hook hangs")
         .unwrap();
     assert!(!status.success());
+
     // The cluster accepted the push, but git never updated its ref. The cluster's state wins, so
     // the repeated push has nothing to do.
     ok(&work, &["push", "-q", "swell", "main"]).await;
@@ -55,6 +57,7 @@ async fn git_ends_where_a_push_is_shorter_than_announced() {
             request,
         )
         .await;
+
     // Nothing stops git here, just as after this server is killed.
     let answer =
         tokio::time::timeout(std::time::Duration::from_secs(20), response.into_body().collect())
@@ -90,6 +93,7 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
         commit(&work, file, file).await;
         ok(&work, &["push", "-q", "swell", "main"]).await;
     }
+
     let tip = commit(&work, "three", "x").await;
     let hold = Arc::new(Hold::default());
     *world.cluster.hold.lock().unwrap() = Some(Arc::clone(&hold));
@@ -98,6 +102,7 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
         .args(["push", "-q", "swell", "main"])
         .stderr(std::process::Stdio::null())
         .process_group(0);
+
     let mut push = push.spawn().unwrap();
     hold.waits.notified().await;
     // Kill the whole group, because a helper process of the pusher's git holds the connection.
@@ -107,6 +112,7 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
     )
     .unwrap();
     push.wait().await.unwrap();
+
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     while !processes_in(world.folder.path()).is_empty() {
         assert!(
@@ -116,6 +122,7 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
         );
         tokio::task::yield_now().await;
     }
+
     *world.cluster.hold.lock().unwrap() = None;
     hold.go.notify_one();
     // The pusher never got the verdict, but the cluster accepted the ref. The next client sees the

@@ -44,6 +44,7 @@ async fn those_who_wait_for_a_busy_repository_take_no_place_from_others() {
             .await
             .status()
     });
+
     until("it asks for the repository", || {
         world.cluster.revisions_read.load(Ordering::Relaxed) > 0
     })

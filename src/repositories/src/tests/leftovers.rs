@@ -67,10 +67,12 @@ async fn cache_is_checked_while_others_use_it_and_kept_where_nothing_is_missing(
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let marker = world.path("hosted/shop.git/marker");
     std::fs::write(&marker, "x").unwrap();
+
     let name: RepositoryName = "shop".parse().unwrap();
     let cache = world.hosted.cache(&name);
     let turn = cache.changing.acquire().await.unwrap();
     cache.suspect.store(true, Ordering::Relaxed);
+
     let hosted = world.hosted.clone();
     let asked = tokio::spawn(async move { hosted.refresh(&name).await });
     until("the check should not wait for the turn", || !cache.suspect.load(Ordering::Relaxed))
@@ -92,10 +94,12 @@ async fn restart_after_a_kill_removes_leftovers() {
         "objects/pack/.tmp-7-pack-c",
         "refs/heads/main.lock",
     ];
+
     for path in left.map(|path| cache.join(path)) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, "x").unwrap();
     }
+
     let sink = Arc::clone(&world.cluster) as Arc<dyn PushSink>;
     HostedRepositories::open(world.path("hosted"), sink).await.unwrap();
     let there = left.map(|path| cache.join(path).exists());
@@ -127,6 +131,7 @@ async fn mirror_removes_what_a_killed_fetch_left() {
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let mirror = world.mirrors("mirrors").await.of(&world.url("shop"), None).await.unwrap();
     mirror.fetch().await.unwrap();
+
     let folder =
         std::fs::read_dir(world.path("mirrors")).unwrap().flatten().map(|entry| entry.path());
     let git_dir = folder
@@ -169,6 +174,7 @@ async fn probe_before_a_large_push_does_not_check_the_cache() {
         .header("content-type", "application/x-git-receive-pack-request")
         .header("content-length", "4");
     let request = request.body(Full::new(Bytes::from_static(b"0000"))).unwrap();
+
     let response = world
         .hosted
         .serve(
@@ -178,6 +184,7 @@ async fn probe_before_a_large_push_does_not_check_the_cache() {
             request,
         )
         .await;
+
     assert_eq!(response.status(), hyper::StatusCode::OK);
     response.into_body().collect().await.unwrap();
     // Only the table and this test still hold a reference once the task that handled the push has

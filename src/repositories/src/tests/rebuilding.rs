@@ -96,6 +96,7 @@ async fn packed_refs_that_a_power_cut_shortened_are_restored() {
     ok(&work, &["push", "-q", "swell", "main", "main:topic"]).await;
     let git_dir = world.path("hosted/shop.git");
     let listed = ok(&work, &["ls-remote", "swell"]).await;
+
     // Truncate the file first within its last line, and then to nothing.
     for lost_bytes in [10, usize::MAX] {
         ok(&git_dir, &["pack-refs", "--all"]).await;

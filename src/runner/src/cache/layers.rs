@@ -74,14 +74,17 @@ impl CacheLayers {
             .into_iter()
             .try_for_each(|folder| make_dir(folder))
             .map_err(io::Error::other)?;
+
         let evicted = self.evict_for(bytes, &part);
         remove_tree(&part)?;
         evicted?;
         make_dir(&part.join(TREE)).map_err(io::Error::other)?;
+
         let filled = fill(&part.join(TREE))
             .and_then(|()| fs::write(part.join(SIZE_FILE), bytes.to_string()));
         let added = filled.and_then(|()| fs::rename(&part, self.folder(index)));
         remove_tree(&part)?;
+
         // The rename fails if another attempt added the same layer first. In that case, take that
         // layer.
         self.take(index, attempt)?
@@ -114,6 +117,7 @@ impl CacheLayers {
                 found => unused.push((found.and_then(|found| found.modified()).ok(), size, name)),
             }
         }
+
         let limit = self.bytes_max.min((total + disk_space::of(&self.root)?.available) / 2);
         let in_use = total - unused.iter().map(|(_, size, _)| size).sum::<u64>();
         if bytes > limit.saturating_sub(in_use) {
@@ -123,6 +127,7 @@ impl CacheLayers {
             );
             return Err(io::Error::other(why));
         }
+
         unused.sort_by(|a, b| b.cmp(a));
         while (total + bytes > limit || unused.len() >= COUNT_MAX)
             && let Some((_, size, name)) = unused.pop()

@@ -56,6 +56,7 @@ impl Remote {
                 }
             }
         };
+
         self.stopped
             .run_until_cancelled(timeout_at(self.deadline, repeated))
             .await

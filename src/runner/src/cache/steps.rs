@@ -67,6 +67,7 @@ impl Run {
                 )?;
                 Ok::<_, Stop>(Offer::default())
             })?;
+
         (self.record.caches, self.record.facts.caches) =
             (CacheProgress { owner: offer.owner, ..Default::default() }, Vec::new());
         if let Some(earlier) = offer.unchanged_since {
@@ -76,6 +77,7 @@ impl Run {
             self.line(Phase::Checkout, &line)?;
             return Err(Stop::End(AttemptEnd::Succeeded));
         }
+
         let deadline = Instant::now() + TRANSFER_WITHIN;
         for (place, (offered, key)) in offer.caches.into_iter().zip(lookup.caches).enumerate() {
             let mut outcome =
@@ -108,6 +110,7 @@ impl Run {
             Some(digest) => digest.to_string(),
             None => self.run_blocking(host::fingerprint).await?,
         };
+
         // Isolation is part of the key, because unisolated builds see different paths and the whole
         // machine.
         let system = format!("{image} {}", self.inner.unisolated.is_none());
@@ -123,6 +126,7 @@ impl Run {
         if file.cache.is_empty() {
             return Ok(lookup);
         }
+
         let ids = self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?;
         let own = file.clone();
         let found = move || {
@@ -131,6 +135,7 @@ impl Run {
                 .map(|cache| keys::cache_key(&own, cache, &system, &ids))
                 .collect::<Vec<_>>()
         };
+
         let found = self.unless_stopped(self.run_blocking(found)).await??;
         for (place, (key, count)) in found.into_iter().enumerate() {
             if count == 0 {
@@ -168,6 +173,7 @@ impl Run {
             }
             layers.add(offered.index, bytes, folder.path(), |tree| extract(stream, tree, bytes))
         };
+
         let layer = match self.transfer_cache(deadline, fetch).await? {
             Ok(layer) => layer,
             Err(error) => {
@@ -177,6 +183,7 @@ impl Run {
         if !self.record.caches.layers.contains(&layer) {
             self.record.caches.layers.push(layer);
         }
+
         outcome.result = if offered.is_exact { CacheResult::Hit } else { CacheResult::Fallback };
         (outcome.restored_from, outcome.restore_time) =
             (Some(offered.saved_by), Millis(began.elapsed().as_millis() as u64));
@@ -192,6 +199,7 @@ impl Run {
                 Phase::Checkout,
                 &format!("copying the caches, which is slower than mounting them: {why}"),
             )?;
+
             let paths: Vec<_> = file.cache.iter().flat_map(|cache| cache.paths.clone()).collect();
             let trees = std::mem::take(&mut self.record.caches.layers);
             let granted = self.inner.options.caps.grant(file);
@@ -207,6 +215,7 @@ impl Run {
                     )
                 })
             };
+
             if let Err(error) = self.transfer_cache(began + TRANSFER_WITHIN, copy).await? {
                 self.check_space(granted, error.to_string()).await?;
                 return Err(FolderError::from(failed("copy caches to", &self.folder.workspace())(
@@ -215,6 +224,7 @@ impl Run {
                 .into());
             }
         }
+
         for outcome in
             self.record.facts.caches.iter_mut().filter(|outcome| outcome.restored_from.is_some())
         {
@@ -271,11 +281,13 @@ impl Run {
                         )));
                     }
                 }
+
                 let snapshot = read()?;
                 let bytes = snapshot.disk_bytes;
                 if bytes == 0 {
                     return Err(io::Error::other("the build left nothing at its paths"));
                 }
+
                 let (index, sent) = remote.upload(owner, key, snapshot)?;
                 if let Err(error) = layers.add(index, bytes, folder.path(), |tree| {
                     extract(remote.in_time(read()?), tree, bytes)
@@ -284,6 +296,7 @@ impl Run {
                 }
                 Ok((bytes, sent))
             };
+
             let said = match self.transfer_cache(deadline, save).await? {
                 Ok((bytes, sent)) => {
                     self.record.facts.caches[place].uploaded_bytes = Some(sent);

@@ -46,6 +46,7 @@ fn version_2_limits_are_written_as_documented() {
     let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned()))
         .unwrap();
     group.create().unwrap();
+
     let dir = root.path().join("groundswell/a");
     group.limit(&Limits { memory_bytes: Some(1), ..Limits::default() }).unwrap();
     assert!(!dir.join("memory.swap.max").exists(), "the kernel would have refused to create it");
@@ -58,6 +59,7 @@ fn version_2_limits_are_written_as_documented() {
             nofile: None,
         })
         .unwrap();
+
     let read = |name| fs::read_to_string(dir.join(name)).unwrap();
     assert_eq!((read("memory.max"), read("memory.swap.max")), ("1048576".into(), "0".into()));
     assert_eq!((read("cpu.max"), read("pids.max")), ("150000 100000".into(), "7".into()));

@@ -22,6 +22,7 @@ pub(super) fn server_names(body: &[u8]) -> Option<Vec<&[u8]>> {
     for length_bytes in [1, 2, 1] {
         vector(&mut rest, length_bytes)?;
     }
+
     let mut extensions = vector(&mut rest, 2)?;
     let mut names = Vec::new();
     while !extensions.is_empty() {

@@ -28,6 +28,7 @@ pub(super) fn reply(query: &[u8], addresses: &BTreeMap<String, Ipv4Addr>) -> Opt
             | PacketFlag::RECURSION_AVAILABLE,
     );
     reply.questions.push(question.clone());
+
     let address = addresses.get(&name);
     match address {
         Some(address) if question.qtype == QTYPE::TYPE(TYPE::A) => {
@@ -41,6 +42,7 @@ pub(super) fn reply(query: &[u8], addresses: &BTreeMap<String, Ipv4Addr>) -> Opt
         Some(_) => {}
         None => *reply.rcode_mut() = RCODE::NameError,
     }
+
     // Reverse lookups are not recorded: programs make them for their own addresses, not to reach a
     // host.
     let is_unlisted = address.is_none() && !name.ends_with(".arpa");

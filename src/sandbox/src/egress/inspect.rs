@@ -120,6 +120,7 @@ async fn read_hello(
         records.extend_from_slice(&fragment);
         handshake.append(&mut fragment);
     }
+
     require(
         match client_hello::body(&handshake).and_then(client_hello::server_names).as_deref() {
             Some([name]) => name.eq_ignore_ascii_case(destination.host.as_bytes()),
@@ -144,11 +145,13 @@ async fn pass_request(
     while !head.ends_with(b"\r\n\r\n") {
         head.append(&mut read_line(from, HEAD_BYTES_MAX - head.len()).await?);
     }
+
     let body = body_after(&head, destination).ok_or(OTHER_HOST)?;
     to.pass(head.as_slice()).await?;
     if let Body::Bytes(length) = body {
         return Ok(to.pass((&mut *from).take(length)).await?);
     }
+
     loop {
         // Accept only a bare chunk size, because servers differ in how they parse chunk extensions
         // and trailers.
@@ -189,12 +192,14 @@ fn body_after(head: &[u8], destination: &Destination) -> Option<Body> {
             .map(|header| header.value)
             .collect::<Vec<_>>()
     };
+
     let names = [destination.host.clone(), destination.to_string()];
     let is_named = matches!(values("host")[..], [host] if names.iter().any(|name| host.eq_ignore_ascii_case(name.as_bytes())));
     // Refuse an absolute URL or a CONNECT target, because either would name a second host.
     if !is_named || !request.path?.starts_with('/') {
         return None;
     }
+
     match (values("content-length").as_slice(), values("transfer-encoding").as_slice()) {
         ([], []) => Some(Body::Bytes(0)),
         ([length], []) => number(length, 10).map(Body::Bytes),
@@ -255,6 +260,7 @@ mod tests {
         let nameless = hello(&[], &[]);
         assert_eq!(passed("a.test", &named).await, named);
         assert_eq!(passed("10.0.0.1", &nameless).await, nameless);
+
         let other = hello(&["b.test"], &[]);
         let after_alert = [vec![21, 3, 1, 0, 2, 1, 90], other.clone()].concat();
         for sent in [
@@ -265,6 +271,7 @@ mod tests {
         ] {
             assert_eq!(passed("a.test", &sent).await, b"");
         }
+
         for (index, byte) in
             (0..other.len()).flat_map(|index| [(index, 0), (index, 1), (index, 255)])
         {

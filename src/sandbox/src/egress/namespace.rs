@@ -57,6 +57,7 @@ pub(super) fn listen(pid: Pid, destinations: &[Destination]) -> io::Result<Socke
                 })?;
             }
         }
+
         let dns = UdpSocket::bind((Ipv4Addr::LOCALHOST, 53))?;
         dns.set_nonblocking(true)?;
         let mut listeners = Vec::new();

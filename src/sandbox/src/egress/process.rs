@@ -95,6 +95,7 @@ fn become_relay(
             .chain([0, 1, 2, sockets.dns.as_raw_fd(), control.as_raw_fd()])
             .collect::<Vec<_>>(),
     )?;
+
     // SAFETY: the call takes only a number. The relay lowers its priority because its CPU time is
     // not charged to the container.
     unsafe { libc::nice(10) };
@@ -104,12 +105,14 @@ fn become_relay(
     prctl::set_no_new_privs()?;
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     prctl::set_name(c"swell-relay")?;
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(RESOLVERS_MAX)
         .build()?;
     control.write_all(b"!")?;
     control.set_nonblocking(true)?;
+
     let served = runtime.block_on(serve(spec.clone(), sockets, control));
     // Do not wait for a hung resolver thread.
     runtime.shutdown_background();

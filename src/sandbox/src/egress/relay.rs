@@ -72,6 +72,7 @@ pub(super) async fn serve(
         sockets.addresses,
         spec.hides_names,
     ));
+
     let routes: Vec<_> = spec
         .destinations
         .into_iter()
@@ -82,6 +83,7 @@ pub(super) async fn serve(
             Arc::clone(&relay).accept(TcpListener::from_std(listener)?, Arc::clone(route)),
         );
     }
+
     let mut control = UnixStream::from_std(control)?;
     control.read_u8().await.ok();
     let mut ledger = relay.ledger().clone();
@@ -168,6 +170,7 @@ impl Relay {
         self.ledger().add(entry(destination, EgressOutcome::Reached));
         inside.set_nodelay(true)?;
         outside.set_nodelay(true)?;
+
         let (from_inside, to_inside) = inside.split();
         let (from_outside, to_outside) = outside.split();
         let outward = async {
@@ -185,6 +188,7 @@ impl Relay {
                 Ok(()) | Err(RelayError::Broken(_)) => Ok(to.writer.shutdown().await.ok()),
             }
         };
+
         let inward = async {
             let mut to = Counted { writer: to_inside, bytes: &traffic.received };
             to.pass(BufReader::with_capacity(BUFFER_BYTES, from_outside)).await?;

@@ -118,6 +118,7 @@ impl Upstream {
                 return Ok(stream);
             }
         }
+
         while let Some(ended) = tries.join_next().await {
             if let Ok(Some(stream)) = ended {
                 return Ok(stream);
@@ -205,12 +206,14 @@ async fn tunnel(proxy: &Proxy, destination: &Destination) -> io::Result<TcpStrea
             STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>())
         );
     }
+
     let mut stream = TcpStream::connect(proxy.address.as_str()).await?;
     stream.write_all((request + "\r\n").as_bytes()).await?;
     let mut answer = Vec::new();
     while answer.len() < ANSWER_BYTES_MAX && !answer.ends_with(b"\r\n\r\n") {
         answer.push(stream.read_u8().await?);
     }
+
     let is_open = answer.ends_with(b"\r\n\r\n")
         && (answer.starts_with(b"HTTP/1.1 2") || answer.starts_with(b"HTTP/1.0 2"));
     if is_open { Ok(stream) } else { Err(ErrorKind::ConnectionRefused.into()) }

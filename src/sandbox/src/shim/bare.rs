@@ -72,6 +72,7 @@ pub(super) fn kill_descendants(child: Option<Pid>, max_wait: Duration) -> Option
     if let Some(child) = child {
         killpg(child, Signal::SIGKILL).ok();
     }
+
     while started.elapsed() < max_wait {
         for pid in children_of(unistd::getpid()) {
             // These children have not been reaped, so their pids cannot have been reused.
@@ -112,6 +113,7 @@ pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, max_wait: Dura
     if let Some(child) = child.filter(|child| child.is_alive()) {
         killpg(Pid::from_raw(child.pid), Signal::SIGKILL).ok();
     }
+
     let marked = || {
         let has_mark = |pid: &i32| {
             let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
@@ -120,6 +122,7 @@ pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, max_wait: Dura
         };
         all_pids().filter(has_mark).collect::<BTreeSet<_>>()
     };
+
     loop {
         let found = marked();
         if found.is_empty() {

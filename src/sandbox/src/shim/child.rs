@@ -62,6 +62,7 @@ pub(super) fn start(
         (stdout, child_stdout, child_stderr) =
             (copy(&terminal.shim)?, copy(&terminal.command)?, copy(&terminal.command)?);
     }
+
     let (to_child, child_stdin) = input.map(|ends| (ends.shim, ends.command)).unzip();
     let (go_read, go_write) = pipe()?;
     let (status_read, status_write) = pipe()?;
@@ -85,10 +86,12 @@ pub(super) fn start(
             unsafe { libc::_exit(127) }
         }
     };
+
     drop((child_stdin, child_stdout, child_stderr, go_read, status_write));
     write_process(&dir.join(CHILD_PID_FILE), pid).map_err(|error| failure(error.to_string()))?;
     swell_system::crash::point("shim::after_child");
     File::from(go_write).write_all(b"!").ok();
+
     let mut why = String::new();
     File::from(status_read).read_to_string(&mut why).map_err(|error| failure(error.to_string()))?;
     if !why.is_empty() {

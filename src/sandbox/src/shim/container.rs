@@ -83,16 +83,19 @@ pub(super) fn start(
             read_only: true,
         });
     }
+
     let pipe = || {
         output_pipe(container.id_base).map_err(|error| failure(format!("creating a pipe: {error}")))
     };
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
+
     // The relay uses the last id of the container's range, which is not mapped into the container.
     let egress = container.egress.as_deref();
     let relay_id = container.id_base + (ContainerSpec::ID_COUNT - 1);
     let mut container = create(spec, container, &staged, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");
+
     let pid =
         container.pid().ok_or_else(|| failure("libcontainer gave no process id".to_owned()))?;
     let pid = Pid::from_raw(pid.as_raw());
@@ -101,6 +104,7 @@ pub(super) fn start(
     if let Err(error) = raise_loopback(pid) {
         tracing::warn!(%error, "failed to raise the container's loopback");
     }
+
     staged.add_etc_dirs().map_err(|error| failure(error.to_string()))?;
     let relay = egress.map(|egress| RelayProcess::start(pid, egress, relay_id)).transpose();
     let relay = relay.map_err(|error| failure(format!("opening its network: {error}")))?;
@@ -140,6 +144,7 @@ fn create(
     if let Err(errno) = setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS) {
         tracing::warn!(%errno, "failed to turn off core dumps to piped handlers");
     }
+
     let bundle = staged.place.join("bundle");
     let state = staged.place.join("state");
     let prepare = || {
@@ -148,6 +153,7 @@ fn create(
         let config = oci::config(spec, container, &staged.root, &staged.binds);
         fs::write(bundle.join("config.json"), serde_json::to_vec(&config)?)
     };
+
     prepare().map_err(|error| failure(format!("writing the bundle: {error}")))?;
     ContainerBuilder::new("c".to_owned(), SyscallType::default())
         .with_executor(Execute(DefaultExecutor {}))
@@ -186,6 +192,7 @@ impl Executor for Execute {
             },
             Err(errno) => errno.to_string(),
         };
+
         // The shim no longer listens for errors, so print to the output, where a user will look.
         // Exit with 126 as a shell does.
         eprintln!("cannot execute the command: {error}");
@@ -239,11 +246,13 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         move |errno| StageError::Mount(what, errno)
     };
     unshare(CloneFlags::CLONE_NEWNS).map_err(mounting("making a mount namespace"))?;
+
     // With slave propagation, later unmounts on the host apply here too, so the shim keeps no disk
     // busy. Nothing propagates back.
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
         .map_err(mounting("making mounts private"))?;
+
     // Open the sources before the tmpfs covers any path, and in the namespace in which they will be
     // bound.
     let sources = container.binds.iter().map(open_source).collect::<Result<Vec<_>, _>>()?;
@@ -258,6 +267,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
                 && !system.starts_with(place)
         })
         .ok_or(StageError::NoPlace)?;
+
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("groundswell"), place, Some("tmpfs"), flags, Some("mode=0755,size=16m"))
         .map_err(mounting("mounting a tmpfs"))?;
@@ -265,6 +275,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     let held = place.join("binds");
     make_dir(&root)?;
     make_dir(&held)?;
+
     let mounted = root.clone();
     let (root, mut binds, etc_dirs) = match &container.image {
         Some(image) => (upper_layer(image)?, Vec::new(), Vec::new()),
@@ -274,6 +285,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
             (root.clone(), host_system(&root)?, etc_dirs)
         }
     };
+
     for (index, (bind, source)) in container.binds.iter().zip(&sources).enumerate() {
         let point = held.join(index.to_string());
         let is_dir = source.is_dir;
@@ -283,6 +295,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         } else {
             file(&point)?
         }
+
         let what = format!("binding {}", bind.source.display());
         let from = format!("/proc/self/fd/{}", source.fd.as_raw_fd());
         mount(Some(from.as_str()), &point, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
@@ -291,6 +304,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
             crate::overlay::hand_over(&point, container.id_base)
                 .map_err(filing("handing over", &bind.source))?;
         }
+
         // Create the mount point if it is on the root file system. If it is below another bind, the
         // container's root creates it.
         let inside = below(&root, &bind.destination);
@@ -303,16 +317,19 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
                 file(&inside)?;
             }
         }
+
         binds.push(ResolvedBind {
             source: point,
             destination: bind.destination.clone(),
             read_only: bind.read_only,
         });
     }
+
     if let Some(ImageSpec { layers, scratch }) = &container.image {
         Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }
             .mount(&mounted)?;
     }
+
     // Share the tmpfs, so that the mounts of `Staged::add_etc_dirs` reach the container.
     mount(none, place, none, MsFlags::MS_SHARED, none).map_err(mounting("sharing a tmpfs"))?;
     Ok(Staged { place, root: mounted, binds, etc_dirs })

@@ -40,6 +40,7 @@ impl Credentials {
                 )
             }
         };
+
         for group in &process.groups {
             groups.push(found("group", group, Group::from_name(group))?.gid);
         }
@@ -73,11 +74,13 @@ impl Credentials {
                 "{missing} is granted, but the agent lacks it; see `CapabilityBoundingSet` in its unit"
             ));
         }
+
         for capability in bounding.difference(&self.capabilities) {
             caps::drop(None, CapSet::Bounding, *capability).map_err(of_capabilities)?;
         }
         self.switch_user()
             .map_err(|errno| format!("becoming {} ({}): {errno}", self.name, self.uid))?;
+
         // Ambient capabilities survive the exec. They must be in the other sets first.
         let sets = [CapSet::Effective, CapSet::Inheritable, CapSet::Permitted, CapSet::Ambient];
         sets.into_iter()

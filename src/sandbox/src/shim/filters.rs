@@ -81,6 +81,7 @@ fn close_other_ways_to_ports(binding: Binding<'_>) -> Result<(), SeccompError> {
             &[is_asked],
         )?;
     }
+
     if matches!(binding, Binding::Nothing) {
         filter.add_rule(ScmpAction::Errno(libc::EACCES), ScmpSyscall::from_name("bind")?)?;
     }

@@ -39,6 +39,7 @@ pub(super) fn mount(
     let etc = upper.join("etc");
     [&etc, &root].into_iter().try_for_each(fs::create_dir_all)?;
     furnish(&upper)?;
+
     let [users, groups] = ["etc/passwd", "etc/group"]
         .map(|path| read_topmost(&image.layers, path).unwrap_or_default());
     let (uid, gid) = owner(&image.user, &users, &groups).ok_or_else(|| {
@@ -47,16 +48,19 @@ pub(super) fn mount(
             image.user
         ))
     })?;
+
     let Identity { name, uid: own_uid, gid: own_gid } = own;
     fs::write(
         etc.join("passwd"),
         format!("{name}:x:{own_uid}:{own_gid}::/tmp:/usr/sbin/nologin\n{users}"),
     )?;
     fs::write(etc.join("group"), format!("{name}:x:{own_gid}:\n{groups}"))?;
+
     // An instance uses the host's network, so copy the host's network files.
     for file in ["hosts", "hostname", "resolv.conf"] {
         fs::write(etc.join(file), fs::read(Path::new("/etc").join(file)).unwrap_or_default())?;
     }
+
     let overlay = Overlay { lower: &image.layers, upper: &upper, scratch, id_base: own_uid };
     overlay
         .mount_mapped(&root, [&swapping(uid, own_uid), &swapping(gid, own_gid)])
@@ -87,6 +91,7 @@ fn owner(user: &str, users: &str, groups: &str) -> Option<(u32, u32)> {
             .parse()
             .ok()
     };
+
     let (user, group) = user.split_once(':').unwrap_or((user, ""));
     let user = if ["", "root"].contains(&user) { "0" } else { user };
     let uid = user.parse().ok().or_else(|| find(users, user, 2))?;
@@ -110,6 +115,7 @@ fn swapping(one: u32, other: u32) -> String {
         (high, low, u32::from(low < high)),
         (high + 1, high + 1, u32::MAX - high - 1),
     ];
+
     ranges
         .into_iter()
         .filter(|(.., count)| *count > 0)

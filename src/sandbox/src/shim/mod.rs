@@ -161,11 +161,13 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
         .mode(0o600)
         .open(dir.join("shim.lock"))
         .map_err(folder_error)?;
+
     let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock)
         .map_err(|_| ShimError::Locked(dir.clone()))?;
     if dir.join(SHIM_PID_FILE).exists() || dir.join(EXIT_FILE).exists() {
         return Err(ShimError::Used(dir));
     }
+
     let log = OpenOptions::new()
         .create(true)
         .append(true)
@@ -173,10 +175,12 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
         .open(dir.join("shim.log"))
         .map_err(folder_error)?;
     log_to(log);
+
     // EPERM means that the shim already leads a process group, as when a shell starts it.
     unistd::setsid()
         .or_else(|errno| if errno == nix::Error::EPERM { Ok(unistd::getpid()) } else { Err(errno) })
         .map_err(ShimError::Detach)?;
+
     // Set the name, because a process executed as /proc/self/exe would be listed as `exe`.
     prctl::set_name(c"swell-shim").map_err(ShimError::Detach)?;
     prctl::set_child_subreaper(true).map_err(ShimError::Detach)?;
@@ -200,6 +204,7 @@ fn run(dir: &Path, secrets: &ShimSecrets) -> Result<(), RecordError> {
             way_out: "this is a defect of the program that wrote spec.json; keep the directory and report it".to_owned(),
         }),
     };
+
     swell_system::crash::point("shim::before_exit_record");
     let written = record.write(dir);
     swell_system::crash::point("shim::after_exit_record");

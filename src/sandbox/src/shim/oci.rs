@@ -41,6 +41,7 @@ pub(super) fn config(
         })
         .map(|(name, value)| format!("{name}={value}"))
         .collect::<Vec<_>>();
+
     let nofile = within_own_limit(Resource::RLIMIT_NOFILE, spec.limits.nofile.unwrap_or(65_536));
     let core = within_own_limit(Resource::RLIMIT_CORE, NO_CORE_DUMPS);
     let (user, ids, capabilities) = identity(container);
@@ -108,6 +109,7 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
             json!({ "destination": destination, "type": kind, "source": kind, "options": options }),
         );
     };
+
     // Pages of a tmpfs already count toward the container's memory. The size only produces a
     // clearer error.
     let tmp_size = format!(
@@ -124,6 +126,7 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
     add("tmpfs", "/dev/shm", &["nosuid", "noexec", "nodev", "mode=1777", "size=65536k"]);
     add("mqueue", "/dev/mqueue", &["nosuid", "noexec", "nodev"]);
     add("tmpfs", "/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
+
     // Programs may rely on /var/tmp (FHS 3.0, 5.15). It is the only part of /var that is provided.
     add("tmpfs", "/var/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
     add(
@@ -215,6 +218,7 @@ pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
             write_public(&etc.join(name), &bytes)?;
         }
     }
+
     let made_up = [
         (
             "passwd",
@@ -227,6 +231,7 @@ pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
         ),
         ("timezone", "Etc/UTC\n"),
     ];
+
     for (name, text) in made_up {
         write_public(&etc.join(name), text.as_bytes())?;
     }

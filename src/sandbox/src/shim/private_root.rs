@@ -76,6 +76,7 @@ pub(super) fn enter(
     umask(Mode::from_bits_truncate(0o022));
     let private = mount(NONE, root, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE);
     private.map_err(io::Error::from).map_err(failed("make private", root))?;
+
     let contents = contents(process)?;
     switch_root(scratch, process, own).map_err(failed("replace", root))?;
     // Write the secrets while no host path is mounted.
@@ -86,6 +87,7 @@ pub(super) fn enter(
         fs::remove_dir_all(folder).ok();
         secrets.write(folder, own.uid).map_err(failed("fill", folder))?;
     }
+
     let place_all = |contents: Vec<(&Path, Content)>| {
         contents
             .into_iter()
@@ -106,6 +108,7 @@ pub(super) fn enter(
             add_line(&path, &copy, &line).map_err(failed("name the user in", &path))?;
         }
     }
+
     // Mount /proc last, because a symlink in the image to /proc/1/root would lead root back to the
     // host's files.
     let proc = Path::new("/proc");
@@ -114,6 +117,7 @@ pub(super) fn enter(
     if process.image.is_some() {
         return Ok(());
     }
+
     let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(NONE, root, NONE, flags, NONE)
         .map_err(io::Error::from)
@@ -134,6 +138,7 @@ fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     {
         contents.push((path, Content::Tree(read_only(path).map_err(failed("open", path))?)));
     }
+
     if let Some(release) = &process.release {
         for alias in BUILD_FOLDERS {
             contents.push((
@@ -142,6 +147,7 @@ fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
             ));
         }
     }
+
     contents.extend(process.hidden.iter().map(|path| (path.as_path(), Content::Hidden)));
     for (path, source) in &process.writable {
         // Refuse symlinks: the service may have placed one in the path since the agent checked it.
@@ -169,6 +175,7 @@ fn switch_root(scratch: &Path, process: &ProcessSpec, own: Identity<'_>) -> io::
             chdir(scratch)?;
         }
     }
+
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
     Ok(chdir("/")?)
@@ -213,10 +220,12 @@ pub(super) fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) ->
     )?;
     let whole = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as u32;
     let flags = whole | libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
+
     // SAFETY: an open descriptor and a constant string, as open_tree(2) documents.
     let tree = Errno::result(unsafe {
         libc::syscall(libc::SYS_open_tree, source.as_raw_fd(), c"".as_ptr(), flags)
     })?;
+
     // SAFETY: the kernel just gave us this descriptor, and nobody else has it.
     let tree = unsafe { OwnedFd::from_raw_fd(tree as i32) };
     let change = libc::mount_attr {
@@ -225,6 +234,7 @@ pub(super) fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) ->
         propagation: 0,
         userns_fd: 0,
     };
+
     // SAFETY: the structure outlives the call and comes with its size, as mount_setattr(2)
     // documents.
     Errno::result(unsafe {
@@ -248,6 +258,7 @@ pub(super) fn attach(tree: &File, path: &Path) -> io::Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         File::create(path)?;
     }
+
     let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_SYMLINKS;
     // SAFETY: an open descriptor and strings that outlive the call, as move_mount(2) documents.
     let moved = path.with_nix_path(|path| unsafe {

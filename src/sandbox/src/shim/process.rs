@@ -47,6 +47,7 @@ pub(super) fn start(
     })?;
     let env =
         with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
+
     let child = child::start(dir, spec, &env, || {
         cgroup.join().map_err(|error| error.to_string())?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC)
@@ -55,6 +56,7 @@ pub(super) fn start(
             .map_err(|error| error.to_string())?;
         confine(spec, process, &credentials, Binding::Ports(&process.ports))
     })?;
+
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
         what: "record that it runs".to_owned(),
         why: error.to_string(),
@@ -79,6 +81,7 @@ pub(super) fn join(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     let instance =
         read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
     let open = |kind| {
@@ -90,11 +93,13 @@ pub(super) fn join(
     Cgroup::new(&spec.cgroup)
         .and_then(|cgroup| cgroup.join())
         .map_err(|error| error.to_string())?;
+
     // Check this last. It proves that the namespaces are the instance's, and that the instance's
     // exit will kill this process too.
     if !instance.is_alive() {
         return Err(GONE.to_owned());
     }
+
     for (namespace, kind) in namespaces {
         setns(namespace, kind).map_err(|errno| format!("joining the instance: {errno}"))?;
     }

@@ -79,6 +79,7 @@ pub(super) fn clean(dir: &Path) -> Result<(), ReapError> {
         Err(error) => return Err(error.into()),
     };
     swell_system::crash::point("shim::before_cleanup");
+
     match spec.kind {
         Isolation::Container(_) | Isolation::Process(_) if !dir.join(CLAIM_FILE).exists() => {}
         Isolation::Container(_) | Isolation::Process(_) => {

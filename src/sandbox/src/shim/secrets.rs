@@ -95,6 +95,7 @@ impl ShimSecrets {
             file.write_all(value)?;
             fchown(file, Some(owner), None)?;
         }
+
         if !self.env.is_empty() {
             create(VARIABLES_FILE)?.write_all(&serde_json::to_vec(&self.env)?)?;
         }

@@ -264,6 +264,7 @@ impl ShimSpec {
         if self.command.first().is_none_or(String::is_empty) {
             return invalid("the command is empty".to_owned());
         }
+
         let texts = self.command.iter().chain(self.env.keys()).chain(self.env.values());
         if texts.into_iter().any(|text| text.contains('\0')) {
             return invalid("the command or its environment contains a zero byte".to_owned());
@@ -277,6 +278,7 @@ impl ShimSpec {
                 self.cwd.display()
             ));
         }
+
         if self.limits.cpu_cores.is_some_and(|cores| !(0.01..=100_000.0).contains(&cores)) {
             return invalid(
                 "the processor limit must be between 0.01 and 100,000 cores".to_owned(),
@@ -298,6 +300,7 @@ impl ShimSpec {
                     ));
                 }
             }
+
             if container.id_base <= ContainerSpec::HOST_USER
                 || container.id_base.checked_add(ContainerSpec::ID_COUNT).is_none()
             {
@@ -356,6 +359,7 @@ mod tests {
             },
             |spec| spec.kind = Isolation::Container(ContainerSpec::host("/srv/../etc")),
         ];
+
         for (index, change) in broken.iter().enumerate() {
             let mut spec = spec();
             assert!(spec.check().is_ok());

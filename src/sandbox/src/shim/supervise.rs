@@ -70,6 +70,7 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
     let signals =
         SignalFd::with_flags(&handled_signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
             .map_err(system)?;
+
     let cgroup = match spec.kind {
         Isolation::Bare => None,
         Isolation::Container(_) | Isolation::Process(_) => {
@@ -80,6 +81,7 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
             })?)
         }
     };
+
     swell_system::crash::point("shim::before_child");
     let started_at = now();
     let started = Instant::now();
@@ -92,6 +94,7 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
         }
         (_, _) => bare::start(dir, spec, secrets)?,
     };
+
     swell_system::crash::point("shim::after_start");
     // Build the scrubber's patterns after the start, so that they do not delay the command.
     let output = Output::new(spool, secrets.scrubber());
@@ -116,6 +119,7 @@ fn create_cgroup(dir: &Path, spec: &ShimSpec) -> Result<Cgroup, CgroupError> {
     if strangers > 0 {
         return Err(CgroupError::InUse { path: spec.cgroup.clone(), count: strangers });
     }
+
     let claim = dir.join(reap::CLAIM_FILE);
     std::fs::write(&claim, "").map_err(failed("claim the control group in", &claim))?;
     cgroup.create()?;
@@ -166,6 +170,7 @@ impl<'a> Supervisor<'a> {
         for (pipe, _) in &pipes {
             fcntl(pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(system)?;
         }
+
         Ok(Self {
             spec,
             cgroup,
@@ -197,6 +202,7 @@ impl<'a> Supervisor<'a> {
             if let Some(outcome) = self.ended.take_if(|_| !waits) {
                 return outcome;
             }
+
             if !self.timed_out && self.time_limit_at.is_some_and(|at| at <= now) {
                 self.timed_out = true;
                 let limit = self.spec.time_limit.unwrap_or_default();
@@ -206,12 +212,14 @@ impl<'a> Supervisor<'a> {
                 );
                 self.kill_at = Some(now);
             }
+
             if self.kill_at.is_some_and(|at| at <= now) {
                 self.kill_all();
                 // Kill again later, in case the command is hung in the kernel right now.
                 self.kill_at = now.checked_add(KILL_TIMEOUT);
                 continue;
             }
+
             let limit = if self.timed_out { None } else { self.time_limit_at };
             let wake_at = [self.kill_at, limit, self.output.due_at()].into_iter().flatten().min();
             self.wait_for_event(signals, wake_at.map(|at| at.saturating_duration_since(now)));
@@ -234,6 +242,7 @@ impl<'a> Supervisor<'a> {
                 std::thread::sleep(Duration::from_millis(100));
             }
         }
+
         let ready = fds[1..]
             .iter()
             .map(|fd| fd.revents().is_some_and(|events| !events.is_empty()))

@@ -26,6 +26,7 @@ fn put(state: &StateStore, index: u64) {
         created_at: Timestamp(1),
         revision: 0,
     };
+
     let db = state.current();
     let mut tx = db.transaction();
     tx.put(&record).unwrap();
@@ -79,6 +80,7 @@ fn snapshot_taken_while_a_table_is_flushed_can_be_installed() {
     let state = StateStore::open(&dir.path().join("state")).unwrap();
     let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
     let db = state.current();
+
     // A checkpoint flushes the tables in order, and reaches this table after the table of
     // repositories.
     let flushed = db.family(Table::ArchiveEntries.name()).unwrap();
@@ -115,6 +117,7 @@ fn second_snapshot_after_a_small_change_hashes_only_the_new_files() {
         put(&state, index);
         snapshots.finish(&snapshots.begin(&state.current()).unwrap()).unwrap();
     }
+
     let tables = |snapshot: &SnapshotDir| -> BTreeSet<String> {
         let names = snapshot.manifest().files.iter().map(|file| file.name.clone());
         names.filter(|name| never_changes(name)).collect()
@@ -122,11 +125,13 @@ fn second_snapshot_after_a_small_change_hashes_only_the_new_files() {
     let before = snapshots.newest().unwrap().unwrap();
     let hashed_before = snapshots.files_hashed();
     put(&state, 3);
+
     let after = snapshots.finish(&snapshots.begin(&state.current()).unwrap()).unwrap();
     let others = after.manifest().files.len() - tables(&after).len();
     let new = tables(&after).difference(&tables(&before)).count();
     assert!(tables(&after).intersection(&tables(&before)).count() > 0, "they share files");
     assert_eq!(snapshots.files_hashed() - hashed_before, (new + others) as u64);
+
     after.verify().unwrap();
     // A different file with the same name must be hashed again.
     let shared = tables(&after).intersection(&tables(&before)).next().unwrap().clone();
@@ -142,6 +147,7 @@ fn snapshot_with_a_flipped_or_missing_byte_is_refused_by_file_name() {
     let state = StateStore::open(&dir.path().join("state")).unwrap();
     let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
     put(&state, 1);
+
     let snapshot = snapshots.finish(&snapshots.begin(&state.current()).unwrap()).unwrap();
     assert!(snapshot.manifest().files.iter().any(|file| file.name.ends_with(".sst")));
     for record in snapshot.manifest().files.iter().filter(|file| file.size > 0) {
@@ -162,6 +168,7 @@ fn snapshot_with_a_flipped_or_missing_byte_is_refused_by_file_name() {
         }
         fs::write(&path, good).unwrap();
     }
+
     snapshot.verify().unwrap();
     state.install(&snapshot).unwrap();
     let manifest = snapshot.path().join(MANIFEST);

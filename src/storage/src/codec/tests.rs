@@ -200,10 +200,12 @@ fn print_golden() {
         new: Some(commit(1)),
         is_forced: false,
     };
+
     let bundle = Some((artifact(9).digest, ByteSize(77)));
     world.ok(RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle });
     world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
     at_forge(&mut world);
+
     let release = world.release(1, &file);
     let rollout = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(rollout);
@@ -211,6 +213,7 @@ fn print_golden() {
     world.report(target, Some(&release), Progress::Healthy, true);
     world.judge(rollout, Verdict::Pass).unwrap();
     world.report(0, None, Progress::Fetching, false);
+
     let live = world.request(2);
     world.ok(BuildAction::Assign { build: live, runner: name("r1") });
     let inputs = artifact(9).digest;
@@ -221,6 +224,7 @@ fn print_golden() {
         lookup: cache::Lookup { inputs, caches: vec![of_cache] },
         intact: None,
     });
+
     let saved = cache::NewCache { key: of_cache, index: inputs };
     world.ok(cache::CacheAction::Save {
         build: live,
@@ -229,6 +233,7 @@ fn print_golden() {
         bytes: 7,
         total_bytes_max: 70,
     });
+
     world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
     world.put(&OutdatedMachines { targets: [1].into(), ..Default::default() });
@@ -238,6 +243,7 @@ fn print_golden() {
         email: None,
         binding: None,
     };
+
     let settings = Box::new(CertificateSettings {
         environment: name("production"),
         gateways: Default::default(),
@@ -245,6 +251,7 @@ fn print_golden() {
     });
     world.ok(CertificateAction::Request { host: name("shop.example.com"), settings });
     world.ok(ImageAction::Import { name: name("debian:13"), image: Box::default() });
+
     let expiry = ArtifactExpiry { expires_at: Timestamp(7), digest: artifact(9).digest };
     world.tables.put(&expiry).unwrap();
     world
@@ -253,6 +260,7 @@ fn print_golden() {
         .unwrap();
     world.tables.put(&ReleaseNumbers { pipeline: name("blog"), next_release: 4 }).unwrap();
     world.tables.put(&Restore { first_release: 1001, ..Restore::default() }).unwrap();
+
     let summary = SegmentSummary {
         kind: ArchiveKind::Builds,
         is_index: false,
@@ -264,6 +272,7 @@ fn print_golden() {
         first_at: Timestamp(1),
         last_at: Timestamp(2),
     };
+
     world.tables.put(&ArchiveSegment { level: 1, number: 4, summary }).unwrap();
     let cursor = NotificationCursor {
         receiver: name("chat"),
@@ -271,6 +280,7 @@ fn print_golden() {
         batch_end: name("9.1"),
     };
     world.tables.put(&cursor).unwrap();
+
     let serves = swell_model::routing::messages::ServedServices::All;
     world
         .tables
@@ -283,6 +293,7 @@ fn print_golden() {
             is_lost: false,
         })
         .unwrap();
+
     world
         .tables
         .put(&LostTargets {
@@ -291,10 +302,12 @@ fn print_golden() {
             since: [(3, world.now)].into(),
         })
         .unwrap();
+
     world.ok(ClusterAction::RecordActorFailure {
         subject: Subject::Cluster,
         why: Some("it fails".into()),
     });
+
     let condition = Condition {
         id: "store-full".into(),
         kind: ConditionKind::StoreFull,
@@ -305,16 +318,19 @@ fn print_golden() {
         detail: None,
         remedy: "add space".into(),
     };
+
     world.ok(ClusterAction::RecordConditions { present: vec![condition], ended: Vec::new() });
     world.ok(ClusterAction::RecordBackup { manifest: artifact(9).digest, missing_objects: 1 });
     let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };
     world.propose(command).unwrap();
+
     let grant = Box::new(Grant {
         environments: Some([name("production")].into()),
         ..Grant::new(Role::Gateway, "edge")
     });
     world.ok(set_authority(1));
+
     let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
     world.ok(SecretAction::Set {
         name: name("db"),
@@ -323,6 +339,7 @@ fn print_golden() {
         scope: None,
         why: None,
     });
+
     let pins = [(name("production"), [(name("db"), 1)].into())].into();
     world.put(&ReleaseSecrets {
         release: name("shop@1"),
@@ -335,6 +352,7 @@ fn print_golden() {
         lifetime: Millis::from_secs(60),
         why: None,
     });
+
     world.put(&Deployment { stable: Some(name("shop@1")), ..world.deployment() });
     let environment = name("production");
     let pipeline = name("shop");
@@ -349,6 +367,7 @@ fn print_golden() {
         target,
         input,
     });
+
     let edit = FlagEdit::Set {
         shares: Default::default(),
         users: Default::default(),
@@ -361,6 +380,7 @@ fn print_golden() {
         edit,
         why: None,
     });
+
     for table in Table::ALL {
         match of_table!(table, first(&world)) {
             Some((key, value)) => {

@@ -70,10 +70,12 @@ fn counting_tables_count_every_access_and_change_nothing() {
         tables.counts(),
         Counts { writes: 2, written_bytes: 2 * bytes, ..Counts::default() }
     );
+
     let before = tables.counts();
     assert_eq!(tables.get::<Repository>(&key("one")).unwrap(), Some(repository("one")));
     assert_eq!(tables.get::<Repository>(&key("none")).unwrap(), None);
     assert_eq!(tables.scan::<Repository>(&Scan::all(), 9).unwrap().len(), 2);
+
     let read = Counts {
         gets: 2,
         scans: 1,
@@ -82,6 +84,7 @@ fn counting_tables_count_every_access_and_change_nothing() {
         ..Counts::default()
     };
     assert_eq!(tables.counts() - before, read);
+
     tables.delete::<Repository>(&key("one")).unwrap();
     assert_eq!(tables.counts().writes, 3);
     assert_eq!(
@@ -130,6 +133,7 @@ fn world(scale: u32) -> (World, PipelineFile) {
             resources: Resources::default(),
         });
     }
+
     world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
     world.deployed(1, &file);
     (world, file)
@@ -195,6 +199,7 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
         output: "out of luck".into(),
         output_blob: None,
     });
+
     let pipeline = name("shop");
     let assigned_by = world.assigned_by(target);
     Report {
@@ -682,6 +687,7 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
                 left_out: Default::default()
             })
         );
+
         let decided = tables.counts();
         assert!(matches!(
             start_or_reject(&tables, &rollout, Default::default()).unwrap(),
@@ -689,6 +695,7 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
         ));
         [decided, tables.counts() - decided]
     });
+
     for (what, small, large) in
         [("decision", costs[0][0], costs[1][0]), ("plan", costs[0][1], costs[1][1])]
     {

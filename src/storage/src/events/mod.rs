@@ -184,6 +184,7 @@ impl EventStore {
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let gaps = Mutex::default();
         let visible = Mutex::default();
+
         let shared = Shared {
             db: OpenDatabase::new(db),
             path: path.to_owned(),
@@ -192,6 +193,7 @@ impl EventStore {
             forgotten: Mutex::default(),
             is_fetching: AtomicBool::new(false),
         };
+
         if let Some(bytes) =
             shared.db.get_cf(shared.family(META)?, GAPS).map_err(shared.failed("read"))?
         {
@@ -286,11 +288,13 @@ impl EventStore {
         let last = gaps.first_from(after).map_or(self.last(), |gap| gap.after.min(self.last()));
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(key_of_seq(next(last)));
+
         let from = key_of_seq(next(after));
         let mut events = Vec::new();
         if last <= after {
             return Ok(events);
         }
+
         let found = shared.db.iterator_cf_opt(
             shared.family(BY_SEQ)?,
             options,
@@ -300,6 +304,7 @@ impl EventStore {
             let (_, value) = item.map_err(shared.failed("read"))?;
             events.push(self.decode(&value)?);
         }
+
         // The first events may have been forgotten since the check above.
         self.check_kept(&shared.gaps(), after)?;
         Ok(events)
@@ -336,6 +341,7 @@ impl EventStore {
         if first >= end {
             return Ok(Vec::new());
         }
+
         let first = subject_key(subject, first);
         let end = subject_key(subject, end);
         let mut options = ReadOptions::default();
@@ -466,6 +472,7 @@ impl EventStore {
         shared.change_gaps(WriteBatch::default(), |gaps| {
             gaps.add(Gap { after: EventSeq::default(), up_to: last })
         })?;
+
         let end = key_of_seq(next(last));
         while go_on() {
             let mut options = ReadOptions::default();
@@ -480,6 +487,7 @@ impl EventStore {
                 batch.delete_cf(shared.family(BY_SUBJECT)?, subject_key(&event.subject, event.seq));
                 newest = Some(shared.seq_of(&key)?);
             }
+
             let Some(newest) = newest else { return Ok(()) };
             for family in [BY_SEQ, AUDITED] {
                 batch.delete_range_cf(

@@ -92,6 +92,7 @@ fn events_of_people_are_found_among_those_of_machines_until_they_are_forgotten()
     let of_machines =
         mixed.iter_mut().filter(|event| event.seq.index % 4 > 0 || event.seq.ordinal > 0);
     of_machines.for_each(|event| event.principal = Principal::system("reports"));
+
     let store = EventStore::open(dir.path()).unwrap();
     store.append(&mixed).unwrap();
     store.show_up_to(seq(8, 0));
@@ -143,6 +144,7 @@ fn snapshot_leaves_a_gap_that_is_never_passed_over() {
     let store = store(&dir, 1..3);
     store.skip_to(seq(2, 0)).unwrap();
     assert_eq!(store.last_written().unwrap(), seq(2, 1), "what was written is no gap");
+
     store.skip_to(seq(10, 1)).unwrap();
     store.show_up_to(seq(10, 1));
     assert_eq!(
@@ -154,6 +156,7 @@ fn snapshot_leaves_a_gap_that_is_never_passed_over() {
         matches!(store.range(seq(2, 1), 9), Err(EventsError::Gone { first_kept: None, resume_after }) if resume_after == seq(10, 1))
     );
     assert_eq!(store.range(seq(10, 1), 9).unwrap(), []);
+
     let later: Vec<Event> =
         events(1..13).into_iter().filter(|event| event.seq.index > 10).collect();
     store.append(&later).unwrap();
@@ -162,6 +165,7 @@ fn snapshot_leaves_a_gap_that_is_never_passed_over() {
         matches!(store.range(seq(5, 0), 9), Err(EventsError::Gone { first_kept: Some(first), .. }) if first == seq(11, 0))
     );
     assert_eq!(store.range(seq(10, 1), 9).unwrap(), later);
+
     store.forget_up_to(seq(1, 0), || true).unwrap();
     assert_eq!(seqs(&store.range(seq(1, 0), 9).unwrap()), [(1, 1), (2, 0), (2, 1)]);
     store.forget_up_to(seq(4, 0), || true).unwrap();

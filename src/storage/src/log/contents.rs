@@ -121,10 +121,12 @@ impl Shared {
             }
             next = index + 1;
         }
+
         if let Some((first, _)) = entries.first().filter(|_| empty) {
             state.first = *first;
         }
         state.next = next;
+
         let entries: Vec<(u64, Arc<[u8]>)> =
             entries.into_iter().map(|(index, bytes)| (index, bytes.into())).collect();
         state.tail.extend(entries.iter().map(|(index, bytes)| (*index, Arc::clone(bytes))));
@@ -138,6 +140,7 @@ impl Shared {
         rocks::verify(self.db.raw_iterator_cf_opt(self.family(META)?, rocks::once()), || true)
             .map_err(failed)?;
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(ENTRIES)?, rocks::once());
+
         // Seeks to the purge point instead of the first key, which avoids scanning the tombstones
         // of purged entries.
         iterator.seek(first.to_be_bytes());
@@ -153,6 +156,7 @@ impl Shared {
             });
             iterator.next();
         }
+
         iterator.status().map_err(failed)?;
         match held {
             Some(held) if first > 0 && held.start != first => {

@@ -30,6 +30,7 @@ async fn writer_has_the_priority_of_consensus() {
         // The 19th field; the second is a name in parentheses.
         stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().to_owned()
     }
+
     let raised = thread::spawn(|| {
         swell_system::priority::raise();
         niceness()
@@ -41,6 +42,7 @@ async fn writer_has_the_priority_of_consensus() {
         );
         return eprintln!("SKIPPED: this test needs the right to raise a priority");
     }
+
     let dir = TempDir::new().unwrap();
     let log = RaftLog::open(dir.path()).unwrap();
     let (done, of_writer) = oneshot::channel();
@@ -56,6 +58,7 @@ async fn reopened_log_keeps_what_was_appended_truncated_and_purged() {
     append(&log, 0..9).await;
     log.save_vote(vec![7]).await.unwrap();
     assert_eq!(log.flushed().last(), Some(8));
+
     log.truncate(8).await.unwrap();
     assert_eq!(log.flushed().last(), Some(7), "what was removed may be written again otherwise");
     append(&log, 8..11).await;
@@ -64,10 +67,12 @@ async fn reopened_log_keeps_what_was_appended_truncated_and_purged() {
     assert_eq!(log.read(4..8, 150).unwrap().len(), 2, "as many as fit, and one more");
     assert_eq!(log.read(4..8, 0).unwrap().len(), 1, "one at least");
     assert!(log.append(entries(20..21), Box::new(|_| ())).await.is_err(), "never a hole");
+
     drop(log);
     let log = RaftLog::open(dir.path()).unwrap();
     assert_eq!((log.bounds(), log.vote()), ((3..11, Some(vec![2])), Some(vec![7])));
     assert_eq!(first_bytes(&log), [3, 4, 5, 6, 7, 8, 9, 10]);
+
     // This happens when an installed snapshot is ahead of the log.
     log.purge(50, vec![50]).await.unwrap();
     assert_eq!((log.bounds(), log.flushed().last()), ((51..51, Some(vec![50])), Some(50)));
@@ -82,6 +87,7 @@ async fn log_that_is_purged_again_and_again_keeps_few_files() {
     let log = RaftLog::open(dir.path()).unwrap();
     let db = &log.shared().db;
     let mut files = Vec::new();
+
     // Creates a file for every ten entries. Every fifth file also has a purge, which leaves fifteen
     // entries.
     for end in (10..=1500).step_by(10) {
@@ -113,6 +119,7 @@ async fn callbacks_keep_the_order_of_the_queue() {
         .unwrap();
         assert_eq!(log.read(index..index + 1, 1).unwrap().len(), 1, "readable at once");
     }
+
     for index in 0..500 {
         assert_eq!(order.recv_timeout(Duration::from_secs(20)).unwrap(), (index, true));
     }
@@ -135,6 +142,7 @@ async fn flipped_byte_in_the_log_is_refused_by_file_name() {
     for index in 0..20 {
         append(&log, index..index + 1).await;
     }
+
     drop(log);
     let path = newest(dir.path(), "log");
     let good = fs::read(&path).unwrap();
@@ -149,6 +157,7 @@ async fn flipped_byte_in_the_log_is_refused_by_file_name() {
         assert!(error.to_string().contains(folder) && error.to_string().contains(file), "{error}");
         fs::write(&path, &good).unwrap();
     }
+
     assert_eq!(
         first_bytes(&RaftLog::open(dir.path()).unwrap()).len(),
         20,
@@ -176,6 +185,7 @@ async fn damaged_table_file_of_the_log_is_refused_by_name() {
     append(&log, 0..50).await;
     log.shared().db.flush_cf(log.shared().family(ENTRIES).unwrap()).unwrap();
     drop(log);
+
     let path = newest(dir.path(), "sst");
     let good = fs::read(&path).unwrap();
     let flipped: Vec<u8> =

@@ -52,6 +52,7 @@ pub(super) fn write(shared: &Shared, failed: &mut Option<StorageError>, group: V
         tracing::error!(%error, "failed to write the log, acknowledging nothing more");
         *failed = Some(error);
     }
+
     for request in group {
         (request.done)(failed.clone().map_or(Ok(()), Err));
     }

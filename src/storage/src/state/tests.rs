@@ -127,6 +127,7 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
             Err(RuleError::Tables(error)) => panic!("{command:?}: {error}"),
         }
     };
+
     let shop: PipelineName = "shop".parse().unwrap();
     let commit: CommitId = "1".repeat(40).parse().unwrap();
     for text in ["main", "", "a\0b", "\0", "a\u{1}", "ä\u{ff}", &"x".repeat(100_000)] {
@@ -177,6 +178,7 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
             }
             .into(),
         ];
+
         for action in actions {
             let mut command = world.command(action);
             carry_out(&mut tx, &command);
@@ -261,11 +263,13 @@ fn damaged_table_file_is_refused_by_name() {
     for index in 1..200 {
         put(&state, index, &format!("r{index}"));
     }
+
     state
         .current()
         .rocks()
         .flush_cf(state.current().family(Table::Repositories.name()).unwrap())
         .unwrap();
+
     let path = state.current().path().to_owned();
     drop(state);
     let tables = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
@@ -311,6 +315,7 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
         );
         counters.metric(rocksdb::PerfMetric::InternalDeleteSkippedCount)
     };
+
     let many = 2 * TOMBSTONES_MAX as u64;
     assert_eq!(skipped_after(many), many);
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
@@ -375,6 +380,7 @@ fn assert_same(memory: &MemoryTables, rocks: &impl ReadTables) -> Result<(), Tes
             prop_assert_eq!(a, b, "{:?} {}", scan, limit);
         }
     }
+
     for (at, name) in (0..4).flat_map(|at| (0..4).map(move |name| (at, name))) {
         let key = record(at, name).key();
         prop_assert_eq!(

@@ -33,11 +33,13 @@ scrape_configs:
         authorization: {{ type: Bearer, credentials: {token} }}
 "
         );
+
         std::fs::write(folder.join("prometheus.yml"), config).unwrap();
         let mut command = Command::new("prometheus");
         command
             .arg(format!("--web.listen-address={listen}"))
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=metrics"]);
+
         let child = command
             .current_dir(folder)
             .stdin(Stdio::null())

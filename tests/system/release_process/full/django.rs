@@ -37,6 +37,7 @@ impl Postgres {
                 .unwrap()
                 .success()
         );
+
         postgres.sh(&format!(
             "initdb -A trust db && pg_ctl -D db -l log -o '-p {} -k .' -w start",
             postgres.port
@@ -118,6 +119,7 @@ fn project(client: &Client, database: u16) -> Repo {
     fs::create_dir_all(source.join("shop/migrations")).unwrap();
     let repo = Repo::of(client.folder.path(), "shop", &source);
     fs::create_dir_all(repo.path.join("shop/migrations")).unwrap();
+
     let read = |file: &str| fs::read_to_string(repo.path.join(file)).unwrap();
     assert!(
         client
@@ -129,6 +131,7 @@ fn project(client: &Client, database: u16) -> Repo {
             .status
             .success()
     );
+
     let written = read("swell.toml");
     let example = fs::read_to_string(example("django").join("swell.toml")).unwrap();
     let build = written.split("[service.").next().unwrap();
@@ -140,6 +143,7 @@ fn project(client: &Client, database: u16) -> Repo {
          [deploy.production]\nfollows = 'staging'\nbefore = 'migrate'\nbake = '5s'\nwaves = [1, '100%']\n\
          gates = [{{ command = ['python3', '-c', 'import os, socket; socket.create_connection(os.environ[\"SWELL_URL\"][7:].split(\":\"))'] }}]\n"
     );
+
     repo.write("swell.toml", &file)
         .write("requirements.txt", &(read("requirements.txt") + "psycopg[binary]\n"));
     repo.write("shop/settings.py", &(read("shop/settings.py") + SETTINGS))

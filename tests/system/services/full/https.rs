@@ -33,6 +33,7 @@ impl Authority {
             "httpPort": http_port, "tlsPort": 1, "certificateValidityPeriod": 40,
         }});
         fs::write(shop.client.folder.path().join("pebble.json"), config.to_string()).unwrap();
+
         let start = |line: String| {
             let mut command = Command::new("env");
             let log = shop.client.open_log("pebble");
@@ -44,6 +45,7 @@ impl Authority {
                 .spawn()
                 .unwrap()
         };
+
         let processes = [
             format!(
                 "pebble-challtestsrv -dns01={dns} -management={dns_management} -http01= -https01= -tlsalpn01= -defaultIPv6="
@@ -52,6 +54,7 @@ impl Authority {
                 "PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver {dns}"
             ),
         ];
+
         let authority =
             Self { processes: processes.map(start), directory, management, dns_management };
         shop.client.wait_until("pebble listens", |_| {
@@ -211,6 +214,7 @@ fn gateway_restarts_behind_its_socket_without_a_failed_request() {
         &["gateway", "--config=/dev/null", "--all-envs", "--admin=127.0.0.1:0", "--join", &token],
     );
     command.arg(format!("--listen={address}")).env("LISTEN_FDS", "1").stdin(Stdio::null());
+
     // SAFETY: dup2 is a plain system call. The copy is the first descriptor that a service manager
     // passes, and stays open.
     unsafe {
@@ -220,6 +224,7 @@ fn gateway_restarts_behind_its_socket_without_a_failed_request() {
     };
     servers.spawn("edge", command);
     servers.wait_until("it routes", |_| matches!(ask(address, HOST, "/"), Ok((200, _))));
+
     let users = Traffic::start(address, HOST, 4);
     for _ in 0..3 {
         assert!(servers.stop("edge").success());

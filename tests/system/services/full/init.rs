@@ -33,6 +33,7 @@ fn django_is_served_and_its_early_answers_arrive() {
         return;
     };
     assert!(said.contains("add the host name that your users will type"), "{said}");
+
     // Django refuses a POST without its CSRF cookie, and does not read the request's body.
     fs::write(dev.folder.path().join("upload"), vec![b'x'; 5_000_000]).unwrap();
     for expect in ["Expect:", "Expect: 100-continue"].repeat(30) {
@@ -51,6 +52,7 @@ fn django_is_served_and_its_early_answers_arrive() {
             expect,
             "-H",
         ]);
+
         let output = curl
             .arg(format!("Host: {HOST}"))
             .arg(format!("http://{}/", dev.gateway))

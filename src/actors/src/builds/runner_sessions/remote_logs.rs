@@ -63,6 +63,7 @@ impl RemoteLogs {
                 LengthDelimitedCodec::new(),
             )
         };
+
         let chunks = opening
             .flatten_stream()
             .map(|frame| rmp_serde::from_slice::<LogChunk>(&frame.ok()?).ok());

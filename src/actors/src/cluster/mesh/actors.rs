@@ -54,6 +54,7 @@ impl MeshActors {
             None,
             None,
         );
+
         let (server, serving) = Actor::spawn(
             None,
             ClosedServer(server.with_listen_addr(Ipv4Addr::LOCALHOST.into())),

@@ -187,12 +187,14 @@ impl AppliedRoutes {
             .or_else(|| self.lost.iter().map(|(_, lost)| lost).find(|lost| lost.id == *id))
             .cloned();
         self.lost.retain(|(_, lost)| lost.id != *id || lost.is_copy);
+
         // A table that is newer than before counts as a confirmation.
         let unconfirmed = before
             .filter(|before| before.unconfirmed_since.is_some() && held <= before.applied_routes);
         let (unconfirmed_since, is_excluded) = unconfirmed
             .map_or((None, false), |before| (before.unconfirmed_since, before.is_excluded));
         self.next_session += 1;
+
         let id = id.clone();
         let name = name.to_owned();
         let alive_beside = self.next_session;
@@ -306,6 +308,7 @@ impl AppliedRoutes {
             true => gateway.alive_beside >= number,
             false => other.alive_beside >= session,
         };
+
         let same_id = self.connected.iter().filter(|(_, other)| other.id == gateway.id);
         let copies: Vec<bool> = same_id.map(|(number, other)| is_copy(*number, other)).collect();
         if copies.iter().all(|is_copy| *is_copy) {

@@ -191,12 +191,14 @@ mod tests {
             now,
         );
         assert_eq!(measured.trial(&key(), now).reports.len(), TRIALS_MAX);
+
         let mut measured = with_session();
         measured.record_trials(
             1,
             vec![TrialReport { region: Some("another".into()), ..report("web", 2) }],
             now,
         );
+
         let service = report("web", 2).service;
         let of = |number| RecentTraffic {
             service: service.clone(),

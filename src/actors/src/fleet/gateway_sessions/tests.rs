@@ -168,6 +168,7 @@ async fn gateway_that_keeps_routes_on_disk_applies_them_when_they_are_saved() {
     timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     create_environment(&node, "production").await;
+
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     // Wait for the first routes. A gateway that connects earlier is ahead of them, and counts as
     // having applied nothing.
@@ -175,11 +176,13 @@ async fn gateway_that_keeps_routes_on_disk_applies_them_when_they_are_saved() {
         .await
         .unwrap()
         .unwrap();
+
     let mut applied_routes = sessions.applied_routes();
     // The gateway has the wrong table.
     let old = StateVersion { cluster: 1, index: 1 };
     let mut hash = RoutesHash::default();
     hash.add(ServiceRoute::default().hash(&"other/production/web".parse().unwrap()));
+
     let mut gateway =
         Gateway::connect(&sessions, &node, GatewayHello { saved: Some(old), ..hello(old, hash) });
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else {
@@ -187,6 +190,7 @@ async fn gateway_that_keeps_routes_on_disk_applies_them_when_they_are_saved() {
     };
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();
     gateway.sending.try_send(GatewayToServer::SnapshotWanted).unwrap();
+
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else {
         panic!("no routes")
     };
@@ -195,6 +199,7 @@ async fn gateway_that_keeps_routes_on_disk_applies_them_when_they_are_saved() {
         Some(1),
         "a restart may bring the old table back"
     );
+
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();
     gateway.sending.try_send(GatewayToServer::Saved { state_version: update.to }).unwrap();
     timeout(
@@ -215,6 +220,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(Duration::ZERO, None);
+
     // Without this change, routes may be published before anything is applied, and never again.
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
@@ -225,6 +231,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
         .unwrap();
     let mut applied_routes = sessions.applied_routes();
     timeout(WAIT_MAX, applied_routes.wait_for(Option::is_none)).await.unwrap().unwrap();
+
     // Neither table has a service, so the gateway is sent nothing.
     let saved = Some(StateVersion { index: 0, ..newest });
     let _gateway = Gateway::connect(
@@ -247,6 +254,7 @@ async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it
     let update_routes =
         || sessions.0.follow(FeedItem::StartOver(node.view()), &node.view()).unwrap();
     known::register(&node, &hello(StateVersion::default(), RoutesHash::default())).await.unwrap();
+
     let routed = create_environment(&node, "production").await;
     update_routes();
     let applied = create_environment(&node, "staging").await;
@@ -259,6 +267,7 @@ async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it
     .await
     .unwrap()
     .unwrap();
+
     assert!(timeout(10 * UPDATE_EVERY, gateway.receive()).await.is_err(), "the routes lag");
     update_routes();
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else {

@@ -131,11 +131,13 @@ async fn begin<'s>(
             return None;
         }
     };
+
     let reports_known = returning.is_none() && !session.is_outdated;
     if !send(&mut link.outgoing, vec![ServerToAgent::Welcome { reports_known }]).await {
         tracing::info!(target = %name, "agent left before it was let in");
         return None;
     }
+
     tracing::info!(target = %name, "agent connected");
     let receiver = Receiver::new(
         shared,
@@ -165,6 +167,7 @@ async fn open<'s>(
         reports_sequence,
         ..
     } = hello;
+
     check_version(version).map_err(|server| ServerToAgent::Refused(Refusal::Version { server }))?;
     check_text("id", &agent.0).map_err(ServerToAgent::Refused)?;
     // Under load, new agents are turned away so that connected ones are still served.
@@ -174,22 +177,26 @@ async fn open<'s>(
         shared.opening.acquire().await
     };
     let Ok(Ok(_opening)) = timeout(OPENED_WITHIN, opening).await else { return Err(busy) };
+
     // Check only after the wait: the server may have lost contact with the majority meanwhile, and
     // already sent the other agents away.
     if shared.reports.is_overloaded() || *shared.lease.borrow() == Lease::Expired {
         return Err(busy);
     }
+
     let is_behind = shared.view.read().assignments.state_version() < following;
     if is_behind
         && let Some(refusal) = Box::pin(restored_state::refusal(&shared.node, following)).await
     {
         return Err(ServerToAgent::Refused(refusal));
     }
+
     let name = info.name.clone();
     let address = info.address;
     let target = Box::pin(join(shared, info, &agent)).await?;
     let recorded = machine_versions::record(&shared.node, Machine::Target(target), version);
     Box::pin(recorded).await.map_err(|_| busy.clone())?;
+
     let is_outdated = awaits_upgrade(version);
     if !is_outdated {
         match Box::pin(survey::agent(&shared.node, target, &name, link)).await {
@@ -200,6 +207,7 @@ async fn open<'s>(
             }
         }
     }
+
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
     let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
@@ -210,6 +218,7 @@ async fn open<'s>(
         // The agent is not told what it should run, so only the reports that it has are awaited.
         outbox.await_reports(awaited);
     }
+
     let opened = shared.sessions.open(target, agent.clone(), address, Arc::clone(&outbox));
     let number = opened.map_err(|by| ServerToAgent::Refused(Refusal::NameInUse { by }))?;
     outbox.desired_changed();
@@ -260,6 +269,7 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
         }
         projections.targets.named(&name).cloned()
     };
+
     if let Some(target) = known {
         let other = match shared.sessions.other_agent(target.index, agent) {
             None => {
@@ -274,6 +284,7 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
             return Ok(target.index);
         }
     }
+
     let principal = Principal::new(Role::Agent, name.as_str());
     match shared.node.propose(Proposal::new(FleetAction::Join { info }, principal)).await {
         Ok(outcome) => shared.view.shows(outcome.last_event.index).await,
@@ -320,6 +331,7 @@ impl Session<'_> {
         if looks && !self.is_of_target() {
             return Err(DisconnectReason::TargetGone);
         }
+
         let changes = if looks && !self.is_outdated { self.changes() } else { Vec::new() };
         self.outbox.changes_seen();
         // Check again. When the agent connected, it may have been impossible to tell whether this
@@ -332,6 +344,7 @@ impl Session<'_> {
             send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
             return Err(DisconnectReason::AheadOfCluster);
         }
+
         if heartbeat
             && let Some(servers) = self.preceding_servers()
             && let Some(by) =
@@ -340,6 +353,7 @@ impl Session<'_> {
             send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
             return Err(DisconnectReason::NameInUse);
         }
+
         let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
         let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
@@ -352,6 +366,7 @@ impl Session<'_> {
             .chain(heartbeat)
             .chain(logs)
             .collect();
+
         if !send(outgoing, frames).await {
             return Err(DisconnectReason::NotReading);
         }
@@ -441,6 +456,7 @@ impl Session<'_> {
             // The agent has these releases even if an earlier session sent them.
             self.known.clone_from(&identity.releases);
         }
+
         // An agent must learn of a restore even if nothing changes, so that it refuses former
         // servers.
         let is_restored =
@@ -448,10 +464,12 @@ impl Session<'_> {
         if self.is_behind || is_followed && is_answered && !is_restored {
             return None;
         }
+
         let change = assigned.since(&identity, &self.known);
         (self.desired_hash, self.assigned_by, self.known) =
             (Some(identity.hash), assigned.assigned_by, identity.releases);
         self.following = change.desired.state_version;
+
         let is_whole = change.unchanged.is_empty();
         Some(if is_whole {
             ServerToAgent::Desired(change.desired)

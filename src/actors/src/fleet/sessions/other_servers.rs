@@ -266,6 +266,7 @@ impl Watcher {
             }
             _ => {}
         }
+
         let ServerStatus { gateways, runners } = status.unwrap_or_default();
         servers.gateways.mirror(server, gateways);
         servers.runners.mirror(server, runners);

@@ -79,10 +79,12 @@ impl<'s> Receiver<'s> {
             {
                 return DisconnectReason::ServerStopping;
             }
+
             let Some(message) = incoming.next().await else {
                 return DisconnectReason::ConnectionClosed;
             };
             outbox.frame_received(shared.sessions.now());
+
             let (sequence, mut reports) = match message {
                 AgentToServer::Heartbeat | AgentToServer::Inventory(_) => continue,
                 AgentToServer::DiskFull(is_full) => {
@@ -96,6 +98,7 @@ impl<'s> Receiver<'s> {
                 AgentToServer::Hello(_) => return DisconnectReason::SecondHello,
                 AgentToServer::Report { sequence, reports } => (sequence, reports),
             };
+
             {
                 let projections = shared.view.read();
                 bound_reports(&mut reports, *target, &projections.observations, || {
@@ -141,6 +144,7 @@ impl<'s> Receiver<'s> {
         if !self.shared.view.read().observations.runs_others(target, returning.reported()) {
             return Some(Vec::new());
         }
+
         let permit = Arc::clone(&self.shared.reading).acquire_owned().await.ok()?;
         let view = self.shared.node.view();
         let agent = self.agent.clone();

@@ -241,6 +241,7 @@ impl Reports {
         let sessions = Arc::clone(&self.sessions);
         let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches = futures::stream::unfold(gatherer, Gatherer::next);
+
         // Results are handled in order, because an acknowledgement implies that all earlier
         // messages are applied too.
         let recorded = batches.map(|batch| self.record(batch)).buffered(COMMANDS_MAX);
@@ -419,6 +420,7 @@ mod tests {
             instances: Vec::new(),
             failure: None,
         };
+
         let answer = PendingAck { outbox: Arc::clone(outbox), sequence, is_given: false };
         let permit = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         Message { target, origin, reports: vec![report], answer, _credits: [permit(), permit()] }
@@ -431,12 +433,14 @@ mod tests {
         batch.add(message(1, 6, "shop", Progress::Healthy, &outbox));
         batch.add(message(1, 5, "shop", Progress::Failed, &outbox));
         batch.add(message(1, 4, "blog", Progress::Fetching, &outbox));
+
         let FleetAction::RecordReports { targets } = batch.action() else { panic!("not reports") };
         let said = targets
             .iter()
             .map(|said| (said.origin.sequence, said.reports[0].progress))
             .collect::<Vec<_>>();
         assert_eq!(said, [(4, Progress::Fetching), (6, Progress::Healthy)]);
+
         let (_applied_routes, no_gateway) = watch::channel(None);
         AwaitedRoutes::new(no_gateway)
             .applied(1, batch.messages.into_iter().map(|message| message.answer.accept()));
@@ -461,6 +465,7 @@ mod tests {
                 sender.try_send(message(target, sequence, "shop", progress, &outbox)).unwrap()
             });
         }
+
         drop(sender);
         let inbox = Arc::new(Mutex::new(Waiting::new(receiver))).lock_owned().await;
         let sessions = Arc::new(SessionTable::new());
@@ -520,6 +525,7 @@ mod tests {
             sessions: Arc::new(SessionTable::new()),
             awaited_routes: AwaitedRoutes::new(no_gateway),
         };
+
         let running = tokio::spawn(reports.run());
         let outbox = Arc::new(Outbox::new(0));
         let mut in_flight = Vec::new();
@@ -527,11 +533,13 @@ mod tests {
             sender.send(message(1, sequence, "shop", Progress::Healthy, &outbox)).await.unwrap();
             in_flight.push(commands.recv().await.unwrap());
         }
+
         sender.send(message(1, 3, "shop", Progress::Healthy, &outbox)).await.unwrap();
         in_flight.pop().unwrap().send(12).unwrap();
         tokio::task::yield_now().await;
         assert_eq!(outbox.take().now_or_never(), None, "the first command is not applied");
         assert!(commands.try_recv().is_err(), "no third command");
+
         in_flight.pop().unwrap().send(11).unwrap();
         let third = commands.recv().await.unwrap();
         assert_eq!(outbox.take().await.acknowledged, Some(2));
@@ -561,6 +569,7 @@ mod tests {
             tokio::task::unconstrained(inbox.send(target, origin, reports, &outbox, credit))
                 .now_or_never()
         };
+
         for sequence in 0..20_000 {
             assert_eq!(
                 send(sequence, 0).await,
@@ -568,6 +577,7 @@ mod tests {
                 "a wave of a fleet waits here, not in its sessions"
             );
         }
+
         assert!(!inbox.is_overloaded());
         assert_eq!(send(20_000, WAITING_BYTES_MAX / 2).await, Some(true));
         assert_eq!(send(20_001, WAITING_BYTES_MAX / 2).await, None);

@@ -88,10 +88,12 @@ mod tests {
         let task = tokio::spawn(awaited.clone().run());
         let outbox = Arc::new(Outbox::new(0));
         awaited.applied(5, [(Arc::clone(&outbox), 9)]);
+
         let applied = outbox.take().await;
         assert_eq!((applied.acknowledged, applied.routed), (Some(9), None));
         tokio::task::yield_now().await;
         assert_eq!(outbox.take().now_or_never(), None);
+
         applied_routes.send_replace(Some(5));
         assert_eq!(outbox.take().await.routed, Some(9));
         awaited.applied(5, [(Arc::clone(&outbox), 10)]);
@@ -114,10 +116,12 @@ mod tests {
         for index in 1..=10_000 {
             awaited.applied(index, [(Arc::clone(&outbox), index)]);
         }
+
         assert_eq!(awaited.lock().values().map(Vec::len).sum::<usize>(), 1);
         applied_routes.send_replace(Some(1));
         awaited.notify(Some(1));
         assert_eq!(outbox.take().await.routed, Some(1));
+
         applied_routes.send_replace(Some(9_999));
         awaited.notify(Some(9_999));
         assert_eq!(outbox.take().now_or_never(), None);

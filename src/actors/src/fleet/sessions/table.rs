@@ -113,6 +113,7 @@ impl SessionTable {
         if let Some(other) = shard.other_agent(target, &agent) {
             return Err(other);
         }
+
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         shard.departed.remove(&target);
         shard.full_disks.remove(target);
@@ -224,6 +225,7 @@ impl SessionTable {
                 outbox.heartbeat();
             }
         }
+
         if (now as usize).is_multiple_of(SLOTS) {
             for shard in &self.shards {
                 lock(shard)
@@ -287,6 +289,7 @@ mod tests {
         let first = outbox();
         let number = table.open(9, agent("a"), address(1), Arc::clone(&first)).unwrap();
         assert_eq!(table.open(9, agent("b"), address(2), outbox()), Err(address(1)));
+
         let again = table.open(9, agent("a"), address(1), outbox()).unwrap();
         assert!(first.is_ending());
         table.close(9, number);
@@ -295,6 +298,7 @@ mod tests {
             RoaringBitmap::from([9]),
             "the session that was replaced is not the target's any more"
         );
+
         table.close(9, again);
         assert!(table.outbox(9).is_none() && table.connected().is_empty());
         assert_eq!(

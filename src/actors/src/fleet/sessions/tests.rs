@@ -284,10 +284,12 @@ async fn agent_of_another_version_or_with_a_used_address_is_refused() {
         old.receive().await,
         Some(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }))
     );
+
     let mut first = server.connect(hello("a", 1));
     first.welcome().await;
     first.desired().await;
     server.recorded([0]).await;
+
     let same_ports = TargetInfo { ports: hello("a", 1).info.ports, ..hello("b", 2).info };
     let mut second = server.connect(AgentHello { info: same_ports, ..hello("b", 2) });
     let by = info(1).name;
@@ -358,6 +360,7 @@ async fn agent_that_follows_a_later_state_than_the_cluster_had_is_refused_until_
         }
         other => panic!("not refused: {other:?}"),
     }
+
     assert_eq!(server.targets().len(), 0, "nothing is recorded of an agent that is refused");
     let begin = Proposal::new(
         ClusterAction::BeginGeneration { generation: 2 },
@@ -365,6 +368,7 @@ async fn agent_that_follows_a_later_state_than_the_cluster_had_is_refused_until_
     );
     let began = server.node.propose(begin).await.unwrap();
     server.sessions.agents.view.shows(began.last_event.index).await;
+
     let mut agent = server.connect(ahead);
     agent.welcome().await;
     assert_eq!(agent.desired().await.state_version.cluster, 2);
@@ -376,11 +380,13 @@ async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_
     let shared = Arc::clone(&server.sessions.agents);
     let joined = server.apply(FleetAction::Join { info: hello("a", 1).info }).await.unwrap();
     shared.view.shows(joined.last_event.index).await;
+
     // From here on the projections lag.
     for task in server.tasks._tasks.drain(..) {
         task.abort();
         task.await.unwrap_err();
     }
+
     let later = server.apply(FleetAction::Join { info: hello("b", 2).info }).await.unwrap();
     let following = StateVersion { cluster: 1, index: later.last_event.index };
     let mut agent = server.connect(AgentHello {
@@ -393,6 +399,7 @@ async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_
         timeout(Duration::from_millis(100), agent.receive()).await.is_err(),
         "an older state is not sent"
     );
+
     tokio::select! {
         desired = agent.desired() => assert!(desired.state_version >= following),
         _ = shared.view.follow(server.node.clone(), Arc::clone(&shared.sessions)) => panic!("the node stopped"),
@@ -405,6 +412,7 @@ async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
     let (mut sending, incoming) = mpsc::channel(8);
     let (outgoing, mut receiving) = mpsc::channel(8);
     sending.try_send(AgentToServer::Hello(hello("a", 1))).unwrap();
+
     let mut link = link(incoming, outgoing);
     // In one task with the agent, so that the session does not run between two changes of its
     // outbox.
@@ -430,6 +438,7 @@ async fn presence_follows_sessions() {
     let mut agent = server.connect(hello("a", 1));
     agent.welcome().await;
     server.recorded([0]).await;
+
     // Presence that the leader has cleared is recorded again.
     let cleared = FleetAction::RecordPresence {
         server: 1,
@@ -451,6 +460,7 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
     let mut late =
         server.connect(AgentHello { reports_hash, reports_sequence: 3, ..hello("a", 1) });
     assert!(!late.welcome().await);
+
     late.desired().await;
     let mut other = server.connect(hello("b", 2));
     other.welcome().await;
@@ -462,6 +472,7 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
         [1].into(),
         "it was under way before, and is outdated"
     );
+
     late.report(3, Progress::Healthy).await;
     server.recorded([0, 1]).await;
     let kept: Observation = server
@@ -483,6 +494,7 @@ async fn what_ran_on_a_replaced_machine_is_recorded_as_stopped_before_the_new_on
         vec![TargetReports { target: 0, origin, reports: vec![report(Progress::Healthy)] }];
     server.apply(FleetAction::RecordReports { targets }).await.unwrap();
     server.sessions.agents.view.shows(server.node.view().applied()).await;
+
     let mut new = server.connect(hello("b", 1));
     assert!(!new.welcome().await);
     server.recorded([0]).await;
@@ -501,6 +513,7 @@ async fn desired_state_is_sent_only_to_targets_that_it_concerns() {
     let mut agent = server.connect(hello("a", 1));
     agent.welcome().await;
     agent.desired().await;
+
     let name = "production".parse().unwrap();
     let action = EnvironmentAction::Create {
         name,
@@ -509,6 +522,7 @@ async fn desired_state_is_sent_only_to_targets_that_it_concerns() {
     };
     server.node.propose(Proposal::new(action, Principal::system("test"))).await.unwrap();
     agent.report(1, Progress::Healthy).await;
+
     let next = agent.receive().await;
     assert_eq!(
         next,
@@ -524,6 +538,7 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
     let outdated = server.outdated_gateway().await;
     let mut first = server.connect_gateway(outdated.clone());
     first.routes().await;
+
     let its_server = Arc::clone(&server);
     let reconnecting = AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
@@ -533,6 +548,7 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
     let mut agent = server.connect(hello("a", 1));
     agent.welcome().await;
     agent.desired().await;
+
     let mut last = 0;
     let mut routed = None;
     let until_released = async {
@@ -548,10 +564,12 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
             }
         }
     };
+
     timeout(WAIT_MAX, until_released).await.unwrap();
     // The gateway's confirmation of the first report is seen with the second report at the
     // earliest.
     assert!(last > 2, "reports were applied while the gateway held departures back");
+
     while routed < Some(last) {
         match agent.receive().await {
             Some(ServerToAgent::Routed { sequence }) => routed = Some(sequence),
@@ -579,6 +597,7 @@ async fn slow_gateway_keeps_departures_waiting_until_it_confirms() {
             "and not yet routed"
         );
     }
+
     gateway.sending.send(GatewayToServer::Routed { state_version }).await.unwrap();
     let mut routed = 0;
     while routed < 3 {
@@ -596,10 +615,12 @@ async fn agent_whose_target_is_removed_joins_anew() {
     agent.welcome().await;
     agent.desired().await;
     server.recorded([0]).await;
+
     let remove = || FleetAction::Remove { name: info(1).name };
     server.apply(FleetAction::Cordon { name: info(1).name, why: "sold".into() }).await.unwrap();
     let refused = server.apply(remove()).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Rejected(Rejection::AgentConnected(_))), "{refused}");
+
     // Act as if the agent had just connected, so that its presence is not recorded yet.
     while server.apply(remove()).await.is_err() {
         server
@@ -611,6 +632,7 @@ async fn agent_whose_target_is_removed_joins_anew() {
             .await
             .unwrap();
     }
+
     assert_eq!(agent.receive().await, None, "it serves a target that is gone");
     let mut again = server.connect(hello("a", 1));
     again.welcome().await;
@@ -627,6 +649,7 @@ async fn lost_target_that_returns_to_a_used_address_is_refused() {
     server.recorded([0]).await;
     first.leave().await;
     server.recorded([]).await;
+
     let lost = server.apply(FleetAction::DeclareLost { targets: [0].into() }).await.unwrap();
     server.sessions.agents.view.shows(lost.last_event.index).await;
     let heir = || AgentHello {
@@ -639,6 +662,7 @@ async fn lost_target_that_returns_to_a_used_address_is_refused() {
     server.recorded([1]).await;
     second.leave().await;
     server.recorded([]).await;
+
     let mut returned = server.connect(hello("a", 1));
     let by = info(2).name;
     assert_eq!(

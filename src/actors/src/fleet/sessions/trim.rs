@@ -17,10 +17,12 @@ pub(super) async fn trim_output(report: &mut Report, content: &dyn ContentStore)
     while !whole.is_char_boundary(from) {
         from += 1;
     }
+
     failure.output = whole[from..].to_owned();
     if failure.output_blob.is_some() {
         return;
     }
+
     match content.put(stream_of(whole.into_bytes()), None).await {
         Ok(stored) => failure.output_blob = Some(stored.digest),
         Err(error) => {

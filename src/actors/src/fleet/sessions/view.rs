@@ -128,6 +128,7 @@ impl FleetView {
                 tasks,
                 flags,
             } = &mut *projections;
+
             targets.update(batch);
             observations.update(batch);
             let moved = presence.update(batch);
@@ -141,6 +142,7 @@ impl FleetView {
                     | flags.update(batch, &state)?,
             )
         };
+
         // In this order, so that an abort reaches the canary before the whole fleet learns that it
         // can stop fetching.
         sessions.desired_changed(&assigned);

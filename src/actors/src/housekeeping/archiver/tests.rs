@@ -181,11 +181,13 @@ async fn archive_in_child(dir: &Path, point: Option<&str>) -> bool {
         "--nocapture",
         "--test-threads=1",
     ]);
+
     command
         .env(DIR, dir)
         .env_remove("SWELL_CRASH_AT")
         .envs(point.map(|point| ("SWELL_CRASH_AT", point)));
     command.stdin(Stdio::null()).stdout(Stdio::null());
+
     let status = tokio::task::spawn_blocking(move || command.status().unwrap()).await.unwrap();
     match (status.success(), status.signal()) {
         (true, _) => false,
@@ -205,6 +207,7 @@ async fn archiver_killed_at_any_step_loses_and_doubles_nothing() {
         "archiver::records_removed",
         "archiver::segments_merged",
     ];
+
     for (round, point) in points.into_iter().enumerate() {
         let server = Server::start(dir.path()).await;
         if round == 0 {
@@ -225,6 +228,7 @@ async fn archiver_killed_at_any_step_loses_and_doubles_nothing() {
         drop(server);
         assert!(!archive_in_child(dir.path(), None).await);
     }
+
     let server = Server::start(dir.path()).await;
     server.assert_complete().await;
     let live: Vec<Build> = server.node.view().scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();

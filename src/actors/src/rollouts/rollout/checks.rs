@@ -67,6 +67,7 @@ impl Checks {
         {
             return Ok(None);
         }
+
         self.gates.retain(&rollout.pending);
         let readings = Readings {
             traffic: self.read_traffic(context, rollout, now).await?,
@@ -97,6 +98,7 @@ impl Checks {
             return Ok(None);
         };
         let traffic = context.sessions.trial_traffic(key.clone()).await;
+
         // Points are one second apart at first, because a bad release fails early.
         let spacing_ms = (traffic.watched.0 / POINTS_MAX).max(1000);
         for TrafficEvidence { service, region, assessment, watched, .. } in

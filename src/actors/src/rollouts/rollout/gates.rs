@@ -54,6 +54,7 @@ impl GateTasks {
         let Some(release) = release else { return Ok(tasks) };
         let rollout = Rollout::with_head(&view, head.clone())?;
         let duration = head.step_duration();
+
         for (place, gate) in (0..)
             .zip(release.file.deploy_to(&head.environment).gates)
             .filter(|(place, _)| places.contains(place))

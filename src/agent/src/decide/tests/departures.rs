@@ -107,6 +107,7 @@ fn departure_needs_gateways_unless_a_successor_waits_for_its_place() {
         instance.ports = ports.iter().map(|port| ("http".parse().unwrap(), *port)).collect();
         instance.clone()
     };
+
     let desired = Desired::Release(Box::new(release(2, true)));
     assert_eq!(departure_of(&served("api", &[1], Start::Beside), &desired), Departure::Routed);
     assert_eq!(

@@ -21,6 +21,7 @@ fn instance_that_does_not_die_holds_nobody_up() {
             }
         }
     }
+
     let staying = world.journal.staying();
     staying.iter().for_each(|id| world.die(*id));
     // One of the dead instances cannot be restarted either.
@@ -32,15 +33,18 @@ fn instance_that_does_not_die_holds_nobody_up() {
         world.steps,
         [Step::Forget(1), Step::Restart(staying[0]), Step::Restart(staying[1])]
     );
+
     // A newly desired release is still fetched.
     world.desire(Desired::Release(Box::new(release(4, false))));
     world.reconcile();
     assert!(world.steps.contains(&Step::Fetch), "{:?}", world.steps);
+
     // If the release needs the port of the hung instance, a failure is reported.
     world.observed.get_mut(&1).unwrap().failed_steps = STUCK_AFTER_FAILED_STEPS;
     world.complete_pending();
     world.reconcile();
     assert_eq!(progress(&world.view()).0, Progress::Failed);
+
     // The release is eventually retried.
     world.mend();
     world.rest();
@@ -60,6 +64,7 @@ fn failed_release_is_tried_again_while_old_one_serves() {
         world.complete_pending();
         assert!(world.serving_api());
     }
+
     let starts = world.steps.iter().filter(|step| matches!(step, Step::Start { .. })).count();
     assert!(starts > 2, "{starts}");
     assert_eq!(progress(&world.view()).0, Progress::Failed);
@@ -84,11 +89,13 @@ fn killed_instance_is_started_again_and_tells_nothing_of_its_release() {
     world.kill(1);
     assert_eq!(progress(&world.view()).0, Progress::Starting);
     assert!(!is_serving(&world.view()));
+
     world.rest();
     assert_eq!(
         (&world.steps[..], progress(&world.view()).0),
         (&[Step::Restart(1)][..], Progress::Healthy)
     );
+
     // An instance that does not come back counts as unhealthy.
     world.broken.insert(1);
     world.kill(1);
@@ -178,14 +185,17 @@ fn service_in_place_whose_old_instance_is_gone_is_started_though_its_sibling_fai
         world.now = at.unwrap_or(world.now);
         world.complete_pending();
     }
+
     world.die(5);
     world.steps.clear();
     world.reconcile();
     assert_eq!(world.steps, [Step::Fail { id: 5, fault: Fault::Died }, Step::Stop(4)]);
+
     world.undead.clear();
     world.observed.get_mut(&3).unwrap().retry_at = world.now;
     world.steps.clear();
     world.reconcile();
+
     let start = Step::Start {
         service: "worker".parse().unwrap(),
         ports: [("http".parse().unwrap(), 9)].into(),

@@ -31,6 +31,7 @@ fn rollback_reuses_instance_that_is_still_draining() {
         }
         world.complete_pending();
     }
+
     world.steps.clear();
     world.desire(Desired::Release(Box::new(release(1, false))));
     world.reconcile();
@@ -60,6 +61,7 @@ fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_targ
     world.ports_elsewhere.insert(1);
     world.desire(Desired::Release(Box::new(release(1, false))));
     world.rest();
+
     let ports: Vec<u16> = world
         .journal
         .instances
@@ -67,6 +69,7 @@ fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_targ
         .flat_map(|instance| instance.ports.values().copied())
         .collect();
     assert_eq!(ports, [2]);
+
     world.desire(Desired::Release(Box::new(release(2, false))));
     world.rest();
     let ports: Vec<u16> = world
@@ -75,6 +78,7 @@ fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_targ
         .iter()
         .flat_map(|instance| instance.ports.values().copied())
         .collect();
+
     assert_eq!(
         ports,
         [99],
@@ -144,6 +148,7 @@ fn service_that_starts_beside_gets_its_fixed_port_back_from_one_in_place() {
         world.desire(desired);
         world.rest();
     }
+
     let start = world.steps.iter().position(|step| matches!(step, Step::Start { .. })).unwrap();
     assert!(world.steps[..start].contains(&Step::Forget(2)), "{:?}", world.steps);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);

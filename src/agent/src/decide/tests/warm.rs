@@ -248,6 +248,7 @@ fn going_back_replaces_an_instance_with_a_revoked_secret_without_an_interruption
     desire(&mut world, release(1, false));
     world.reconcile();
     assert_eq!(world.steps, [Step::Return(OLD), Step::Fetch]);
+
     (world.lacks_secrets, world.fetching) = (false, None);
     world.journal.instance_mut(OLD).unwrap().is_outdated = true;
     run_with_old_api_routed(&mut world, |world| world.journal.instance(3).is_some());

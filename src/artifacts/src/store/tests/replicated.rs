@@ -34,6 +34,7 @@ impl Cluster {
             stores: BTreeMap::new(),
             maintained: BTreeMap::new(),
         };
+
         for id in running {
             cluster.start(*id, options()).await;
         }
@@ -126,6 +127,7 @@ async fn server_that_never_answers_is_not_waited_for() {
             }
         });
     }
+
     let digest = cluster.put(1, "artifact").await;
     assert_eq!(cluster.holders(digest), [1, 2]);
     assert!(cluster.at(2).lease(digest).await.unwrap());
@@ -146,6 +148,7 @@ async fn minority_neither_acknowledges_nor_deletes_nor_says_not_found() {
         store.lease(digest),
         store.delete(digest)
     );
+
     for error in [stat.unwrap_err(), got.unwrap_err(), lease.unwrap_err()] {
         assert!(matches!(error, StoreError::HolderSilent(_)) && error.retryable(), "{error}");
     }
@@ -191,6 +194,7 @@ async fn missing_replicas_are_not_zero_from_the_moment_that_a_server_is_seen_to_
     cluster.maintain();
     until("all have reported", async || cluster.at(1).usage_by_server().len() == 3).await;
     cluster.until_missing_replicas(1, 0).await;
+
     // Make the next count slow, as it would be in a large store.
     let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new(
         "content/has-each",
@@ -233,6 +237,7 @@ async fn five_servers_keep_three_copies_also_after_a_removal() {
     for number in 0..12 {
         digests.push(cluster.put(1, &format!("object {number}")).await);
     }
+
     cluster.maintain();
     until("the receiver drops its surplus", async || {
         digests.iter().any(|digest| !cluster.file(1, *digest).exists())

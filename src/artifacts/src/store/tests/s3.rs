@@ -57,6 +57,7 @@ async fn answer(
             (head, bytes) = (answered, body);
         }
     }
+
     if matches!(fault, Some(Fault::Cut)) {
         bytes.truncate(bytes.len() / 2);
     }
@@ -70,6 +71,7 @@ impl World {
         let mut builder =
             S3ServiceBuilder::new(s3s_fs::FileSystem::new(dir.path().join("s3")).unwrap());
         builder.set_auth(SimpleAuth::from_single("key", "hush"));
+
         let none: Faults = Box::new(|_| None);
         let service = builder.build();
         let faults = Arc::new(Mutex::new(none));
@@ -83,12 +85,14 @@ impl World {
             Box::pin(answer(service.clone(), request, fault))
         })
         .await;
+
         let credentials_file = dir.path().join("credentials");
         fs::write(
             &credentials_file,
             "[default]\naws_access_key_id = key\naws_secret_access_key=hush\n",
         )
         .unwrap();
+
         let endpoint =
             Some(reqwest::Url::parse(&server.url).unwrap().origin().ascii_serialization());
         let settings = S3Settings {
@@ -257,6 +261,7 @@ async fn majority_moves_its_disks_to_the_bucket_and_the_server_without_it_stores
     tokio::spawn(one.clone().maintain());
     tokio::spawn(three.clone().maintain());
     until("it is not ready", async || three.usage().await.is_err()).await;
+
     let refusal = three.put(stream_of("new"), None).await.unwrap_err().to_string();
     assert!(refusal.contains("uses disks") && refusal.contains("/swell/a/b/"), "{refusal}");
     until("it is moved", async || {
@@ -275,6 +280,7 @@ async fn object_that_cannot_be_moved_does_not_keep_the_others_on_the_disk() {
     for text in ["one", "two"] {
         digests.push(disk.put(stream_of(text), None).await.unwrap().digest);
     }
+
     digests.sort();
     let refused = digests[0].hex();
     world.inject(move |request| request.contains(&refused).then_some(Fault::Refuse));
@@ -286,6 +292,7 @@ async fn object_that_cannot_be_moved_does_not_keep_the_others_on_the_disk() {
         world.voters(),
     )
     .unwrap();
+
     tokio::spawn(store.clone().maintain());
     until("one is left", async || store.usage().await.unwrap().missing_replicas == Some(1)).await;
     assert_eq!([0, 1].map(|index| world.file("objects", digests[index]).exists()), [false, true]);
@@ -303,6 +310,7 @@ async fn wrong_settings_are_named_without_the_secret() {
         refusal(S3Settings { endpoint: Some("minio:9000".into()), ..world.settings.clone() })
             .contains("`endpoint`")
     );
+
     fs::write(&world.settings.credentials_file, "aws_access_key_id = key\nsecret = hush").unwrap();
     let said = refusal(world.settings.clone());
     assert!(said.contains("aws_secret_access_key") && !said.contains("hush"), "{said}");
@@ -311,6 +319,7 @@ async fn wrong_settings_are_named_without_the_secret() {
         "aws_access_key_id = key\naws_secret_access_key = wrong",
     )
     .unwrap();
+
     let said =
         world.start(1, options()).await.put(stream_of("new"), None).await.unwrap_err().to_string();
     assert!(said.contains("status 403") && said.contains("SignatureDoesNotMatch"), "{said}");

@@ -93,6 +93,7 @@ impl Project<'_> {
             (&["Makefile"], Self::make),
             (&["Dockerfile", "Containerfile"], Self::image),
         ];
+
         let known =
             kinds.into_iter().find(|(markers, _)| markers.iter().any(|marker| self.has(marker)));
         known.map_or_else(unknown, |(_, guess)| guess(self))
@@ -147,6 +148,7 @@ impl Project<'_> {
                 ))
             })
         };
+
         let gunicorn = |app: String| {
             (
                 "gunicorn",
@@ -177,6 +179,7 @@ impl Project<'_> {
             );
             gunicorn("app:app".to_owned())
         };
+
         guess.cache_key =
             ["requirements.txt", "pyproject.toml"].into_iter().find(|file| self.has(file));
         let packages = match guess.cache_key {
@@ -188,6 +191,7 @@ impl Project<'_> {
             }
             None => "django".to_owned(),
         };
+
         let missing = if listed.to_lowercase().contains(server) {
             String::new()
         } else {
@@ -200,6 +204,7 @@ impl Project<'_> {
         if self.has("src") {
             guess.env.push(("PYTHONPATH".to_owned(), "src".to_owned()));
         }
+
         if let Some(lock) =
             ["uv.lock", "poetry.lock", "Pipfile.lock"].into_iter().find(|lock| self.has(lock))
             && !self.has("requirements.txt")
@@ -211,6 +216,7 @@ impl Project<'_> {
                 ),
             );
         }
+
         guess.set_for_build("PIP_CACHE_DIR", "/workspace/.cache/pip");
         self.add_python_index(&mut guess);
         guess
@@ -240,6 +246,7 @@ impl Project<'_> {
             .filter(is_settings)
             .map(|path| self.read(&path))
             .collect();
+
         let urls = self.read(&format!("{folder}urls.py"));
         let views: Vec<&str> = urls
             .rsplit("urlpatterns =")
@@ -254,6 +261,7 @@ impl Project<'_> {
                 &[" path(", "[path("],
             ),
         );
+
         if urls.contains("path('admin/'") || urls.contains("path(\"admin/\"") {
             guess.health_path.get_or_insert("/admin/login/".to_owned());
         }
@@ -264,6 +272,7 @@ impl Project<'_> {
             .enumerate()
             .take_while(|(index, line)| *index == 0 || !line.starts_with(char::is_alphabetic));
         let statement: String = lines.map(|(_, line)| line).collect();
+
         match statement.split(['"', '\'']).nth(1) {
             Some(variable) if !variable.is_empty() && variable.chars().all(|c| c.is_ascii_uppercase() || c == '_') => {
                 guess.env.push((variable.to_owned(), "${service}.${pipeline}.${environment}".to_owned()));
@@ -276,6 +285,7 @@ impl Project<'_> {
                 "Django refuses every host that ALLOWED_HOSTS lacks; read that setting from a variable, and set it here",
             ),
         }
+
         let required =
             settings.split("environ[").skip(1).filter_map(|rest| rest.split(['"', '\'']).nth(1));
         let required = Vec::from_iter(BTreeSet::from_iter(
@@ -309,6 +319,7 @@ impl Project<'_> {
             env: vec![("NODE_ENV".to_owned(), "production".to_owned())],
             ..Guess::default()
         };
+
         guess.set_for_build("npm_config_cache", "/workspace/.cache/npm");
         self.add_npm_registry(&mut guess);
         let main = file["main"]
@@ -328,6 +339,7 @@ impl Project<'_> {
             }
             (None, main) => words(&format!("node {}", main.unwrap_or("."))),
         };
+
         let entries = [
             "app.js",
             "server.js",
@@ -338,6 +350,7 @@ impl Project<'_> {
             "src/app.ts",
             "routes/index.js",
         ];
+
         guess.health_path = health_path(&entries.map(|path| self.read(path)).concat(), &[".get("]);
         if guess.command[0] == "node" && build.is_empty() {
             guess.check_port(
@@ -367,6 +380,7 @@ impl Project<'_> {
             health_path: health_path(&source, &["HandleFunc(", "Handle(", ".Get(", ".GET("]),
             ..program("Go", &format!("go build -o .bin/app {folder}"), ".bin/app")
         };
+
         for (name, value) in [
             ("GOCACHE", "/workspace/.cache/go-build"),
             ("GOMODCACHE", "/workspace/.cache/go"),
@@ -374,6 +388,7 @@ impl Project<'_> {
         ] {
             guess.set_for_build(name, value);
         }
+
         if self.read("go.mod").contains("require") && !self.has("vendor") {
             self.add_go_proxy(&mut guess);
         }
@@ -396,6 +411,7 @@ impl Project<'_> {
             health_path: health_path(&source, &[".route(", "#[get("]),
             ..program("Rust", "cargo build --release", &built)
         };
+
         guess.set_for_build("CARGO_HOME", "/workspace/.cache/cargo");
         if file
             .get("dependencies")
@@ -404,6 +420,7 @@ impl Project<'_> {
         {
             self.add_cargo_registry(&mut guess);
         }
+
         match name {
             Some(_) => guess.check_port(&source),
             None => guess.edit(

@@ -47,6 +47,7 @@ impl Guess {
                 ),
             );
         }
+
         url.set_query(None);
         url.set_password(None).and(url.set_username("")).ok()?;
         Some(url.into())
@@ -111,6 +112,7 @@ impl Project<'_> {
         } else if let Some(index) = guess.reach(index) {
             guess.set_url("PIP_INDEX_URL", index);
         }
+
         let others: Vec<String> = others.iter().filter_map(|other| guess.reach(other)).collect();
         if !others.is_empty() {
             guess.set_url("PIP_EXTRA_INDEX_URL", others.join(" "));
@@ -130,6 +132,7 @@ impl Project<'_> {
             None if guess.network.is_empty() => guess.ask_for_network("npm"),
             None => {}
         }
+
         guess.trust(
             "NODE_EXTRA_CA_CERTS",
             (self.ask)(&["printenv", "NODE_EXTRA_CA_CERTS"]).as_deref(),
@@ -158,6 +161,7 @@ impl Project<'_> {
                 guess.reach_all(&config.replace(' ', ""), &["\"dl\":\""]);
             }
         }
+
         guess.reach_all(&self.read("Cargo.lock"), &["\"git+", "\"sparse+"]);
         guess.reach_all(&self.read(".cargo/config.toml"), &["\"sparse+"]);
         if fs::read_to_string(home.join("config.toml"))

@@ -15,6 +15,7 @@ fn guess(files: Files<'_>) -> (Guess, String) {
         fs::create_dir_all(root.path().join(path).parent().unwrap()).unwrap();
         fs::write(root.path().join(path), content).unwrap();
     }
+
     let ask = |line: &[&str]| {
         match line[0] {
         "python3" => {
@@ -24,6 +25,7 @@ fn guess(files: Files<'_>) -> (Guess, String) {
         _ => None,
     }
     };
+
     let guess = Project { root: root.path(), ask: &ask }.guess();
     let text = text(&guess, "trunk");
     assert!(
@@ -49,6 +51,7 @@ fn django_gets_its_module_its_hosts_and_a_mirror_without_the_login() {
         ("site/settings.py", settings),
         ("site/urls.py", urls),
     ]);
+
     assert_eq!(
         (guess.command.last().unwrap().as_str(), guess.health_path.as_deref()),
         ("site.wsgi", Some("/hello/"))
@@ -130,6 +133,7 @@ fn each_kind_is_recognized_and_names_what_it_cannot_know() {
         (&[("Makefile", "all:\ncheck:")], "make", "make check", &["command"]),
         (&[], "unknown", "auto = [\"trunk\"]", &["command"]),
     ];
+
     for (files, kind, part, edits) in cases {
         let (guess, text) = guess(files);
         assert_eq!(

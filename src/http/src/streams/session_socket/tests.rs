@@ -104,10 +104,12 @@ async fn announced_length_takes_no_memory_and_is_refused_beyond_the_limit() {
     let (_client, mut server) = having_received(&header(FRAME_BYTES_MAX)).await;
     assert!(server.next().now_or_never().is_none());
     assert!(server.received.capacity() < 100);
+
     for length in [FRAME_BYTES_MAX + 1, usize::MAX] {
         let (_client, mut server) = having_received(&header(length)).await;
         assert!(matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::TooLarge(_))))));
     }
+
     let (_client, mut server) = having_received(&[0x89, 0xfe, 0, 126, 0, 0, 0, 0]).await;
     assert!(
         matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::TooLarge(126))))),
@@ -127,6 +129,7 @@ async fn frame_that_is_not_binary_masked_and_whole_is_refused() {
         ("compressed", [0xc2, 0x80]),
         ("reserved opcode", [0x8b, 0x80]),
     ];
+
     for (case, header) in cases {
         let (_client, mut server) = having_received(&[&header[..], &[0; 4]].concat()).await;
         assert!(

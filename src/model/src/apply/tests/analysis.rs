@@ -55,6 +55,7 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
         is_fuse_blown: false,
         report: Default::default(),
     };
+
     let Some(round) = at.round else { return report };
     let mut baseline = Totals::default();
     (0..load.per_second * 10).for_each(|_| baseline.record(GOOD));
@@ -256,6 +257,7 @@ fn silent_gateway_holds_up_a_pass_and_is_named_but_does_not_hold_up_a_failure() 
         Some((Verdict::Pass, Finding::Fine)),
         "the other one does not serve it"
     );
+
     register(&mut deploy, "mute", ServedServices::All);
     assert_eq!(judged(&deploy, FINE, 19), None);
     let silent = Evidence::GatewaysSilent { names: vec!["mute".into()], count: 1 };
@@ -379,6 +381,7 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
             DeploymentHealth::of(&world.tables, &world.deployment(), &world.members()).unwrap();
         (events, health.state(), health.failing)
     };
+
     let fault = RequestFault::Release { number: 1, is_other_sound: false };
     let failing = Some(FailingRequests { requests: 1000, errors: 50, fault });
     assert_eq!(after(49), (String::new(), HealthState::Healthy, None));

@@ -84,6 +84,7 @@ fn ended_records_leave_state_after_the_pipelines_history_and_what_is_referred_to
     let releases: Vec<_> = (1..=60).map(|number| world.deployed(number, &file)).collect();
     archive(&mut world);
     assert_eq!((count::<Build>(&world), count::<RolloutHead>(&world)), (60, 60), "nothing is due");
+
     // Much later, every ended record is due. A record that is still referenced becomes due again
     // every day.
     for _ in 0..5 {
@@ -92,6 +93,7 @@ fn ended_records_leave_state_after_the_pipelines_history_and_what_is_referred_to
         world.ok(ArtifactAction::Delete { digests });
         archive(&mut world);
     }
+
     assert_eq!(count::<Build>(&world), 1, "the one that its branch stands at");
     let named = world.deployment().history.len();
     assert_eq!(count::<RolloutHead>(&world), named, "those that the deployment remembers");
@@ -101,6 +103,7 @@ fn ended_records_leave_state_after_the_pipelines_history_and_what_is_referred_to
         count::<RolloutTargets>(&world),
     );
     assert_eq!(parts, (named, named, named), "and nothing of the others");
+
     // The releases of these rollouts, and the one that was stable before the oldest of them.
     let oldest = releases.len() - named - 1;
     let left: Vec<Release> = world.tables.scan(&Scan::all(), 1000).unwrap();
@@ -109,6 +112,7 @@ fn ended_records_leave_state_after_the_pipelines_history_and_what_is_referred_to
         releases[oldest..].iter().collect::<Vec<_>>()
     );
     assert_eq!(count::<Artifact>(&world), left.len());
+
     let newest = releases.last().unwrap();
     assert_eq!(world.get::<Release>(release_key(newest)).id, *newest);
     let former = world.deployment().former(Some(newest)).cloned().unwrap();
@@ -156,6 +160,7 @@ fn build_and_its_index_leave_state_together_and_its_commit_can_be_built_again() 
     world.retain(history(1000));
     let first = world.request(1);
     world.ok(BuildAction::Cancel { build: first, why: None });
+
     let second = world.request(2);
     world.now = Timestamp(world.now.0 + 10_000);
     let entries = due_for_archive(&world.tables, world.now, 10).unwrap();
@@ -163,6 +168,7 @@ fn build_and_its_index_leave_state_together_and_its_commit_can_be_built_again() 
         entries.iter().map(|entry| entry.what.clone()).collect::<Vec<_>>(),
         [Archivable::Build(first)]
     );
+
     let applied = world.ok(remove(&world, &entries));
     assert_eq!(
         applied.events.iter().map(|event| event.kind).collect::<Vec<_>>(),
@@ -181,6 +187,7 @@ fn archiving_is_refused_before_it_is_due_and_does_nothing_twice() {
     let build = world.request(1);
     world.ok(BuildAction::Cancel { build, why: None });
     world.request(2);
+
     let entries: Vec<ArchiveEntry> = world.tables.scan(&Scan::all(), 9).unwrap();
     let action = remove(&world, &entries);
     assert_eq!(world.refused(action.clone()), "invalid");
@@ -189,6 +196,7 @@ fn archiving_is_refused_before_it_is_due_and_does_nothing_twice() {
     assert_eq!(world.ok(action.clone()).events.len(), 1);
     assert_eq!(world.ok(action).events.len(), 0);
     assert_eq!(count::<ArchiveSegment>(&world), 1, "a segment that took nothing over is not named");
+
     let too_many = remove(&world, &vec![entries[0].clone(); 501]);
     assert_eq!(world.refused(too_many), "invalid");
     let ArchiveAction::ArchiveRecords { entries, .. } = remove(&world, &entries) else {
@@ -209,6 +217,7 @@ fn record_that_changed_since_it_was_sealed_stays_in_state() {
     let build = world.request(1);
     world.ok(BuildAction::Cancel { build, why: None });
     world.request(2);
+
     let entries: Vec<ArchiveEntry> = world.tables.scan(&Scan::all(), 9).unwrap();
     world.now = Timestamp(world.now.0 + 10_000);
     let ArchiveAction::ArchiveRecords { mut entries, segment } = remove(&world, &entries) else {
@@ -218,6 +227,7 @@ fn record_that_changed_since_it_was_sealed_stays_in_state() {
     assert_eq!(world.ok(ArchiveAction::ArchiveRecords { entries, segment }).events, []);
     assert_eq!(count::<Build>(&world), 2);
     assert_eq!(count::<ArchiveSegment>(&world), 0);
+
     archive(&mut world);
     assert_eq!(
         (count::<Build>(&world), count::<ArchiveSegment>(&world)),
@@ -259,6 +269,7 @@ fn release_stays_in_state_while_the_age_keeps_its_artifact() {
     archive(&mut world);
     assert_eq!((count::<Build>(&world), count::<Release>(&world)), (1, 4));
     world.clone().start(&oldest.id, Purpose::Deploy).unwrap();
+
     let entry = ArchiveEntry {
         due_at: oldest.created_at.plus(Millis(1_000_000_000)),
         what: Archivable::Release(oldest.id),
@@ -271,6 +282,7 @@ fn release_stays_in_state_while_the_age_keeps_its_artifact() {
         decide_entry(&world.tables, &entry, entry.due_at).unwrap(),
         EntryDecision::Archive { revision: 0 }
     );
+
     // The artifact has not been deleted, as happens when later releases use it too.
     world.now = entry.due_at;
     archive(&mut world);
@@ -293,15 +305,18 @@ fn records_wait_until_a_segment_is_full_or_the_first_waited_long_enough() {
         let build = world.request(commit);
         world.ok(BuildAction::Cancel { build, why: None });
     }
+
     world.request(4);
     world.now = Timestamp(world.now.0 + 100_000);
     let settings = ArchiveSettings::default();
     assert_eq!(next_record_step(&world.tables, world.now, &settings).unwrap(), None);
+
     let later = world.now.plus(settings.wait);
     let step = next_record_step(&world.tables, later, &settings).unwrap();
     assert!(
         matches!(step, Some(RecordStep::Seal(ArchiveKind::Builds, entries)) if entries.len() == 3)
     );
+
     for number in 0..ARCHIVED_AT_ONCE_MAX as u64 {
         world
             .tables
@@ -311,6 +326,7 @@ fn records_wait_until_a_segment_is_full_or_the_first_waited_long_enough() {
             })
             .unwrap();
     }
+
     let step = next_record_step(&world.tables, world.now, &settings).unwrap();
     assert!(
         matches!(step, Some(RecordStep::Postpone(gone)) if gone.len() == ARCHIVED_AT_ONCE_MAX),
@@ -332,10 +348,12 @@ fn oldest_segments_of_a_full_level_become_one_of_the_next() {
     name_segments(&mut world, SEGMENTS_MERGED as u64 - 1, 1000);
     assert_eq!(next_merge(&world.tables).unwrap(), None);
     name_segments(&mut world, SEGMENTS_MERGED as u64 + 1, 1000);
+
     let merge = next_merge(&world.tables).unwrap().unwrap();
     assert_eq!((merge.kind, merge.level, merge.is_index), (ArchiveKind::Builds, 0, false));
     let numbers: Vec<u64> = merge.segments.iter().map(|segment| segment.number).collect();
     assert_eq!(numbers, (0..SEGMENTS_MERGED as u64).collect::<Vec<_>>());
+
     let of = |numbers: Vec<u64>, count| ArchiveAction::MergeSegments {
         level: 0,
         numbers,
@@ -343,6 +361,7 @@ fn oldest_segments_of_a_full_level_become_one_of_the_next() {
     };
     assert_eq!(world.refused(of(vec![1, 2, 3], 30)), "invalid", "not the oldest");
     assert_eq!(world.refused(of(numbers.clone(), 9000)), "invalid", "more than there are");
+
     world.ok(of(numbers.clone(), 320));
     let left = segments_of(&world.tables, ArchiveKind::Builds).unwrap();
     assert_eq!(
@@ -429,10 +448,12 @@ fn events_are_forgotten_once_and_only_up_to_the_end_of_the_log() {
         segment: segment(ArchiveKind::Events, 6),
         lost_up_to: None,
     };
+
     assert_eq!(
         world.refused(forget(EventSeq { index: 9999, ordinal: 0 }, cut.chain_hash())),
         "invalid"
     );
+
     let last = events.last().unwrap();
     world.clone().ok(forget(last.seq, last.chain_hash()));
     let index = SegmentSummary { is_index: true, ..segment(ArchiveKind::Events, 6) };
@@ -445,12 +466,14 @@ fn events_are_forgotten_once_and_only_up_to_the_end_of_the_log() {
         };
         assert_eq!(world.refused(other), "invalid", "a segment of events has them");
     }
+
     world.ok(forget(cut.seq, cut.chain_hash()));
     let cluster: crate::cluster::Cluster = world.get(crate::tables::Key::all());
     assert_eq!(
         (cluster.events_archived_to, cluster.events_archived_head),
         (cut.seq, events[6].previous)
     );
+
     let last = world.applied.last().unwrap().events.last().unwrap();
     assert_eq!(last.kind, EventKind::ClusterEventsArchived);
     assert_eq!(world.refused(forget(cut.seq, cut.chain_hash())), "invalid", "it is gone");
@@ -473,6 +496,7 @@ fn events_are_sealed_when_a_segment_is_full_or_they_are_old() {
     };
     assert_eq!(at(day, &settings), None, "not older than a day");
     assert_eq!(at(day + 1, &settings), None, "too few");
+
     let overdue = at(2 * day, &settings).unwrap();
     assert_eq!((overdue.count_min, overdue.after), (2, EventSeq::default()));
     let full = at(day + 1, &ArchiveSettings { events_at_once: count, ..settings }).unwrap();

@@ -35,11 +35,13 @@ fn phase_is_recorded_when_it_begins_and_when_it_ends() {
     take(&mut world, build, 1);
     let mut record = |phase| world.ok(BuildAction::RecordPhase { build, attempt: 1, phase }).events;
     record(PhaseRecord { ended_at: None, exit_code: None, ..phase_record(Phase::Build) });
+
     let ended = record(phase_record(Phase::Build));
     assert_eq!(ended[0].data[&DataKey::ExitCode], "0");
     assert_eq!(ended[0].data[&DataKey::Phase], "build");
     let skipped = record(PhaseRecord { skipped: true, ..phase_record(Phase::Test) });
     assert_eq!(skipped.last().unwrap().data[&DataKey::Skipped], "true");
+
     let phases = &world.get::<Build>(key(build.0)).attempts[0].phases;
     assert_eq!(
         phases.iter().map(|phase| phase.ended_at.is_some()).collect::<Vec<_>>(),
@@ -104,6 +106,7 @@ fn push_that_is_delivered_twice_deploys_once() {
             pipeline: name("shop"),
         });
     };
+
     abort(&mut world);
     let crate::event::Subject::Build(build) = world.ok(push_to("release/7", 1)).outcome.subject
     else {
@@ -125,11 +128,13 @@ fn artifact_that_is_built_again_is_kept_for_longer_and_back_where_it_was_deleted
         artifact: artifact(1),
         file: Box::new(file.clone()),
     };
+
     let stored = |world: &World| world.get::<Artifact>(key(artifact(1).digest.hex().as_str()));
     world.ok(import());
     let first = stored(&world);
     world.ok(import());
     assert!(stored(&world).expires_at > first.expires_at);
+
     world.put(&Artifact { deleted_at: Some(Timestamp(1)), ..stored(&world) });
     world.ok(import());
     assert_eq!(stored(&world).deleted_at, None);

@@ -86,6 +86,7 @@ fn in_place_rollback_takes_one_zone_after_the_other() {
             .for_each(|target| world.report(target, Some(&good), Progress::Healthy, true));
         steps.push(Vec::from_iter(targets));
     }
+
     assert_eq!(steps, [vec![0, 2], vec![4], vec![1, 3], vec![5]]);
     world.ok(change(&world, id, 0).unwrap());
     assert_eq!(world.rollout(id).state, RolloutState::RolledBack);
@@ -112,6 +113,7 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
         panic!("not recorded first")
     };
     assert_eq!(world.refused(revert(id, [4])), "too_many_unavailable");
+
     let stale = RolloutAction::RecordElapsed {
         rollout: id,
         wave: 0,
@@ -120,6 +122,7 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
         elapsed,
     };
     assert_eq!(world.refused(stale), "illegal_transition", "that was the batch before");
+
     world.ok(RolloutAction::RecordElapsed {
         rollout: id,
         wave: 0,
@@ -133,6 +136,7 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
         "too_many_unavailable",
         "the deadline excuses none of a later step"
     );
+
     world.ok(revert(id, [4]));
     assert_eq!(world.rollout(id).sets.given_up, set([0, 2]));
     assert_eq!(world.refused(revert(id, [1])), "too_many_unavailable", "the third is on its way");
@@ -162,6 +166,7 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
     world.report(0, Some(&good), Progress::Unhealthy, false);
+
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([0, 1]), left_out: set([]) });
     world.report(1, Some(&bad), Progress::Healthy, true);
@@ -179,6 +184,7 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
         instances,
         failure: None,
     };
+
     world.ok(world.reports(vec![(0, recovered)]));
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
     assert_eq!(world.refused(revert(id, [0, 1])), "too_many_unavailable");
@@ -207,16 +213,19 @@ fn aborted_rollback_waits_for_a_connected_target_that_its_plan_left_out() {
     let third = world.release(3, &file);
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(forward);
+
     let canary = world.wave_targets(forward).min().unwrap();
     world.report(canary, Some(&third), Progress::Healthy, true);
     world.ok(FleetAction::Cordon { name: name(&format!("web-{canary}")), why: "disk".into() });
     let back = world.start(&first, Purpose::Rollback).unwrap();
     assert!(!world.rollout(back).plan.targets().contains(canary));
+
     world.ok(RolloutAction::Abort { rollout: back, why: Some("no".into()) });
     world.ok(revert(back, [canary]));
     let step = |world: &World, elapsed| decide_at(world, back, elapsed);
     let waiting = step(&world, Millis(0));
     assert!(matches!(waits(&waiting), WaitReason::Restoration { .. }), "{waiting:?}");
+
     let mut overdue = world.clone();
     miss_deadline(&mut overdue, back);
     let late = step(&overdue, Millis::from_secs(LATE)).action;
@@ -225,6 +234,7 @@ fn aborted_rollback_waits_for_a_connected_target_that_its_plan_left_out() {
         Some(RolloutAction::FinishRollback { rollout: back, unreachable: set([]) }),
         "it is connected"
     );
+
     world.report(canary, Some(&second), Progress::Healthy, true);
     world.ok(step(&world, Millis(0)).action.unwrap());
     let rollout = world.rollout(back);
@@ -244,27 +254,32 @@ fn rollback_counts_what_the_rollout_before_it_broke() {
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
     world.report(7, Some(&good), Progress::Unhealthy, false);
+
     let forward = world.start(&bad, Purpose::Deploy).unwrap();
     world.ok(step(&world, forward).unwrap());
     assert_eq!(world.rollout(forward).sets.changed, set([0, 1, 2, 7]), "one was down already");
     world.report(0, Some(&bad), Progress::Healthy, true);
     world.report(1, Some(&bad), Progress::Failed, false);
+
     let back = world.start(&good, Purpose::Rollback).unwrap();
     let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else {
         panic!("no step")
     };
     assert_eq!(targets, set([0, 1, 2, 7]), "what is at risk or down at once, and one more");
+
     let too_many = RolloutAction::AssignTargets {
         rollout: back,
         targets: set([0, 1, 2, 3, 7]),
         left_out: set([]),
     };
     assert_eq!(world.refused(too_many), "too_many_unavailable");
+
     world.ok(RolloutAction::AssignTargets { rollout: back, targets, left_out: set([]) });
     assert_eq!(world.rollout(back).sets.down_before, set([7]));
     world.report(7, Some(&good), Progress::Failed, false);
     let next = decide(&world, back, &set(0..8), &set([]), 0);
     assert!(matches!(waits(&next), WaitReason::Convergence { .. }), "{next:?}");
+
     world.report(1, Some(&good), Progress::Healthy, true);
     let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else {
         panic!("no step")
@@ -282,6 +297,7 @@ fn target_that_a_preempted_rollout_left_changing_counts_through_every_further_pr
     let again = world.start(&good, Purpose::Deploy).unwrap();
     world.ok(decide(&world, again, &set(0..4), &set([]), 0).action.unwrap());
     assert_eq!(world.rollout(again).sets.changed, set([0]));
+
     let first = world.start(&good, Purpose::Rollback).unwrap();
     world.ok(decide(&world, first, &set(1..4), &set([0]), 0).action.unwrap());
     assert_eq!(world.rollout(first).sets.left_out, set([0]));
@@ -319,6 +335,7 @@ fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
     let both =
         RolloutAction::AssignTargets { rollout: back, targets: set([0, 1]), left_out: set([]) };
     world.clone().ok(both.clone());
+
     let pipeline = name("shop");
     let release = Some(bad);
     let assigned_by = Some(AssignedBy::Change(forward));
@@ -334,6 +351,7 @@ fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
         instances,
         failure: None,
     };
+
     world.ok(world.reports(vec![(0, Report { assigned_by: None, ..late.clone() })]));
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 1]), "that may be from before the step");
     world.ok(world.reports(vec![(0, late)]));
@@ -400,6 +418,7 @@ fn preempted_release_is_quarantined_only_if_a_target_got_it() {
             .map(|quarantined| quarantined.release)
             .collect::<Vec<_>>()
     };
+
     assert_eq!(quarantined_by_rollback(world.clone()), []);
     world.change_wave(forward);
     assert_eq!(quarantined_by_rollback(world), [new]);
@@ -422,6 +441,7 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
     world.ok(revert(aborted, [0, 2]));
     let back = world.start(&good, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 2]));
+
     let pipeline = name("shop");
     let release = Some(good);
     let assigned_by = Some(AssignedBy::Revert(aborted));
@@ -463,6 +483,7 @@ fn report_from_before_a_step_does_not_answer_it() {
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let canary = world.wave_targets(id).min().unwrap();
     world.ok(RolloutAction::Abort { rollout: id, why: Some("a mistake".into()) });
     world.ok(revert(id, [canary]));
@@ -470,6 +491,7 @@ fn report_from_before_a_step_does_not_answer_it() {
         world.rollout(id).sets.restored.is_empty(),
         "it may have begun to change since it said that it is healthy"
     );
+
     let pipeline = name("shop");
     let release = Some(good.clone());
     let progress = Progress::Healthy;
@@ -484,11 +506,13 @@ fn report_from_before_a_step_does_not_answer_it() {
         instances,
         failure: None,
     };
+
     let late = world.reports(vec![
         (canary, Report { assigned_by: Some(AssignedBy::Change(id)), ..before.clone() }),
         (canary, before),
     ]);
     world.ok(late);
+
     let next = decide(&world, id, &set(0..4), &set([]), 0);
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");
     world.report(canary, Some(&good), Progress::Healthy, true);

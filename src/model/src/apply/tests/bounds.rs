@@ -61,6 +61,7 @@ fn target_has_at_most_32_labels_of_a_hundred_bytes() {
         labels(1, 2, &format!("{long}x")),
         labels(1, 2, "a\nb"),
     ];
+
     check(
         [labels(LABELS_MAX, 100, &long)],
         refused.into_iter().chain([FleetAction::Join { info: nameless }]),
@@ -77,6 +78,7 @@ fn pipeline_has_an_address_and_a_path_that_git_can_use() {
         supersede: true,
         retention: Retention::default(),
     };
+
     let of_address = |address: &str| create(address, "swell.toml");
     check(
         [of_address(&"/x".repeat(1000))],
@@ -87,6 +89,7 @@ fn pipeline_has_an_address_and_a_path_that_git_can_use() {
             of_address("a\nb"),
         ],
     );
+
     let of_file = |file: &str| create("https://git.example/p", file);
     let refused = [&*"x".repeat(501), "/swell.toml", "a//swell.toml", "a\nb"].map(of_file);
     check([of_file(&"x".repeat(500)), of_file("a/b/swell.toml")], refused);
@@ -139,6 +142,7 @@ fn batch_holds_at_most_ten_thousand_reports() {
         instances,
         failure: None,
     };
+
     let batch = |count| {
         let origin = ReportOrigin { agent: AgentId("agent-0".into()), incarnation: 1, sequence: 1 };
         FleetAction::RecordReports {

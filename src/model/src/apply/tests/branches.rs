@@ -83,11 +83,13 @@ fn protected_branch_only_gains_commits_until_it_is_unprotected() {
         world.ok(push(other, None, Some(1), false));
         world.ok(push(other, Some(1), None, false));
     }
+
     assert_eq!(
         world.refused(unprotect("release/1")),
         "invalid",
         "the pattern would still protect it"
     );
+
     for (branch, pattern) in [("main", "main"), ("release/1", "release/*")] {
         world.ok(push(branch, None, Some(1), false));
         world.ok(push(branch, Some(1), Some(2), false));
@@ -248,12 +250,14 @@ fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_w
     let file = PipelineFile::parse(FILE).unwrap();
     world.release(1, &file);
     world.put(&Pipeline { supersede: false, ..world.get(key("shop")) });
+
     let taken_back = build_for(&mut world, MAIN, 2, Cause::Push);
     // The branch is reset, and its head is queued again by hand.
     build_for(&mut world, MAIN, 1, Cause::Push);
     build_for(&mut world, MAIN, 1, Cause::Manual);
     world.built(taken_back, 2, &file);
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
+
     let git_ref = MAIN.into();
     let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {

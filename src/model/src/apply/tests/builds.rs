@@ -62,6 +62,7 @@ fn build_with_lost_attempts_is_requeued_three_times() {
         world.ok(end(build, attempt, lost()));
         assert_eq!(world.refused(end(build, attempt, lost())), "stale_attempt");
     }
+
     assert_eq!(state(&world, build), BuildState::Exhausted);
     assert_eq!(
         world.refused(BuildAction::Assign { build, runner: name("r1") }),
@@ -95,6 +96,7 @@ fn assignment_is_refused_beyond_the_concurrency_and_beside_a_live_attempt() {
         world.refused(BuildAction::Assign { build: first, runner: name("nobody") }),
         "not_found"
     );
+
     world.ok(BuildAction::Assign { build: first, runner: name("r1") });
     assert_eq!(
         world.refused(BuildAction::Assign { build: first, runner: name("r1") }),
@@ -108,6 +110,7 @@ fn assignment_is_refused_beyond_the_concurrency_and_beside_a_live_attempt() {
         world.refused(BuildAction::Acknowledge { build: first, attempt: 2, unisolated: None }),
         "stale_attempt"
     );
+
     let early =
         BuildAction::RecordPhase { build: first, attempt: 1, phase: phase_record(Phase::Build) };
     assert_eq!(world.refused(early), "illegal_transition");
@@ -221,6 +224,7 @@ fn running_build_is_canceled_once_its_runner_has_stopped_it() {
         world.refused(BuildAction::Cancel { build: queued, why: None }),
         "illegal_transition"
     );
+
     for (number, reached) in (2..).zip(Phase::ALL) {
         let build = world.request(number);
         reach(&mut world, build, 1, reached);
@@ -301,6 +305,7 @@ fn imported_artifact_is_a_release_at_once() {
         artifact: artifact(1),
         file,
     });
+
     let Subject::Build(id) = applied.outcome.subject else { panic!("not a build") };
     let states: Vec<_> = applied
         .events
@@ -319,20 +324,24 @@ fn older_build_that_ends_later_does_not_replace_a_newer_one_automatically() {
     let old = world.request(1);
     take(&mut world, old, 1);
     world.ok(end(old, 1, lost()));
+
     let Subject::Build(newer) = world.ok(push_to("release/7", 2)).outcome.subject else {
         panic!("not a build")
     };
     take(&mut world, newer, 1);
+
     // The older build is still queued while the newer one runs.
     for phase in Phase::ALL {
         world.ok(BuildAction::RecordPhase { build: newer, attempt: 1, phase: phase_record(phase) });
     }
+
     let succeed = |build, attempt, number| {
         let file = Box::new(file.clone());
         BuildAction::Succeed { build, attempt, artifact: artifact(number), file, log: None }
     };
     let created = world.ok(succeed(newer, 1, 2)).outcome.created;
     assert!(matches!(created[..], [Subject::Release(_), Subject::Rollout(_)]), "{created:?}");
+
     reach(&mut world, old, 2, Phase::Upload);
     let late = world.ok(succeed(old, 2, 1));
     assert!(
@@ -360,10 +369,12 @@ fn automatic_deploy_that_cannot_be_planned_ends_with_the_reason() {
     let mut narrow = info(0);
     narrow.ports.last = narrow.ports.first + 3;
     world.ok(FleetAction::Join { info: narrow });
+
     let release = world.release(1, &file);
     let open: Vec<OpenRollout> = world.tables.scan(&Scan::all(), 9).unwrap();
     assert_eq!(open.len(), 1);
     world.begin(open[0].rollout);
+
     let reason = world.rollout(open[0].rollout).head.end_reason;
     assert!(
         matches!(&reason, Some(EndReason::Rejected(rejection)) if rejection.code() == "no_free_ports"),
@@ -401,27 +412,32 @@ fn check_indexes(world: &World) {
     let mut queued: Vec<_> =
         open.iter().filter(|build| build.live_attempt().is_none()).map(|build| build.id).collect();
     queued.sort();
+
     let found: Vec<OpenBuild> = world.tables.scan(&Scan::all(), 1000).unwrap();
     assert_eq!(
         found.iter().map(|open| open.build).collect::<Vec<_>>(),
         open.iter().map(|build| build.id).collect::<Vec<_>>()
     );
+
     let found: Vec<QueuedBuild> = world.tables.scan(&Scan::all(), 1000).unwrap();
     assert!(found.is_sorted_by_key(|queued| queued.queued_at), "the longest waiting first");
     assert_eq!(
         found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(),
         queued.iter().copied().collect()
     );
+
     let found: Vec<QueuedByRef> = world.tables.scan(&Scan::all(), 1000).unwrap();
     assert_eq!(
         found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(),
         queued.iter().copied().collect()
     );
+
     let found: Vec<LiveAttempt> = world.tables.scan(&Scan::all(), 1000).unwrap();
     assert_eq!(
         found.iter().map(|live| live.build).collect::<Vec<_>>(),
         live.iter().map(|build| build.id).collect::<Vec<_>>()
     );
+
     for state in BuildState::ALL {
         let count = open.iter().filter(|build| build.state == state).count() as u64;
         assert_eq!(
@@ -429,6 +445,7 @@ fn check_indexes(world: &World) {
             (count > 0).then_some(BuildCount { state, count })
         );
     }
+
     let load: Option<PipelineLoad> = world.tables.get(&key("shop")).unwrap();
     let counts = load.map_or((0, 0), |load| (load.open as usize, load.running as usize));
     assert_eq!(counts, (open.len(), live.len()));
@@ -446,16 +463,19 @@ fn indexes_follow_builds_through_every_state() {
     let mut pipeline: Pipeline = world.get(key("shop"));
     pipeline.concurrency = 2;
     world.put(&pipeline);
+
     let first = world.request(1);
     check_indexes(&world);
     take(&mut world, first, 1);
     check_indexes(&world);
+
     let superseded = other_branch(&mut world, 2);
     let second = other_branch(&mut world, 3);
     assert_eq!(world.get::<Build>(key(superseded.0)).state, BuildState::Superseded);
     check_indexes(&world);
     take(&mut world, second, 1);
     assert_eq!(world.get::<PipelineLoad>(key("shop")).running, 2);
+
     check_indexes(&world);
     world.ok(end(first, 1, lost()));
     check_indexes(&world);
@@ -529,17 +549,20 @@ fn pipeline_with_too_many_open_builds_gets_no_more_until_one_ends() {
         again: true,
         resources: Resources::default(),
     };
+
     let builds: Vec<_> =
         (0..OPEN_BUILDS_MAX).map(|_| world.ok(manual.clone()).outcome.subject).collect();
     assert!(matches!(
         world.try_apply(manual.clone()),
         Err(Rejection::TooManyOpenBuilds { max: OPEN_BUILDS_MAX, .. })
     ));
+
     // A rejected push is not recorded as considered, so the pipeline tries it again.
     assert!(world.try_apply(push_to("main", 2)).is_err());
     let seen: Option<ConsideredRef> =
         world.tables.get(&considered_key(&name("shop"), "refs/heads/main")).unwrap();
     assert_eq!(seen, None);
+
     let Subject::Build(first) = builds[0] else { panic!("{:?}", builds[0]) };
     world.ok(BuildAction::Cancel { build: first, why: None });
     world.ok(manual);

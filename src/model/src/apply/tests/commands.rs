@@ -28,10 +28,12 @@ fn retried_command_gets_the_first_answer_for_a_day() {
         (again.outcome.replayed, again.outcome.subject, again.events.len()),
         (true, first.outcome.subject, 0)
     );
+
     let mut another = Command { idempotency_key: Some("k".into()), ..world.command(request(2)) };
     another.fingerprint = Some(Digest::of(b"another request"));
     assert_eq!(world.propose(another).unwrap_err().code(), "idempotency_key_reused");
     world.now.0 += IDEMPOTENCY_KEY_AGE_MAX.0 + 1;
+
     let mut other = world.command(request(2));
     other.idempotency_key = Some("l".into());
     world.propose(other).unwrap();
@@ -70,6 +72,7 @@ fn changed_records_are_published_as_they_are_now() {
     world.ok(FleetAction::DeclareLost { targets: [1].into() });
     world.request(7);
     world.ok(ClusterAction::BeginGeneration { generation: 2 });
+
     let published = || world.applied.iter().flat_map(|applied| &applied.changes);
     assert!(published().any(
         |change| matches!(change, Change::Pipeline(pipeline) if pipeline.name.as_str() == "shop")
@@ -96,11 +99,13 @@ fn command_of_another_epoch_is_refused_and_epochs_only_grow() {
         world.refused(ClusterAction::BeginEpoch { epoch: Epoch(5), server: 3 }),
         "stale_epoch"
     );
+
     for epoch in [4, 6] {
         let mut command = world.command(request(1));
         command.epoch = Some(Epoch(epoch));
         assert_eq!(world.propose(command).unwrap_err().code(), "stale_epoch");
     }
+
     let mut command = world.command(request(1));
     command.epoch = Some(Epoch(5));
     world.propose(command).unwrap();
@@ -113,12 +118,14 @@ fn failing_actor_is_recorded_until_it_recovers() {
     let record =
         |why: Option<String>| ClusterAction::RecordActorFailure { subject: subject.clone(), why };
     world.ok(record(Some("it fails".into())));
+
     let first: ActorFailure = world.get(actor_failure_key(&subject));
     world.now = Timestamp(world.now.0 + 1000);
     world.ok(record(Some("x".repeat(10_000))));
     let failure: ActorFailure = world.get(actor_failure_key(&subject));
     assert!(failure.since == first.since && failure.why.len() <= 500, "{failure:?}");
     assert!(failure.why.contains("xxx"));
+
     world.ok(record(None));
     world.ok(record(None));
     assert_eq!(world.tables.get::<ActorFailure>(&actor_failure_key(&subject)).unwrap(), None);
@@ -133,11 +140,13 @@ fn events_are_one_chain_in_time_that_never_runs_backwards() {
     world.release(1, &file);
     world.now = Timestamp(5);
     world.request(2);
+
     let events: Vec<&Event> = world.applied.iter().flat_map(|applied| &applied.events).collect();
     assert!(
         events.is_sorted_by(|earlier, later| earlier.seq < later.seq),
         "a cursor names one event"
     );
+
     let mut head = Digest([0; 32]);
     let mut at = Timestamp(0);
     for event in &events {
@@ -154,6 +163,7 @@ fn if_match_refuses_what_changed_so_a_promotion_counts_once() {
     let release = world.release(1, &file);
     let id = world.start(&release, crate::rollout::Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let mut command = world.command(RolloutAction::Promote {
         rollout: id,
         force: true,
@@ -161,6 +171,7 @@ fn if_match_refuses_what_changed_so_a_promotion_counts_once() {
     });
     command.if_revision = Some(1);
     assert_eq!(world.propose(command.clone()).unwrap_err().code(), "revision_changed");
+
     command.if_revision = Some(world.rollout(id).revision);
     world.propose(command).unwrap();
     let verdict = world.rollout(id).verdicts.remove(0);
@@ -221,6 +232,7 @@ fn refs_move_by_compare_and_swap_all_or_none() {
         }),
         "exists"
     );
+
     world.ok(push(&[("refs/heads/main", None, Some(1))]));
     assert_eq!(world.refused(push(&[("refs/heads/main", None, Some(2))])), "ref_moved");
     assert_eq!(
@@ -230,10 +242,12 @@ fn refs_move_by_compare_and_swap_all_or_none() {
         ])),
         "ref_moved"
     );
+
     assert!(
         world.tables.get::<Ref>(&key("code").then("refs/heads/b")).unwrap().is_none(),
         "none of them moved"
     );
+
     for bad in [
         "heads/main",
         "refs/heads",
@@ -320,6 +334,7 @@ fn merged_bundle_takes_the_place_of_those_whose_objects_it_has() {
     (1..7).for_each(|number| {
         drop(world.ok(push(&[(&format!("refs/heads/{number}"), None, Some(number))])))
     });
+
     let bundles = |world: &World| -> Vec<Bundle> { world.tables.scan(&Scan::all(), 9).unwrap() };
     let before = bundles(&world);
     let merge = |range: std::ops::Range<usize>| {
@@ -330,6 +345,7 @@ fn merged_bundle_takes_the_place_of_those_whose_objects_it_has() {
             bundle,
         }
     };
+
     assert_eq!(world.refused(merge(0..1)), "invalid", "one bundle is merged already");
     world.ok(merge(2..4));
     // Merges by slower servers are rejected: their bundles lack objects of the bundle that now
@@ -337,6 +353,7 @@ fn merged_bundle_takes_the_place_of_those_whose_objects_it_has() {
     for late in [2..4, 0..3, 0..4, 3..5, 3..6, 0..6] {
         assert_eq!(world.refused(merge(late.clone())), "invalid", "{late:?}");
     }
+
     world.ok(merge(0..2));
     world.ok(merge(4..6));
     let left: Vec<_> =
@@ -376,6 +393,7 @@ fn pipeline_with_an_unusable_setting_is_refused() {
         world.refused(create(1, Source::Hosted(name("none")), "swell.toml", 10)),
         "not_found"
     );
+
     world.ok(create(1, remote(), "swell.toml", 10));
     assert_eq!(world.refused(create(1, remote(), "swell.toml", 10)), "exists");
     world.ok(PipelineAction::Remove { name: name("p") });
@@ -388,6 +406,7 @@ fn pipeline_that_is_deployed_stays_and_a_new_one_of_its_name_continues_its_numbe
     let build = world.request(1);
     assert_eq!(world.refused(PipelineAction::Remove { name: name("shop") }), "needed");
     world.ok(BuildAction::Cancel { build, why: None });
+
     let first = world.release(2, &file);
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
     let waits = world.start(&first, crate::rollout::Purpose::Deploy).unwrap();
@@ -396,6 +415,7 @@ fn pipeline_that_is_deployed_stays_and_a_new_one_of_its_name_continues_its_numbe
         "needed",
         "a rollout of it waits"
     );
+
     world.ok(RolloutAction::Abort { rollout: waits, why: Some("never mind".into()) });
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();
@@ -403,6 +423,7 @@ fn pipeline_that_is_deployed_stays_and_a_new_one_of_its_name_continues_its_numbe
     if let PipelineAction::Create { name: new, .. } = &mut again {
         *new = name("shop");
     }
+
     world.ok(again);
     let second = world.release(2, &file);
     assert_eq!(second.number, first.number + 1, "the release of before is another one");

@@ -47,10 +47,12 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
         world.built(build, number, &file);
         assert_eq!(default(&world), expected, "{branch}");
     }
+
     let merged = push(&mut world, "main", 3);
     assert_eq!(default(&world), Some(2), "the merge is not built yet");
     world.built(merged, 3, &file);
     assert_eq!(default(&world), Some(4));
+
     let other = push(&mut world, "feature/danger", 5);
     world.built(other, 5, &file);
     world.retain(Retention { releases: 1, ..Retention::default() });
@@ -240,12 +242,14 @@ fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() 
         why: why.map(Into::into),
     };
     world.change_wave(id);
+
     let canary = world.wave_targets(id).min().unwrap();
     assert_eq!(world.refused(promote(false, Some("hurry"))), "needs_force");
     world.report(canary, Some(&release), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
     world.report(canary, Some(&release), Progress::Unhealthy, false);
     assert_eq!(world.refused(promote(false, None)), "needs_force", "it broke during the bake");
+
     world.report(canary, Some(&release), Progress::Healthy, true);
     world.ok(promote(false, None));
     world.change_wave(id);
@@ -269,6 +273,7 @@ fn reason_for_a_rollout_stands_in_the_event_of_its_requester() {
         force: false,
         options: Default::default(),
     });
+
     assert_eq!(
         (applied.events[0].kind, applied.events[0].why.as_deref()),
         (EventKind::RolloutCreated, Some("ticket 7"))
@@ -302,6 +307,7 @@ fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back(
     let first = world.deployed(1, &file);
     let other_phases = PipelineFile::parse("[build]\nrun = \"make other\"\n").unwrap();
     assert_eq!(world.refused(reconfigure(&first, &other_phases)), "needs_build");
+
     let verbose = with_variable(&file, "LOG", Some("debug")).unwrap();
     let command = Command {
         principal: Principal::new(Role::Developer, "grace"),
@@ -312,6 +318,7 @@ fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back(
         unreachable!()
     };
     assert_eq!(world.refused(reconfigure(&first, &verbose)), "held");
+
     world.begin(id);
     world.complete(id);
     assert_eq!(world.refused(reconfigure(&first, &verbose)), "not_stable");
@@ -335,6 +342,7 @@ fn variables_are_checked_like_those_of_a_file() {
             .values()
             .all(|settings| settings.env.is_empty())
     );
+
     assert_eq!(with_variable(&file, "LOG", None), Err("undefined"));
     assert_eq!(with_variable(&file, "A B", Some("")), Err("bad_name"));
     assert_eq!(with_variable(&file, "A", Some("\0")), Err("bad_value"));

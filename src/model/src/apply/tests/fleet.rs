@@ -62,6 +62,7 @@ fn target_that_joins_gets_the_stable_release_and_the_new_one_at_the_end() {
     world.change_wave(id);
     world.ok(FleetAction::Join { info: info(3) });
     assert_eq!(world.assigned(3).as_ref(), Some(&first));
+
     world.report(3, Some(&first), Progress::Healthy, true);
     let stranger = RolloutAction::AssignTargets {
         rollout: id,
@@ -69,6 +70,7 @@ fn target_that_joins_gets_the_stable_release_and_the_new_one_at_the_end() {
         left_out: RoaringBitmap::new(),
     };
     assert_eq!(world.refused(stranger), "illegal_transition");
+
     for target in world.wave_targets(id) {
         world.report(target, Some(&second), Progress::Healthy, true);
     }
@@ -76,6 +78,7 @@ fn target_that_joins_gets_the_stable_release_and_the_new_one_at_the_end() {
     world.judge(id, Verdict::Pass).unwrap();
     world.complete(id);
     assert_eq!(world.assigned(3), Some(second));
+
     let desired = desired(&world.tables, &world.get(key(3u32)), 1).unwrap();
     let service =
         desired.deployments.into_values().next().unwrap().services.into_values().next().unwrap();
@@ -125,6 +128,7 @@ fn cordoned_target_keeps_its_release_when_others_go_back() {
     let first = world.deployed(1, &file);
     world.ok(FleetAction::Cordon { name: name("web-1"), why: "disk".into() });
     world.deployed(2, &file);
+
     let third = world.release(3, &file);
     let id = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(id);
@@ -161,6 +165,7 @@ fn services_lease_one_pair_each_and_a_full_range_is_refused() {
     let file = PipelineFile::parse(&text).unwrap();
     let (mut world, _) = World::with_fleet(1, FILE);
     world.deployed(1, &file);
+
     let leases: Vec<PortLeases> = world.tables.scan(&Scan::all(), 9).unwrap();
     let pairs: Vec<_> = leases.iter().flat_map(|leases| leases.pair(0)).collect();
     assert_eq!(pairs, [[20_000, 20_001], [20_002, 20_003]]);
@@ -171,6 +176,7 @@ fn services_lease_one_pair_each_and_a_full_range_is_refused() {
         "no_free_ports",
         "it could not run what is deployed"
     );
+
     narrow.ports.last = narrow.ports.first;
     assert_eq!(world.refused(FleetAction::Join { info: narrow }), "invalid");
     world.deployed(2, &file);
@@ -205,12 +211,14 @@ fn leases_follow_the_port_range_of_their_target() {
     .unwrap();
     let (mut world, _) = World::with_fleet(2, FILE);
     world.deployed(1, &file);
+
     let pairs = |world: &World, target: u32| -> Vec<[u16; 2]> {
         let leases: Vec<PortLeases> = world.tables.scan(&Scan::all(), 9).unwrap();
         leases.iter().filter_map(|leases| leases.pair(target)).collect()
     };
     let before = pairs(&world, 0);
     assert_eq!(before, [[20_000, 20_001], [20_002, 20_003]]);
+
     let moved = |first: u16, last: u16| FleetAction::Join {
         info: TargetInfo { ports: PortRange { first, last }, ..info(0) },
     };
@@ -220,6 +228,7 @@ fn leases_follow_the_port_range_of_their_target() {
         [[20_004, 20_005], [20_002, 20_003]],
         "what is within the range stays"
     );
+
     world.ok(moved(30_000, 30_099));
     assert_eq!(pairs(&world, 0), [[30_000, 30_001], [30_002, 30_003]]);
     assert_eq!(pairs(&world, 1), before, "another target keeps its own");
@@ -249,6 +258,7 @@ fn fixed_port_counts_only_against_targets_whose_range_has_it() {
             info: TargetInfo { ports: PortRange { first, last }, ..info(number) },
         });
     }
+
     let file =
         PipelineFile::parse(&FILE.replace("\"auto\"", "\"auto\", admin = \"auto\", debug = 30050"))
             .unwrap();
@@ -258,6 +268,7 @@ fn fixed_port_counts_only_against_targets_whose_range_has_it() {
         without_ports(&world.tables, &world.members(), &name("production"), &release).unwrap(),
         RoaringBitmap::from([1, 2])
     );
+
     let narrow = refuse(&world.tables, &RoaringBitmap::from([2]), &release);
     assert!(
         matches!(narrow, Err(RuleError::Rejected(Rejection::NoFreePorts { .. }))),
@@ -278,10 +289,12 @@ fn ports_that_no_release_needs_are_released() {
     };
     let wide = world.deployed(1, &two);
     assert_eq!(leases(&world), 6);
+
     world.deployed(2, &one);
     assert_eq!(leases(&world), 6, "the former one may still be draining");
     world.deployed(3, &one);
     assert_eq!(leases(&world), 3);
+
     let back = world.start(&wide, Purpose::Rollback).unwrap();
     assert_eq!(leases(&world), 3);
     world.change_wave(back);
@@ -330,6 +343,7 @@ fn hash_of_desired_state_changes_with_what_runs_and_with_nothing_else() {
     let before = of(&world);
     world.request(2);
     assert!(of(&world).state_version > before.state_version && of(&world).hash() == before.hash());
+
     let ports = |other: &mut DesiredTarget| {
         let services =
             other.deployments.values_mut().flat_map(|release| release.services.values_mut());
@@ -400,12 +414,14 @@ fn target_that_joins_two_environments_of_a_pipeline_gets_ports_for_both() {
     let selector = BTreeMap::from([("tier".into(), "test".into())]);
     let policy = PolicyLimits::default();
     world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy });
+
     let join = |number, role: &str| {
         let labels = BTreeMap::from([("role".into(), role.into()), ("tier".into(), "test".into())]);
         FleetAction::Join { info: TargetInfo { labels, ..info(number) } }
     };
     world.ok(join(5, "none"));
     world.clone().ok(join(6, "web"));
+
     let environment = name("staging");
     let purpose = Purpose::Deploy;
     let start = RolloutAction::Create {
@@ -417,6 +433,7 @@ fn target_that_joins_two_environments_of_a_pipeline_gets_ports_for_both() {
         force: false,
         options: Default::default(),
     };
+
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
     world.ok(join(6, "web"));
@@ -437,6 +454,7 @@ fn join_is_bounded_and_idempotent() {
             ..info(1)
         },
     ];
+
     for info in bad {
         assert_eq!(world.refused(FleetAction::Join { info }), "invalid");
     }
@@ -488,6 +506,7 @@ fn join_reads_the_leases_of_its_chunk_once_however_many_releases_run_there() {
                 supersede: true,
                 retention: Retention::default(),
             });
+
             let commit = commit(number);
             let git_ref = "HEAD".into();
             let file = Box::new(file.clone());
@@ -498,10 +517,12 @@ fn join_reads_the_leases_of_its_chunk_once_however_many_releases_run_there() {
                 artifact: artifact(number),
                 file,
             };
+
             world.ok(import);
             let stable = Some(ReleaseId { pipeline: pipeline.clone(), number: 1 });
             world.put(&Deployment { stable, ..Deployment::new(name("production"), pipeline) });
         }
+
         world.ok(FleetAction::Join { info: info(0) });
         world.ok(FleetAction::Join { info: info(1) });
         let leased: Vec<PortLeases> = world.tables.scan(&Scan::all(), 100).unwrap();
@@ -525,6 +546,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
         output: text(),
         output_blob: None,
     };
+
     let instance = InstanceObserved {
         service: name("web"),
         release: "shop@1".parse().unwrap(),
@@ -534,6 +556,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
         restarts: 0,
         has_data: false,
     };
+
     let report = Report {
         pipeline: name("shop"),
         environment: "production".parse().unwrap(),
@@ -544,6 +567,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
         instances: vec![instance; 10_000],
         failure: Some(failure),
     };
+
     let action = world.reports(vec![(0, report)]);
     world.ok(action);
     let kept: Observation = world.get(observation_key(&name("shop/production"), 0));
@@ -605,6 +629,7 @@ fn new_selector_reads_the_leases_of_a_chunk_once_for_all_pipelines() {
                     ..Deployment::new(name("production"), id.pipeline)
                 });
             }
+
             for number in 0..foreign {
                 let pipeline = name(&format!("foreign-{number}"));
                 let service = name("web");
@@ -618,6 +643,7 @@ fn new_selector_reads_the_leases_of_a_chunk_once_for_all_pipelines() {
                     first_ports: Default::default(),
                 });
             }
+
             world.ok(select([("role".to_owned(), "none".to_owned())].into()));
             world.ok(FleetAction::Join { info: info(2) });
             world.ok(select(BTreeMap::new()));

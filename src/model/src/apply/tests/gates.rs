@@ -111,6 +111,7 @@ fn three_values_in_a_row_within_bounds_pass_at_the_end_of_the_bake_with_the_quer
         verdict(&deploy, answers(&deploy, &[Ok(1.0), Ok(2000.0), Ok(1.0), Ok(1.0)]), 10),
         None
     );
+
     let reading =
         readings([answers(&deploy, &[Ok(2000.0), Ok(2000.0), Ok(1.0), Ok(1.0), Ok(999.5)])]);
     assert_eq!(concluded(&deploy, &reading, 9), None);

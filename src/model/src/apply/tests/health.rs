@@ -31,6 +31,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         restarts,
         has_data: false,
     };
+
     let failure = Some(TargetFailure {
         service: Some(name("web")),
         reason: "it ended".into(),
@@ -40,6 +41,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         output: String::new(),
         output_blob: None,
     });
+
     let pipeline = name("shop");
     let release = Some(release.clone());
     Report {
@@ -62,21 +64,25 @@ fn health_follows_reports_and_presence_after_the_rollout() {
         (health(world).state(), health(world).count(TargetHealth::Healthy), health(world).restarts)
     };
     assert_eq!(brief(&world), (HealthState::Healthy, 3, 0));
+
     world.report(0, Some(&release), Progress::Starting, false);
     assert_eq!(brief(&world), (HealthState::Starting, 2, 0));
     world.ok(world.reports(vec![(0, crashed(&release, 37, Progress::Unhealthy))]));
     assert_eq!(brief(&world), (HealthState::Degraded, 2, 37));
+
     world.connect(1, &set([0]));
     assert_eq!(
         brief(&world),
         (HealthState::Down, 0, 37),
         "the reports of those that are away are not believed"
     );
+
     world.connect(1, &set([]));
     assert_eq!(brief(&world), (HealthState::Unknown, 0, 37));
     world.connect(1, &set(0..3));
     world.ok(world.reports(vec![(0, crashed(&release, 38, Progress::Healthy))]));
     assert_eq!(brief(&world), (HealthState::Healthy, 3, 38));
+
     world.ok(world.reports(vec![(0, crashed(&release, 39, Progress::Healthy))]));
     assert_eq!(
         brief(&world),
@@ -92,10 +98,12 @@ fn each_target_has_one_health_and_targets_that_start_break_nothing() {
     let state = |world: &World| (health(world).state(), health(world).state().is_broken());
     (0..4).for_each(|target| world.report(target, Some(&release), Progress::Starting, false));
     assert_eq!(state(&world), (HealthState::Starting, false));
+
     world.report(0, Some(&release), Progress::Healthy, true);
     world.report(2, Some(&release), Progress::Unhealthy, false);
     world.connect(1, &set(0..3));
     assert_eq!(state(&world), (HealthState::Degraded, true));
+
     let observed = ObservedTargets::load(&world.tables, 0, &name("shop/production")).unwrap();
     let all = [
         TargetHealth::Healthy,
@@ -115,6 +123,7 @@ fn release_counts_only_targets_that_it_reached() {
     let old = world.release(1, &file);
     let first = world.start(&old, Purpose::Deploy).unwrap();
     assert_eq!(health(&world).state(), HealthState::Stopped);
+
     world.complete(first);
     let new = world.release(2, &file);
     let id = world.start(&new, Purpose::Deploy).unwrap();
@@ -123,6 +132,7 @@ fn release_counts_only_targets_that_it_reached() {
         health(&world).releases,
         [(old.clone(), ReleaseHealth { targets: 3, healthy: 3 })].into()
     );
+
     world.report(world.wave_targets(id).min().unwrap(), Some(&new), Progress::Failed, true);
     let expected = [
         (old, ReleaseHealth { targets: 2, healthy: 2 }),
@@ -155,6 +165,7 @@ fn events_name_target_service_and_reason_once() {
         });
         lines.collect::<Vec<_>>()
     };
+
     assert_eq!(
         events(0, Progress::Unhealthy),
         [r#"target/web-0 web instance.failed Some("it ended")"#]
@@ -181,6 +192,7 @@ fn crash_of_a_whole_fleet_makes_few_events_and_its_health_takes_few_reads() {
         [&events[20].data[&DataKey::Failed], &events[20].data[&DataKey::Restarts]],
         ["90", "90"]
     );
+
     let counted = CountedReads::new(&world.tables);
     let health = DeploymentHealth::of(&counted, &world.deployment(), &set(0..100)).unwrap();
     assert_eq!((health.state(), health.restarts, counted.reads()), (HealthState::Down, 100, 4));

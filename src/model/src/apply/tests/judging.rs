@@ -48,6 +48,7 @@ fn max_failures_share_is_of_attempted_targets_and_never_a_whole_wave() {
             let progress = if place < failing { Progress::Failed } else { Progress::Healthy };
             world.report(*canary, Some(&release), progress, true);
         }
+
         let next = decide(&world, id, &all, &none, 1);
         assert!(
             matches!(
@@ -59,11 +60,13 @@ fn max_failures_share_is_of_attempted_targets_and_never_a_whole_wave() {
             ),
             "{waves} {may_fail}: {next:?}"
         );
+
         assert!(
             world.judge(id, Verdict::Pass).is_err(),
             "{waves} {may_fail}: nor does anyone else pass it"
         );
     }
+
     let (mut world, id, release) = rollout(200, "waves = [50, \"100%\"]\nmax_failures = \"2%\"\n");
     world.change_wave(id);
     for (place, canary) in world.wave_targets(id).iter().enumerate() {
@@ -74,6 +77,7 @@ fn max_failures_share_is_of_attempted_targets_and_never_a_whole_wave() {
             true,
         );
     }
+
     assert!(
         matches!(verdict(&decide(&world, id, &all, &none, 1)), Some((Verdict::Pass, _))),
         "one of fifty may"
@@ -87,6 +91,7 @@ fn target_that_left_takes_nothing_of_the_unavailability_budget() {
     let none = set([]);
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.changed, set([0]));
+
     world.report(0, Some(&release), Progress::Healthy, true);
     world.leave(0);
     world.report(0, None, Progress::Stopped, false);
@@ -108,10 +113,12 @@ fn wave_does_not_pass_on_reports_of_targets_that_are_lost() {
         .for_each(|canary| world.report(*canary, Some(&release), Progress::Healthy, true));
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).gate, Gate::Bake);
+
     world.pass_checks(id).unwrap();
     let dead = set(canaries[..2].iter().copied());
     let next = decide(&world, id, &(set(0..9) - &dead), &dead, LATE);
     assert_eq!(*waits(&next), WaitReason::HealthyTargetsLost { targets: sample(dead) });
+
     let back = decide(&world, id, &set(0..9), &set([]), LATE);
     assert!(
         matches!(
@@ -137,10 +144,12 @@ fn target_missed_by_its_wave_is_changed_and_judged_with_a_later_one() {
         world.pass_checks(id).unwrap();
         world.ok(decide(&world, id, &(&all - &off), &off, LATE).action.unwrap());
     }
+
     assert_eq!((world.rollout(id).wave, world.rollout(id).sets.left_out), (1, off.clone()));
     // The target is back. The second wave assigns it the release, and does not pass without it.
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert!(off.is_subset(&world.rollout(id).sets.changed));
+
     for target in world.rollout(id).plan.waves[1].targets.clone() {
         world.report(target, Some(&release), Progress::Healthy, true);
     }
@@ -160,10 +169,12 @@ fn irreversible_release_is_promoted_past_a_target_that_failed() {
     let all = set(0..6);
     let next = |world: &World| decide(world, id, &all, &set([]), 0);
     world.change_wave(id);
+
     let canary = world.wave_targets(id).min().unwrap();
     world.report(canary, Some(&release), Progress::Failed, false);
     world.ok(next(&world).action.unwrap());
     assert!(world.rollout(id).paused.is_some(), "a person decides");
+
     world.ok(promote.clone());
     assert!(matches!(waits(&next(&world)), WaitReason::Bake { .. }));
     world.pass_checks(id).unwrap();
@@ -172,6 +183,7 @@ fn irreversible_release_is_promoted_past_a_target_that_failed() {
         matches!(waits(&baked), WaitReason::NoTargetsHealthy { .. }),
         "there was nothing to watch: {baked:?}"
     );
+
     world.ok(promote);
     world.change_wave(id);
     world
@@ -179,6 +191,7 @@ fn irreversible_release_is_promoted_past_a_target_that_failed() {
         .iter()
         .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     assert!(matches!(verdict(&next(&world)), Some((Verdict::Pass, _))));
+
     world.report(canary, Some(&release), Progress::Healthy, true);
     world.report(canary, Some(&release), Progress::Unhealthy, false);
     assert!(
@@ -258,6 +271,7 @@ fn rollback_deadline_is_that_of_the_slower_release() {
     let fast = PipelineFile::parse(&health("10s")).unwrap();
     let (mut world, _) = World::with_fleet(4, FILE);
     world.deployed(1, &slow);
+
     let release = world.release(2, &fast);
     let settings =
         planned(&world.tables, &name("production"), &release, Purpose::Deploy).unwrap().settings;
@@ -277,10 +291,12 @@ fn rebuilt_old_commit_does_not_replace_a_newer_release() {
         end: failed(Phase::Test),
         log: None,
     });
+
     let newer = world.release(2, &file);
     let by_itself = world.deployment().next.unwrap();
     world.begin(by_itself);
     world.complete(by_itself);
+
     let Subject::Build(again) = world.ok(BuildAction::Retry { build: old }).outcome.subject else {
         panic!("not a build")
     };
@@ -348,6 +364,7 @@ fn evidence_of_a_passing_wave_counts_healthy_failed_and_formerly_down_targets_ap
     canaries[3..]
         .iter()
         .for_each(|canary| world.report(*canary, Some(&release), Progress::Healthy, true));
+
     let converged = Evidence::Converged { healthy: 3, failed: 2, down_before: 1, left_out: 0 };
     let baked = Evidence::Baked { healthy: 3, changed: 6, duration: Millis::from_secs(10) };
     for evidence in [converged, baked] {

@@ -74,6 +74,7 @@ fn start_in_staging(world: &mut World, role: &str, release: ReleaseId) -> Rollou
         selector,
         policy: Default::default(),
     });
+
     let create = RolloutAction::Create {
         environment: name("staging"),
         release,
@@ -83,6 +84,7 @@ fn start_in_staging(world: &mut World, role: &str, release: ReleaseId) -> Rollou
         force: false,
         options: Default::default(),
     };
+
     let Subject::Rollout(id) = world.ok(create).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
     id
@@ -189,6 +191,7 @@ fn target_that_moved_during_a_rollout_keeps_the_ports_that_its_new_environment_n
     finish(&mut world, id);
     world.ok(FleetAction::Join { info: labeled(2, "staging") });
     start_in_staging(&mut world, "staging", wide);
+
     let at_once = PipelineFile::parse(&FILE.replace(r#"1, "50%", "#, "")).unwrap();
     world.deployed(2, &at_once);
     let last = world.release(3, &at_once);

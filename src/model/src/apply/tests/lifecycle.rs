@@ -190,12 +190,14 @@ fn quarantine_outlasts_undeploy_and_renames() {
             .hint()
             .contains("`swell undeploy shop --env production`")
     );
+
     world.ok(undeploy());
     assert_eq!(world.refused(deploy("shop@2", "production")), "quarantined");
     let named =
         Consequence::NamedInFile { environment: name("production"), pipeline: name("shop") };
     assert_eq!(change(&mut world, rename), [named]);
     assert_eq!(world.get::<Environment>(key("live")).revision, world.index);
+
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     assert_eq!(world.refused(deploy("store@2", "live")), "quarantined");
     assert_eq!(world.refused(deploy("store@1", "production")), "not_found");
@@ -271,6 +273,7 @@ fn edit_of_a_policy_leaves_the_rest_and_waits_for_no_rollout() {
         world.ok(EnvironmentAction::Edit { name: name("production"), edit });
         world.get::<Environment>(key("production")).policy
     };
+
     edited(Some(5000), None);
     assert_eq!(
         edited(None, Some("1")),
@@ -296,15 +299,18 @@ fn drained_target_runs_nothing_until_it_is_uncordoned() {
         ),
         [of_web(1, 0, 1)]
     );
+
     assert_eq!(world.get::<Target>(key(1_u32)).revision, world.index);
     let stopping = |world: &World| {
         Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping
     };
     assert_eq!(stopping(&world), [1].into());
+
     world.report(1, None, Progress::Stopping, false);
     assert_eq!(stopping(&world), [1].into(), "its instances still drain");
     world.report(1, None, Progress::Stopped, false);
     assert!(stopping(&world).is_empty());
+
     world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(1) } });
     world.ok(select(BTreeMap::new()));
     let second = world.deployed(2, &file);
@@ -319,6 +325,7 @@ fn renamed_target_keeps_its_number_and_what_it_runs() {
     let release = world.deployed(1, &file);
     let rename = |to: &str| FleetAction::Rename { name: name("web-1"), to: name(to) };
     assert_eq!(world.refused(rename("db-1")), "agent_connected");
+
     world.connect(1, &[0].into());
     assert_eq!(world.refused(rename("web-0")), "exists");
     world.ok(rename("db-1"));
@@ -327,6 +334,7 @@ fn renamed_target_keeps_its_number_and_what_it_runs() {
         "address_in_use",
         "its agent with the old name"
     );
+
     world.ok(FleetAction::Join { info: TargetInfo { name: name("db-1"), ..info(1) } });
     assert_eq!((world.assigned(1), world.tables.records::<Target>().count()), (Some(release), 2));
     world.ok(FleetAction::Cordon { name: name("db-1"), why: String::new() });
@@ -342,17 +350,20 @@ fn edit_of_a_pipeline_is_checked_as_its_creation_and_waits_for_builds() {
     let edit = |edit| PipelineAction::Edit { name: name("shop"), edit };
     let source = |source| edit(PipelineEdit { source: Some(source), ..PipelineEdit::default() });
     assert_eq!(world.refused(source(Source::Hosted(name("none")))), "not_found");
+
     let hostile = Source::Remote("--upload-pack=x".into());
     assert_eq!(world.refused(source(hostile.clone())), world.refused(create("other", hostile)));
     assert_eq!(
         world.refused(edit(PipelineEdit { file: Some("../x".into()), ..PipelineEdit::default() })),
         "invalid"
     );
+
     let build = world.request(1);
     assert_eq!(blockers(&mut world, source(remote())), [Blocker::Builds(name("shop"))]);
     let other_file =
         edit(PipelineEdit { file: Some("other.toml".into()), ..PipelineEdit::default() });
     assert_eq!(blockers(&mut world, other_file), [Blocker::Builds(name("shop"))]);
+
     let access = Box::new(SourceAccessEdit {
         submodule_repositories: Some([name("lib")].into()),
         ..SourceAccessEdit::default()
@@ -363,16 +374,19 @@ fn edit_of_a_pipeline_is_checked_as_its_creation_and_waits_for_builds() {
         access,
         ..PipelineEdit::default()
     }));
+
     let mut busy = world.clone();
     for build in [build, busy.request(2)] {
         busy.ok(BuildAction::Assign { build, runner: name("r1") });
     }
+
     let concurrency =
         |most| edit(PipelineEdit { concurrency: Some(most), ..PipelineEdit::default() });
     assert_eq!(blockers(&mut busy, concurrency(1)), [Blocker::Builds(name("shop"))]);
     busy.ok(concurrency(2));
     world.ok(BuildAction::Cancel { build, why: None });
     world.ok(source(remote()));
+
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.source, pipeline.concurrency, pipeline.supersede), (remote(), 2, false));
     assert_eq!(
@@ -455,12 +469,14 @@ fn removal_leaves_only_used_numbers_and_a_new_pipeline_of_the_name_inherits_noth
     world.ok(undeploy());
     world.ok(PipelineAction::Remove { name: name("shop") });
     assert_eq!(world.refused(create("shop", remote())), "cleaning_up");
+
     world.clean_up();
     world.report(0, None, Progress::Stopped, false);
     world.ok(ArtifactAction::Delete {
         digests: expired_artifacts(&world.tables, world.now, 9).unwrap(),
     });
     world.ok(EnvironmentAction::Remove { name: name("production") });
+
     let before = World::with_fleet(2, FILE).0.tables.in_use();
     let left = world.tables.in_use();
     assert_eq!(&left - &before, [Table::ReleaseNumbers, Table::ArchiveEntries].into());
@@ -468,6 +484,7 @@ fn removal_leaves_only_used_numbers_and_a_new_pipeline_of_the_name_inherits_noth
         &before - &left,
         [Table::Pipelines, Table::Environments, Table::EnvironmentMembers].into()
     );
+
     world.ok(create("shop", remote()));
     assert_eq!(world.get::<Pipeline>(key("shop")).newest_release(), None);
     assert!(!world.tables.in_use().contains(&Table::ReleaseUses));
@@ -486,6 +503,7 @@ fn step_of_a_cleanup_deletes_one_kind_of_record_and_none_that_the_rest_names() {
         Table::Observations,
         Table::Cleanups,
     ];
+
     for done in 0..=order.len() {
         let left = world.tables.in_use();
         assert_eq!(
@@ -510,6 +528,7 @@ fn names_that_are_given_up_together_each_wait_for_their_cleanup() {
         artifact: artifact(2),
         file,
     });
+
     for pipeline in ["shop", "blog"] {
         world.ok(PipelineAction::Remove { name: name(pipeline) });
     }
@@ -535,6 +554,7 @@ fn artifact_that_another_pipeline_has_outlasts_a_removal() {
         artifact: artifact(1),
         file,
     });
+
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();
     assert_eq!(expired_artifacts(&world.tables, world.now, 9).unwrap(), []);
@@ -602,6 +622,7 @@ fn renamed_pipeline_keeps_its_considered_refs_and_inherits_no_release_of_its_new
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();
     world.ok(create("blog", remote()));
+
     let pipelines = [(name("blog"), SkipReason::NoPipelineFile)].into();
     world.ok(PipelineAction::SkipPush {
         git_ref: "refs/heads/main".into(),
@@ -609,6 +630,7 @@ fn renamed_pipeline_keeps_its_considered_refs_and_inherits_no_release_of_its_new
         pipelines,
     });
     world.ok(PipelineAction::Rename { name: name("blog"), to: name("shop") });
+
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.newest_release(), pipeline.revision), (None, world.index));
     assert_eq!(world.get::<ConsideredRef>(key("shop").then("refs/heads/main")).commit, commit(2));
@@ -635,10 +657,12 @@ fn renamed_pipeline_knows_the_newest_build_of_each_commit_that_is_no_repetition(
         world.ok(BuildAction::Cancel { build, why: None });
         build
     };
+
     canceled(&mut world, "shop", 1, Cause::Manual);
     let again = canceled(&mut world, "shop", 1, Cause::Manual);
     canceled(&mut world, "shop", 1, Cause::Schedule(None));
     canceled(&mut world, "shop", 2, Cause::Manual);
+
     let renamed =
         world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") }).outcome.index;
     let meanwhile = canceled(&mut world, "store", 2, Cause::Manual);

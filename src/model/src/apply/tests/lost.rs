@@ -38,6 +38,7 @@ fn serve(world: &mut World, target: u32, release: &ReleaseId, environment: &str)
         restarts: 0,
         has_data: false,
     };
+
     let report = Report {
         pipeline: name("shop"),
         environment: "production".parse().unwrap(),
@@ -105,6 +106,7 @@ fn join_is_refused_at_an_address_whose_ports_another_target_has() {
         ..info(9)
     };
     assert_eq!(world.refused(FleetAction::Join { info: at(20_050, 20_200) }), "address_in_use");
+
     world.ok(FleetAction::Join { info: at(20_100, 20_200) });
     // The target that owns the address may join again with new properties.
     world.ok(FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(2) } });
@@ -114,6 +116,7 @@ fn join_is_refused_at_an_address_whose_ports_another_target_has() {
         }),
         "address_in_use"
     );
+
     world.connect(1, &set([0, 1]));
     world.ok(FleetAction::DeclareLost { targets: set([2]) });
     world.ok(FleetAction::Join { info: TargetInfo { address: info(2).address, ..info(10) } });
@@ -125,6 +128,7 @@ fn removed_target_leaves_nothing_behind() {
     let remove = || FleetAction::Remove { name: name("web-2") };
     let targets = |world: &World| world.get::<Cluster>(Key::all()).target_count;
     assert_eq!(world.refused(remove()), "agent_connected");
+
     world.connect(1, &set([0, 1]));
     world.ok(FleetAction::DeclareLost { targets: set([2]) });
     world.ok(remove());
@@ -139,6 +143,7 @@ fn removed_target_leaves_nothing_behind() {
             .iter()
             .all(|leases| leases.pair(2).is_none())
     );
+
     let names: Vec<TargetByName> = world.tables.scan(&Scan::all(), 9).unwrap();
     let addresses: Vec<TargetByAddress> = world.tables.scan(&Scan::all(), 9).unwrap();
     let observations: Vec<Observation> = world.tables.scan(&Scan::all(), 9).unwrap();
@@ -148,6 +153,7 @@ fn removed_target_leaves_nothing_behind() {
         (names.len(), addresses.len(), observations.len(), routed(&world).len()),
         (2, 2, 2, 2)
     );
+
     // Late reports from the removed target's agent are ignored, while those of other targets count.
     world.report(2, Some(&release), Progress::Healthy, true);
     assert_eq!(world.tables.scan::<Observation>(&Scan::all(), 9).unwrap().len(), 2);
@@ -243,6 +249,7 @@ fn forgotten_gateway_leaves_another_of_its_name_registered() {
             serves: ServedServices::All,
         });
     }
+
     world.ok(FleetAction::ForgetGateways { gateways: vec![GatewayId("6f".into())] });
     assert_eq!(
         Vec::from_iter(

@@ -90,6 +90,7 @@ fn runner_for_one_build_is_revoked_and_removed_however_its_attempt_ends() {
     };
     let failed = AttemptEnd::Failed(failure.clone());
     let timed_out = AttemptEnd::TimedOut(failure);
+
     for end in [AttemptEnd::Succeeded, failed, timed_out, lost(), AttemptEnd::Canceled] {
         let (mut world, file, [build, _]) = joined();
         world.ok(assign(build, "vm"));
@@ -97,10 +98,12 @@ fn runner_for_one_build_is_revoked_and_removed_however_its_attempt_ends() {
         for phase in Phase::ALL {
             world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
         }
+
         if end == AttemptEnd::Canceled {
             world.ok(BuildAction::Cancel { build, why: None });
         }
         assert!(!world.get::<Token>(key(id(10).0)).is_revoked, "it has its log to upload");
+
         world.ok(match end {
             AttemptEnd::Succeeded => BuildAction::Succeed {
                 build,
@@ -143,6 +146,7 @@ fn launcher_takes_no_build_and_asks_for_one_machine_for_each() {
     };
     assert_eq!(advice(&world, &["host"]), [PoolAdvice::Grow(2)]);
     assert_eq!(advice(&world, &["host", "vm"]), [PoolAdvice::Grow(2)]);
+
     world.ok(assign(first, "vm"));
     assert_eq!(
         advice(&world, &["host", "vm"]),

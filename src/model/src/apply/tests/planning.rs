@@ -83,6 +83,7 @@ fn deploy_is_not_planned_while_agents_return_to_a_new_leader() {
     let awaits = |world: &World, led_for| awaits_as(world, &world.rollout(id), led_for);
     let young = Millis::from_secs(10);
     assert!(!awaits(&world, young));
+
     // A restarted server first has no connected agents, and then only the first one.
     for connected in [RoaringBitmap::new(), [0].into()] {
         world.connect(1, &connected);
@@ -90,12 +91,14 @@ fn deploy_is_not_planned_while_agents_return_to_a_new_leader() {
         assert!(awaits(&world, TARGET_GRACE));
         assert!(!awaits(&world, Millis(TARGET_GRACE.0 + 1)), "who is missing then is lost");
     }
+
     let away = &all - &RoaringBitmap::from([0]);
     world.ok(FleetAction::DeclareLost { targets: away });
     assert!(!awaits(&world, young));
     world.connect(1, &[0, 1].into());
     world.connect(1, &[0].into());
     assert!(awaits(&world, young));
+
     let mut rollback = world.rollout(id);
     rollback.head.purpose = Purpose::Rollback;
     assert!(!awaits_as(&world, &rollback, young));
@@ -119,20 +122,24 @@ fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
         force: false,
         options: Default::default(),
     };
+
     assert_eq!(world.refused(unknown("nowhere", &release.to_string())), "not_found");
     assert_eq!(world.refused(unknown(PRODUCTION, "shop@9")), "not_found");
     let before = shown(&world);
     world.ok(FleetAction::Cordon { name: name("web-0"), why: "disk".into() });
+
     let other = start(&mut world, &release, Purpose::Deploy, Some(before));
     world.begin(other);
     assert_eq!(
         (world.rollout(other).state, refused_for(&world, other)),
         (RolloutState::Canceled, "plan_changed")
     );
+
     let same = shown(&world);
     let same = start(&mut world, &release, Purpose::Deploy, Some(same));
     world.begin(same);
     assert_eq!(world.rollout(same).state, RolloutState::Deploying);
+
     let (mut empty, file) = World::with_fleet(0, FILE);
     let release = empty.release(1, &file);
     assert_eq!(empty.start(&release, Purpose::Deploy).unwrap_err().code(), "no_targets");
@@ -147,6 +154,7 @@ fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
         selector: Default::default(),
         policy: Default::default(),
     });
+
     let shown = plan_digest(&plan_of(&world, &release), None, &release);
     world.ok(RolloutAction::Create {
         environment: name("staging"),
@@ -157,6 +165,7 @@ fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
         force: false,
         options: Default::default(),
     });
+
     let id = start(&mut world, &release, Purpose::Deploy, Some(shown));
     world.begin(id);
     assert_eq!(
@@ -207,6 +216,7 @@ fn only_a_deploy_whose_file_asks_for_it_goes_region_by_region() {
             .remove(0)
             .region
     };
+
     assert_eq!(region(&by_region, Purpose::Deploy).as_deref(), Some("eu"));
     assert_eq!(
         [region(&by_region, Purpose::Rollback), region(&plain, Purpose::Deploy)],
@@ -235,6 +245,7 @@ fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
     let release = world.release(1, &guarded());
     let id = start(&mut world, &release, Purpose::Deploy, None);
     assert_eq!(world.rollout(id).blocked, Some(BlockReason::Planning));
+
     let changes = [
         FleetAction::Cordon { name: name("web-1"), why: "disk".into() },
         FleetAction::Join { info: labeled(0, "db") },
@@ -246,6 +257,7 @@ fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
         world.ok(change);
         assert_eq!(world.refused(plan), "plan_outdated");
     }
+
     let plan = world.plan(id);
     world.ok(FleetAction::Join { info: labeled(6, "web") });
     world.ok(FleetAction::Uncordon { name: name("web-1") });
@@ -268,6 +280,7 @@ fn rollouts_of_two_environments_start_on_the_same_targets() {
         selector,
         policy: Default::default(),
     });
+
     let first = start(&mut world, &release, Purpose::Deploy, None);
     let create = RolloutAction::Create {
         environment: staging,
@@ -278,6 +291,7 @@ fn rollouts_of_two_environments_start_on_the_same_targets() {
         force: false,
         options: Default::default(),
     };
+
     let Subject::Rollout(second) = world.ok(create).outcome.subject else {
         panic!("not a rollout")
     };
@@ -371,6 +385,7 @@ fn plan_that_the_file_does_not_allow_is_refused_whoever_proposes_it() {
         basis: basis.clone(),
         secret,
     };
+
     let with = |change: fn(&mut Plan)| {
         let mut changed = (*plan).clone();
         change(&mut changed);
@@ -383,6 +398,7 @@ fn plan_that_the_file_does_not_allow_is_refused_whoever_proposes_it() {
         "invalid",
         "everybody at once"
     );
+
     let stranger = with(|plan| {
         plan.waves[2].targets.insert(77);
     });
@@ -401,11 +417,13 @@ fn rollout_that_cannot_be_planned_ends_with_the_reason() {
         (world.rollout(id).state, refused_for(&world, id)),
         (RolloutState::Canceled, "no_targets")
     );
+
     let refuse = |rollout| RolloutAction::Reject {
         rollout,
         rejection: Box::new(Rejection::IdempotencyKeyReused),
     };
     assert_eq!(world.refused(refuse(id)), "illegal_transition");
+
     world.ok(FleetAction::Uncordon { name: name("web-0") });
     let begun = world.start(&release, Purpose::Deploy).unwrap();
     assert_eq!(world.refused(refuse(begun)), "illegal_transition", "it has begun");
@@ -425,11 +443,13 @@ fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
     let waits = decide(&world, forward, &all, &none, 0);
     assert_eq!(waits.waits_for, Some(WaitReason::Rollback(canceled)), "{waits:?}");
     assert_eq!(world.refused(change.clone()), "illegal_transition");
+
     // The next deploy waits for the rollback, and does not replace it.
     let later = start(&mut world, &third, Purpose::Deploy, None);
     assert_eq!(world.rollout(later).blocked, Some(BlockReason::Rollout(canceled)));
     world.ok(RolloutAction::Abort { rollout: canceled, why: Some("by mistake".into()) });
     assert_eq!(world.rollout(canceled).state, RolloutState::Canceled);
+
     world.ok(change);
     let back = start(&mut world, &stable, Purpose::Rollback, None);
     assert_eq!(
@@ -439,6 +459,7 @@ fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
     );
     assert!(world.rollout(forward).state.is_forward());
     assert_eq!(OpenRollout::all(&world.tables).unwrap(), [forward, back]);
+
     world.begin(back);
     assert_eq!(
         (world.rollout(forward).state, world.deployment().rollout),
@@ -462,16 +483,19 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     let none = set([]);
     let other = 1 - canary;
     use_up_ports(&mut world, canary);
+
     let change = |target| RolloutAction::AssignTargets {
         rollout: id,
         targets: set([target]),
         left_out: set([]),
     };
     assert_eq!(world.refused(change(canary)), "no_free_ports");
+
     let next = decide(&world, id, &all, &none, 0).action.unwrap();
     let left_out =
         RolloutAction::AssignTargets { rollout: id, targets: set([]), left_out: set([canary]) };
     assert_eq!(next, left_out);
+
     world.ok(left_out);
     assert!(decide(&world, id, &all, &none, 0).waits_for.is_some_and(|waits| waits.needs_person()));
     // Passes the convergence gate, and the bakes at 5 % and at 25 % of the traffic.
@@ -482,12 +506,14 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
             why: Some("it has no ports".into()),
         });
     }
+
     world.ok(change(other));
     world.report(other, Some(&second), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).state, RolloutState::Deployed);
     assert_eq!((world.assigned(canary), world.assigned(other)), (Some(first), Some(second)));
+
     let desired = desired(&world.tables, &world.get(key(canary)), 1).unwrap();
     let services = desired.deployments.values().flat_map(|release| release.services.values());
     assert!(
@@ -538,6 +564,7 @@ fn file_with_the_most_waves_gets_the_first_wave_of_the_policy_too() {
     let edit =
         EnvironmentEdit { max_first_wave: Some(Amount::Count(1)), ..EnvironmentEdit::default() };
     world.ok(EnvironmentAction::Edit { name: name(PRODUCTION), edit });
+
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     assert_eq!(

@@ -34,6 +34,7 @@ fn fail(world: &mut World, target: u32, reason: &str) {
         output: String::new(),
         output_blob: None,
     };
+
     let report = Report {
         pipeline: name("shop"),
         environment: "production".parse().unwrap(),
@@ -67,10 +68,12 @@ fn counts_follow_targets_from_set_to_set() {
     (0..2).for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.report(2, Some(&release), Progress::Failed, false);
     assert_eq!(world.rollout(id).counts, RolloutCounts { healthy: 2, failed: 1, ..changed });
+
     world.report(1, Some(&release), Progress::Unhealthy, false);
     assert_eq!(world.rollout(id).counts, RolloutCounts { healthy: 1, failed: 2, ..changed });
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: (0..3).collect() });
+
     let stable = world.rollout(id).head.stable;
     (0..2).for_each(|target| world.report(target, stable.as_ref(), Progress::Healthy, true));
     world.report(1, stable.as_ref(), Progress::Unhealthy, false);
@@ -81,6 +84,7 @@ fn counts_follow_targets_from_set_to_set() {
         failed_reverted: 2,
         ..changed
     };
+
     assert_eq!(
         world.rollout(id).counts,
         RolloutCounts { healthy: 1, failed: 2, restored: 1, ..reverted }
@@ -128,6 +132,7 @@ fn failing_verdict_names_the_first_failure_that_counts() {
         World::with_fleet(4, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
     let stable = world.deployed(1, &file);
     world.report(0, Some(&stable), Progress::Unhealthy, false);
+
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
@@ -138,6 +143,7 @@ fn failing_verdict_names_the_first_failure_that_counts() {
         }) => cause,
         other => panic!("{other:?}"),
     };
+
     fail(&mut world, 0, "it was down before");
     world.report(3, Some(&release), Progress::Failed, false);
     assert_eq!(cause(&world), None, "its agent did not say why");

@@ -141,17 +141,20 @@ fn restart_leaves_out_lost_targets_and_cordoned_ones_that_it_does_not_name() {
     world.connect(1, &set(0..3));
     world.ok(restart(None));
     assert_eq!(step(&mut world, 0), set([0, 2]));
+
     answer(&mut world, [0, 2], Progress::Healthy);
     step(&mut world, LATE);
     assert_eq!(outcome(&world).0, RestartState::Restarting, "the last one may return");
     world.ok(FleetAction::DeclareLost { targets: set([3]) });
     assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Restarted, 2)));
+
     world.ok(restart(Some("web-3")));
     assert_eq!(
         (step(&mut world, 0), outcome(&world)),
         (set([]), (RestartState::Failed, 0)),
         "it reached no target"
     );
+
     world.leave(0);
     assert_eq!(
         [world.refused(restart(Some("web-0"))), world.refused(restart(Some("web-9")))],

@@ -51,6 +51,7 @@ fn retention_is_set_once_and_gives_the_pipeline_a_new_revision() {
         retention_history: Some(SHORT.history),
         ..PipelineEdit::default()
     };
+
     let set = || PipelineAction::Edit { name: name("shop"), edit: edit.clone() };
     assert_eq!(world.ok(set()).events.len(), 1);
     let pipeline: Pipeline = world.get(key("shop"));
@@ -71,6 +72,7 @@ fn backup_holds_the_artifacts_to_go_back_to_and_a_restore_abandons_the_others() 
         world.refused(ArtifactAction::Abandon { digests: vec![digest(&world, &releases[4])] }),
         "needed"
     );
+
     world.ok(ArtifactAction::Abandon { digests: left_out });
     assert_eq!(
         world.start(&releases[0], Purpose::Rollback).unwrap_err().code(),
@@ -89,6 +91,7 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
         let digest = digest(&world, release);
         assert_eq!(world.refused(delete(vec![digest])), "needed", "{release}");
     }
+
     let old = digest(&world, &releases[0]);
     world.ok(delete(vec![old]));
     assert_eq!(world.refused(delete(vec![Digest::of(b"nothing")])), "not_found");
@@ -97,6 +100,7 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
         world.start(&releases[0], Purpose::Rollback).unwrap_err().code(),
         "artifact_deleted"
     );
+
     // Quarantined releases are no rollback candidates, and do not displace the releases that are.
     let mut deployment = world.deployment();
     for release in &releases[3..] {
@@ -107,6 +111,7 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
             crate::rollout::Quarantined { release, rollout, reason, at: Timestamp(0) };
         deployment.quarantined.push(quarantined);
     }
+
     world.put(&deployment);
     assert_eq!(deployment.former(Some(&waiting)), Some(&releases[2]));
     let former = digest(&world, &releases[2]);
@@ -124,11 +129,13 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
     assert_eq!(events, [1, 0], "only a change is an event");
     assert!(evictable_artifacts(&world.tables, 9).unwrap().is_empty());
     assert_eq!(world.refused(delete(vec![old])), "needed", "it is too young");
+
     world.now = Timestamp(world.now.0 + 3_600_000);
     world.ok(ArtifactAction::RecordLevel { level: Level::Normal });
     assert_eq!(world.refused(delete(vec![old])), "needed", "there is space");
     world.ok(ArtifactAction::RecordLevel { level: Level::Low });
     assert_eq!(evictable_artifacts(&world.tables, 1).unwrap(), [old]);
+
     let mut crowded = world.tables.clone();
     for number in 0..1001u64 {
         let digest = Digest::of(&number.to_be_bytes());
@@ -137,6 +144,7 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
             .unwrap();
         crowded.put(&ArtifactExpiry { expires_at: Timestamp(number), digest }).unwrap();
     }
+
     assert_eq!(
         evictable_artifacts(&crowded, 1).unwrap(),
         [old],
@@ -152,6 +160,7 @@ fn search_for_evictable_artifacts_reads_no_more_than_it_needs() {
     world.retain(SHORT);
     (1..=6).for_each(|commit| drop(world.release(commit, &file)));
     world.now = Timestamp(world.now.0 + 3_600_000);
+
     // The search reads the cluster's record. At a water mark it also reads one index entry and its
     // artifact.
     for (level, found, reads) in [(Level::Normal, 0, 1), (Level::Low, 1, 3)] {
@@ -195,6 +204,7 @@ fn release_whose_artifact_was_deleted_is_no_rollback_candidate_again() {
     let releases: Vec<_> = (1..=5).map(|number| world.deployed(number, &file)).collect();
     (6..=8).for_each(|number| drop(world.release(number, &file)));
     world.ok(delete(vec![digest(&world, &releases[0])]));
+
     let id = world.start(&releases[3], Purpose::Rollback).unwrap();
     world.complete(id);
     let candidates = [&releases[3], &releases[2], &releases[1]];
@@ -203,6 +213,7 @@ fn release_whose_artifact_was_deleted_is_no_rollback_candidate_again() {
         candidates,
         "the first was too old to be kept"
     );
+
     world.ok(delete(vec![digest(&world, &releases[4])]));
     world.ok(EnvironmentAction::ClearQuarantine {
         name: name("production"),
@@ -223,6 +234,7 @@ fn artifact_expires_once_no_release_needs_it_and_no_retention_keeps_it() {
     let releases: Vec<_> = (1..=5).map(|number| world.release(number, &file)).collect();
     let digests: Vec<_> = releases.iter().map(|release| digest(&world, release)).collect();
     assert_eq!(expired_artifacts(&world.tables, world.now, 10).unwrap(), [], "they are young");
+
     let later = Timestamp(world.now.0 + 100_000);
     assert_eq!(expired_artifacts(&world.tables, later, 10).unwrap(), digests[..2]);
     assert_eq!(expired_artifacts(&world.tables, later, 1).unwrap(), digests[..1]);
@@ -231,12 +243,14 @@ fn artifact_expires_once_no_release_needs_it_and_no_retention_keeps_it() {
         "needed",
         "a view that is ahead of state deletes nothing early"
     );
+
     world.now = later;
     assert_eq!(
         world.refused(delete(vec![digests[4]])),
         "needed",
         "the newest stays, however old it is"
     );
+
     // The same artifact is imported again, so the newer release keeps it from expiring.
     let git_ref = "refs/heads/main".to_owned();
     let file = Box::new(file);
@@ -265,6 +279,7 @@ fn artifact_of_two_pipelines_is_kept_for_the_longest_retention() {
         supersede: true,
         retention: SHORT,
     });
+
     let git_ref = "refs/heads/main".to_owned();
     let file = Box::new(file);
     world.ok(BuildAction::ImportArtifact {
@@ -274,6 +289,7 @@ fn artifact_of_two_pipelines_is_kept_for_the_longest_retention() {
         artifact: artifact(1),
         file,
     });
+
     world.ok(PipelineAction::Remove { name: name("blog") });
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.now = Timestamp(world.now.0 + 1_000_000);
@@ -282,6 +298,7 @@ fn artifact_of_two_pipelines_is_kept_for_the_longest_retention() {
         "needed",
         "the other pipeline's retention is longer"
     );
+
     world.now = Timestamp(world.now.0 + 10_000_000);
     assert_eq!(
         expired_artifacts(&world.tables, world.now, 9).unwrap(),
@@ -306,6 +323,7 @@ fn rebuild_of_the_same_bytes_leaves_the_manifest_of_what_runs() {
         artifact,
         file,
     });
+
     let now: Artifact = world.get(key(first.digest.hex().as_str()));
     assert_eq!(now.manifest, first.manifest);
     let of_number = |number| release_key(&ReleaseId { number, ..release.clone() });
@@ -337,6 +355,7 @@ fn rebuild_of_the_same_bytes_replaces_a_manifest_that_is_lost() {
         });
         world.get::<Artifact>(key(first.digest.hex().as_str())).manifest
     };
+
     assert_eq!(rebuild(b"second", first.manifest), Digest::of(b"second"));
     assert_eq!(
         rebuild(b"third", first.manifest),
@@ -367,6 +386,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
     let renamed = PipelineFile::parse(&FILE.replace("[service.web]", "[service.shop]")).unwrap();
     let new = world.release(2, &renamed);
     world.start(&new, Purpose::Deploy).unwrap();
+
     let instance = |service: &str, release: &ReleaseId, port, state| InstanceObserved {
         service: name(service),
         release: release.clone(),
@@ -376,6 +396,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
         restarts: 0,
         has_data: false,
     };
+
     let say = |world: &mut World, target, instances| {
         let pipeline = name("shop");
         let release = Some(new.clone());
@@ -392,6 +413,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
         let action = world.reports(vec![(target, report)]);
         world.ok(action);
     };
+
     let both = vec![
         instance("shop", &new, 20_001, InstanceState::Serving),
         instance("web", &old, 20_000, InstanceState::Draining),
@@ -399,6 +421,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
     say(&mut world, 0, both);
     say(&mut world, 1, vec![instance("web", &old, 20_000, InstanceState::Serving)]);
     say(&mut world, 2, vec![instance("web", &old, 20_000, InstanceState::Unhealthy)]);
+
     let table = route_table(&world.tables, 9).unwrap();
     let routes: Vec<_> = table
         .services()
@@ -407,6 +430,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
             (service.to_string(), route.releases.values().map(Vec::len).sum::<usize>())
         })
         .collect();
+
     assert_eq!(
         routes,
         [("shop/production/shop".to_owned(), 1), ("shop/production/web".to_owned(), 2)]

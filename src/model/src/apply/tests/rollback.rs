@@ -49,6 +49,7 @@ fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let moved = world.wave_targets(id).min().unwrap();
     world.report(moved, Some(&bad), Progress::Failed, true);
     assert_eq!(world.rollout(id).sets.failed.len(), 1);
@@ -63,24 +64,28 @@ fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     );
     assert_eq!(world.refused(finish(id, &[])), "illegal_transition", "it was not reverted");
     assert_eq!(world.refused(finish(id, &[moved])), "illegal_transition", "nor is it lost");
+
     let stranger = RoaringBitmap::from_iter([(moved + 1) % 4]);
     assert_eq!(
         world.refused(RolloutAction::RevertTargets { rollout: id, targets: stranger }),
         "illegal_transition"
     );
     assert_eq!(world.assigned(moved), Some(bad.clone()));
+
     revert_all(&mut world, id);
     assert_eq!(world.assigned(moved), Some(good.clone()));
     world.report(moved, Some(&good), Progress::Healthy, true);
     world.ok(finish(id, &[]));
     assert_eq!(world.rollout(id).state, RolloutState::RolledBack);
     assert_eq!(world.start(&bad, Purpose::Deploy).unwrap_err().code(), "quarantined");
+
     let clear =
         EnvironmentAction::ClearQuarantine { name: name("production"), release: bad.clone() };
     let seen = world.get::<Environment>(key("production")).revision;
     let mut guarded = world.command(clear.clone());
     guarded.if_revision = Some(seen - 1);
     assert_eq!(world.propose(guarded.clone()).unwrap_err().code(), "revision_changed");
+
     guarded.if_revision = Some(seen);
     world.propose(guarded).unwrap();
     assert!(
@@ -114,11 +119,13 @@ fn failed_first_deploy_stops_what_it_started() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let moved = world.wave_targets(id).min().unwrap();
     world.report(moved, Some(&release), Progress::Starting, false);
     world.judge(id, Verdict::Fail).unwrap();
     revert_all(&mut world, id);
     assert_eq!(world.assigned(moved), None);
+
     world.report(moved, None, Progress::Stopped, false);
     let applied = world.ok(finish(id, &[]));
     assert_eq!(applied.events[0].data[&DataKey::Reason], "restored");
@@ -136,6 +143,7 @@ fn target_that_cannot_go_back_is_unreachable_or_fails_the_rollout() {
         let bad = world.release(2, &file);
         let id = world.start(&bad, Purpose::Deploy).unwrap();
         world.change_wave(id);
+
         let moved = world.wave_targets(id).min().unwrap();
         world.report(moved, Some(&bad), Progress::Failed, false);
         world.ok(abort(id));
@@ -143,6 +151,7 @@ fn target_that_cannot_go_back_is_unreachable_or_fails_the_rollout() {
         if unreachable.is_empty() {
             miss_deadline(&mut world, id);
         }
+
         world.ok(finish(id, &unreachable));
         let rollout = world.rollout(id);
         assert_eq!(rollout.state, expected);
@@ -175,10 +184,12 @@ fn abort_wins_from_every_state_that_is_not_an_end() {
                 world.judge(id, Verdict::Pass).unwrap();
             }
         }
+
         if steps == 3 {
             world.ok(RolloutAction::Pause { rollout: id, why: Some("hm".into()) });
         }
         world.ok(abort(id));
+
         let expected = if steps == 0 { RolloutState::Canceled } else { RolloutState::RollingBack };
         assert_eq!(world.rollout(id).state, expected, "after {steps} steps");
         if steps > 0 {
@@ -188,6 +199,7 @@ fn abort_wins_from_every_state_that_is_not_an_end() {
         }
         assert_eq!(world.refused(abort(id)), "illegal_transition");
     }
+
     let blocks = world.release(30, &file);
     let first = world.start(&blocks, Purpose::Deploy).unwrap();
     world.change_wave(first);
@@ -221,10 +233,12 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     let waits = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(forward);
+
     let moved = world.wave_targets(forward);
     let canary = moved.min().unwrap();
     world.report(canary, Some(&third), Progress::Healthy, true);
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
+
     let back = world.start(&first, Purpose::Rollback).unwrap();
     assert_eq!(
         (world.rollout(forward).state, world.rollout(forward).preempted_by),
@@ -232,6 +246,7 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
     );
     assert_eq!(world.rollout(waits).state, RolloutState::Preempted);
     assert_eq!(world.rollout(back).before, vec![(Some(third.clone()), moved.clone())]);
+
     let sets = world.rollout(back).sets;
     assert!(
         sets.not_serving.is_empty() && sets.down_before.is_empty(),
@@ -241,6 +256,7 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
         (world.assigned(canary), world.assigned((canary + 1) % 6)),
         (Some(third.clone()), Some(second.clone()))
     );
+
     let quarantined: Vec<_> =
         world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third.clone(), second.clone()]);
@@ -252,6 +268,7 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
         (other.rollout(back).state, other.assigned(canary)),
         (RolloutState::RollingBack, Some(third.clone()))
     );
+
     revert_all(&mut other, back);
     assert_eq!(other.assigned(canary), Some(second.clone()));
     other.report(canary, Some(&second), Progress::Healthy, true);
@@ -260,6 +277,7 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
         (other.rollout(back).state, other.deployment().stable),
         (RolloutState::RolledBack, Some(second.clone()))
     );
+
     let quarantined: Vec<_> =
         other.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third], "nothing is known against the first, and the second stays");
@@ -275,6 +293,7 @@ fn second_request_to_roll_back_is_answered_with_the_rollback_in_flight() {
     let third = world.deployed(3, &file);
     let goal = |world: &World| default_goal(&world.tables, &world.deployment()).unwrap();
     assert_eq!(goal(&world), Some(second.clone()));
+
     let back = world.start(&second, Purpose::Rollback).unwrap();
     let events = world.applied.len();
     assert_eq!(
@@ -282,6 +301,7 @@ fn second_request_to_roll_back_is_answered_with_the_rollback_in_flight() {
         (Some(second.clone()), back)
     );
     assert!(world.applied[events..].iter().all(|applied| applied.events.is_empty()));
+
     world.change_wave(back);
     world.ok(abort(back));
     assert_eq!(goal(&world), Some(second), "it returns to the third, which was to be left");
@@ -314,12 +334,14 @@ fn rollback_to_the_stable_release_undoes_a_rollout() {
     let next = world.release(2, &file);
     let forward = world.start(&next, Purpose::Deploy).unwrap();
     world.change_wave(forward);
+
     let back = world.start(&stable, Purpose::Rollback).unwrap();
     world.change_wave(back);
     assert!(
         world.rollout(back).sets.healthy.is_empty(),
         "what they reported before does not answer this"
     );
+
     (0..4).for_each(|target| world.report(target, Some(&stable), Progress::Healthy, true));
     world.judge(back, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(back).state, RolloutState::Deployed);
@@ -331,6 +353,7 @@ fn rollback_is_refused_to_a_newer_release_that_was_never_deployed() {
     let old = world.release(1, &file);
     let first = world.release(2, &file);
     assert_eq!(world.start(&first, Purpose::Rollback).unwrap_err().code(), "no_former_release");
+
     let id = world.start(&first, Purpose::Deploy).unwrap();
     world.complete(id);
     let new = world.release(3, &file);
@@ -339,6 +362,7 @@ fn rollback_is_refused_to_a_newer_release_that_was_never_deployed() {
         "never_ran",
         "that is a deploy without its gates"
     );
+
     let canceled = world.start(&new, Purpose::Deploy).unwrap();
     world.ok(abort(canceled));
     assert_eq!(
@@ -379,6 +403,7 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
         "quarantined",
         "nobody withdrew the rollback"
     );
+
     let back = other.start(&first, Purpose::Rollback).unwrap();
     other.change_wave(back);
     other.report(0, Some(&first), Progress::Failed, false);
@@ -426,6 +451,7 @@ fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
         others.clone().all(|target| world.assigned(target) == Some(second.clone())),
         "they serve"
     );
+
     // The next deploy applies to all targets, whichever release they were left on.
     let third = world.deployed(3, &file);
     assert!((0..10).all(|target| world.assigned(target) == Some(third.clone())));
@@ -440,6 +466,7 @@ fn rollback_knows_a_canary_through_every_further_rollback() {
     let third = world.release(4, &file);
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(forward);
+
     let canary = world.wave_targets(forward);
     let others = RoaringBitmap::from_iter(0..6) - &canary;
     let moved = others.min().unwrap();
@@ -450,12 +477,14 @@ fn rollback_knows_a_canary_through_every_further_rollback() {
     };
     let preempted = world.start(&first, Purpose::Rollback).unwrap();
     world.ok(change(preempted));
+
     let back = world.start(&oldest, Purpose::Rollback).unwrap();
     let before = [(Some(first), [moved].into()), (Some(third.clone()), canary.clone())];
     assert_eq!(
         (world.rollout(back).before, world.deployment().retained),
         (before.to_vec(), Vec::new())
     );
+
     // The rollback fails before it has reached all targets. Each target keeps its assigned release.
     world.ok(change(back));
     let assigned = assigned_sets(&world.deployment(), Some(&world.rollout(back)), &world.members());
@@ -463,6 +492,7 @@ fn rollback_knows_a_canary_through_every_further_rollback() {
     let expected =
         [(oldest.clone(), [moved].into()), (second.clone(), rest), (third.clone(), canary.clone())];
     assert_eq!(assigned.into_iter().collect::<Vec<_>>(), expected);
+
     let planned: RolloutPlanTargets = world.get(key(back.0).then(0_u32));
     assert_eq!(planned.targets(), world.members());
     world.judge(back, Verdict::Fail).unwrap();
@@ -479,6 +509,7 @@ fn rollback_passes_without_lost_targets_and_a_deploy_does_not() {
         World::with_fleet(3, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
     let first = world.deployed(1, &file);
     world.deployed(2, &file);
+
     let third = world.release(3, &file);
     world.connect(1, &(0..2).collect());
     world.ok(FleetAction::DeclareLost { targets: [2].into() });
@@ -528,6 +559,7 @@ fn history_keeps_a_good_release_whatever_failed_since() {
             at: Timestamp(0),
         });
     }
+
     assert_eq!(deployment.history.len(), crate::rollout::HISTORY_MAX);
     assert_eq!(deployment.former(Some(&second)), Some(&first));
     world.tables.put(&deployment).unwrap();
@@ -562,11 +594,13 @@ fn quarantine_forgets_releases_without_artifacts() {
             at: Timestamp(0),
         });
     }
+
     world.tables.put(&deployment).unwrap();
     let bad = world.release(70, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     world.change_wave(id);
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".repeat(5000)) });
+
     let quarantined = world.deployment().quarantined;
     assert_eq!(quarantined.len(), 6, "those that are still there, and the newest");
     let newest = quarantined.last().map(|kept| &kept.reason);

@@ -45,6 +45,7 @@ fn canary_goes_wave_by_wave_with_one_event_for_each_transition() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.complete(id);
+
     let story = world.story();
     let is_state =
         |word: &&str| matches!(*word, "deploying" | "canary-check" | "rolling-out" | "deployed");
@@ -52,6 +53,7 @@ fn canary_goes_wave_by_wave_with_one_event_for_each_transition() {
     let states: Vec<_> =
         of_rollout.filter_map(|line| line.split(' ').nth(1)).filter(is_state).collect();
     assert_eq!(states, ["deploying", "canary-check", "rolling-out", "deployed"]);
+
     let rollout = world.rollout(id);
     assert_eq!(rollout.plan.sizes(), [1, 2, 3]);
     let gates: Vec<_> = rollout.verdicts.iter().map(|record| (record.wave, record.gate)).collect();
@@ -73,6 +75,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
     };
     let others = RoaringBitmap::from_iter(0..6) - &first;
     assert_eq!(world.refused(tell(&others)), "illegal_transition");
+
     let both =
         RolloutAction::AssignTargets { rollout: id, targets: others.clone(), left_out: others };
     assert_eq!(world.refused(both), "illegal_transition");
@@ -85,6 +88,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
         world.refused(RolloutAction::Promote { rollout: id, force: true, why: Some("now".into()) }),
         "illegal_transition"
     );
+
     world.ok(tell(&first));
     assert_eq!(world.refused(tell(&first)), "illegal_transition");
     assert_eq!(
@@ -92,6 +96,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
         "illegal_transition",
         "nothing is healthy"
     );
+
     world.report(first.min().unwrap(), Some(&release), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).gate, Gate::Bake);
@@ -103,6 +108,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
         verdict: Verdict::Pass,
         evidence: evidence(Verdict::Pass),
     };
+
     assert_eq!(world.refused(again), "illegal_transition");
     // A passing verdict is out of date if the leader reached it before the failure was known.
     for progress in [Progress::Unhealthy, Progress::Starting] {
@@ -124,6 +130,7 @@ fn in_place_change_is_refused_beyond_max_unavailable_or_one_zone() {
     file.service
         .values_mut()
         .for_each(|service| service.start = crate::pipeline_file::Start::InPlace);
+
     let (mut world, _) = World::with_fleet(6, FILE);
     world.deployed(1, &file);
     let release = world.release(2, &file);
@@ -135,10 +142,12 @@ fn in_place_change_is_refused_beyond_max_unavailable_or_one_zone() {
     };
     assert_eq!(world.refused(tell(&[0, 2, 4])), "too_many_unavailable");
     assert_eq!(world.refused(tell(&[0, 1])), "too_many_unavailable", "they are of two zones");
+
     world.ok(tell(&[0, 2]));
     assert_eq!(world.refused(tell(&[4])), "too_many_unavailable");
     world.report(0, Some(&release), Progress::Healthy, true);
     world.ok(tell(&[4]));
+
     // A target that serves nothing can be changed without counting against `max_unavailable`.
     world.report(1, None, Progress::Unhealthy, false);
     world.ok(tell(&[1]));
@@ -163,6 +172,7 @@ fn targets_are_not_changed_while_the_wave_bakes_or_goes_back() {
         left_out: unreachable,
     };
     world.ok(change([first].into(), late.clone()));
+
     let mut aborted = world.clone();
     aborted.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     assert_eq!(aborted.refused(change(late.clone(), RoaringBitmap::new())), "illegal_transition");
@@ -192,6 +202,7 @@ fn rolling_rollout_expands_with_its_second_batch_and_each_batch_has_its_own_dead
             .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
         (rollout.state, rollout.elapsed)
     };
+
     assert_eq!(change(&[0], &[]), (RolloutState::Deploying, Millis(0)));
     assert_eq!(change(&[1], &[]), (RolloutState::RollingOut, Millis(0)));
     assert_eq!(
@@ -213,6 +224,7 @@ fn wave_without_a_bake_is_followed_by_the_next_at_once() {
         .iter()
         .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.judge(id, Verdict::Pass).unwrap();
+
     let rollout = world.rollout(id);
     assert_eq!(
         (rollout.wave, rollout.gate, rollout.state),
@@ -226,11 +238,13 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     assert_eq!(world.refused(RolloutAction::Resume { rollout: id }), "illegal_transition");
+
     world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
     let targets = world.wave_targets(id);
     let tell =
         RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
     assert_eq!(world.refused(tell), "illegal_transition");
+
     world.ok(RolloutAction::Resume { rollout: id });
     world.change_wave(id);
     world
@@ -239,6 +253,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
         .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.ok(RolloutAction::Pause { rollout: id, why: Some("tea".into()) });
     assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition");
+
     world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("it is fine".into()) });
     let rollout = world.rollout(id);
     assert!(rollout.paused.is_none() && rollout.state == RolloutState::CanaryCheck);
@@ -252,6 +267,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
         }),
         "illegal_transition"
     );
+
     let watched = RolloutAction::RecordElapsed {
         rollout: id,
         wave: 0,
@@ -261,6 +277,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     };
     world.ok(watched.clone());
     world.ok(watched);
+
     let back = RolloutAction::RecordElapsed {
         rollout: id,
         wave: 0,
@@ -298,6 +315,7 @@ fn rollout_publishes_which_targets_it_plans_and_changes() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let chunk = key(id.0).then(0_u32);
     for change in [
         Change::RolloutPlanTargets(Arc::new(world.get(chunk.clone()))),
@@ -332,10 +350,12 @@ fn second_rollout_waits_and_a_third_replaces_it() {
         (world.rollout(ids[2]).state, world.deployment().next),
         (RolloutState::Blocked, Some(ids[2]))
     );
+
     let early = world.plan(ids[2]);
     assert_eq!(world.refused(early.clone()), "held");
     world.complete(ids[0]);
     assert_eq!(world.refused(early), "plan_outdated");
+
     world.begin(ids[2]);
     assert_eq!(world.rollout(ids[2]).stable.as_ref(), Some(&releases[0]));
     let again = world.plan(ids[2]);
@@ -348,6 +368,7 @@ fn a_freeze_blocks_and_what_waited_is_not_followed_by_something_older() {
     let old = world.release(1, &file);
     let new = world.release(2, &file);
     assert_eq!(world.refused(freeze(" ")), "invalid");
+
     world.ok(freeze("holiday"));
     let waits = world.start(&old, Purpose::Deploy).unwrap();
     let blocked = world.rollout(waits).head.blocked;
@@ -355,6 +376,7 @@ fn a_freeze_blocks_and_what_waited_is_not_followed_by_something_older() {
         matches!(&blocked, Some(BlockReason::Frozen(freeze)) if freeze.why == "holiday"),
         "{blocked:?}"
     );
+
     let plan = world.plan(waits);
     assert_eq!(world.refused(plan), "frozen");
     world.ok(EnvironmentAction::Unfreeze { name: name(PRODUCTION) });
@@ -372,6 +394,7 @@ fn blocked_rollout_is_canceled_when_its_release_is_quarantined() {
     let second = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(first);
     world.ok(RolloutAction::Abort { rollout: first, why: Some("no".into()) });
+
     let targets = world.rollout(first).touched();
     world.ok(RolloutAction::RevertTargets { rollout: first, targets });
     super::waits::miss_deadline(&mut world, first);
@@ -393,6 +416,7 @@ fn each_wave_waits_is_active_passes_or_fails() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let waves = |world: &World| [0, 1, 2].map(|wave| world.rollout(id).wave_status(wave));
     assert_eq!(waves(&world), [Active, Waiting, Waiting]);
+
     world.change_wave(id);
     world
         .wave_targets(id)
@@ -400,10 +424,12 @@ fn each_wave_waits_is_active_passes_or_fails() {
         .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     (0..2).for_each(|_| drop(world.judge(id, Verdict::Pass).unwrap()));
     assert_eq!(waves(&world), [Passed, Active, Waiting]);
+
     let mut failed = world.clone();
     let mut aborted = world.clone();
     failed.judge(id, Verdict::Fail).unwrap();
     assert_eq!(waves(&failed), [Passed, Failed, Waiting]);
+
     aborted.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     assert_eq!(waves(&aborted), [Passed, Waiting, Waiting]);
     world.complete(id);
@@ -420,14 +446,17 @@ fn wave_of_an_irreversible_release_is_failed_only_until_a_person_goes_on() {
     world.change_wave(id);
     world.judge(id, Verdict::Fail).unwrap();
     assert_eq!(first(&world), Failed);
+
     let mut resumed = world.clone();
     let mut aborted = world.clone();
     aborted.ok(RolloutAction::Abort { rollout: id, why: None });
     assert_eq!(first(&aborted), Failed);
+
     resumed.ok(RolloutAction::Resume { rollout: id });
     assert_eq!(first(&resumed), Active);
     resumed.ok(RolloutAction::Pause { rollout: id, why: None });
     assert_eq!(first(&resumed), Active);
+
     world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("known".into()) });
     assert_eq!(first(&world), Active);
     world
@@ -454,6 +483,7 @@ fn policy_limits_hold_whatever_strategy_the_file_names() {
         policy,
     };
     assert_eq!(world.refused(create(zero)), "invalid");
+
     world.ok(create(policy.clone()));
     assert_eq!(world.refused(create(policy)), "exists");
     for deploy in ["strategy = \"rolling\"", "waves = [\"50%\", \"100%\"]", "waves = [1, \"100%\"]"]
@@ -517,6 +547,7 @@ fn batch_of_reports_is_one_event_per_rollout() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let mut rollout = world.rollout(id);
     rollout.sets.changed = RoaringBitmap::from_iter(0..20);
     world.store(rollout);
@@ -530,12 +561,14 @@ fn batch_of_reports_is_one_event_per_rollout() {
         instances: Vec::new(),
         failure: None,
     };
+
     let reports: Vec<_> = (0..5000).map(|number| (number % 20, report.clone())).collect();
     let action = world.reports(reports.clone());
     let events = world.ok(action).events;
     assert_eq!(events.len(), 1, "one for the rollout");
     assert_eq!(events[0].data[&DataKey::Healthy], "20");
     assert_eq!(world.rollout(id).sets.healthy.len(), 20);
+
     let action = world.reports(reports);
     let events = world.ok(action).events;
     assert_eq!(events.len(), 0, "nothing new");
@@ -551,6 +584,7 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
+
     let report = |progress| crate::fleet::observation::Report {
         pipeline: name("shop"),
         environment: "production".parse().unwrap(),
@@ -561,6 +595,7 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
         instances: Vec::new(),
         failure: None,
     };
+
     let by = |agent: &str, incarnation, sequence, progress| {
         let origin = ReportOrigin { agent: AgentId(agent.to_owned()), incarnation, sequence };
         FleetAction::RecordReports {
@@ -581,6 +616,7 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
             rollout.sets
         );
     }
+
     world.ok(by("a", 2, 1, Progress::Failed));
     assert!(
         world.rollout(id).sets.failed.contains(0),

@@ -53,12 +53,14 @@ fn scheduled_time_starts_one_build_whoever_asks_and_deploys_nothing() {
     file.deploy.entry(name("production")).or_default().auto = vec!["main".into()];
     let after = |world: &World, millis| Cause::Schedule(Some(world.now.plus(Millis(millis))));
     world.ok(cron("@daily"));
+
     let due = after(&world, 1);
     let missed = after(&world, 2);
     let far = after(&world, 86_400_000);
     let build = repeat(&mut world, due.clone()).unwrap();
     let next = after(&world, 1);
     assert_eq!(repeat(&mut world, next), Some(build), "scheduled builds do not pile up");
+
     let pushed = world.request(1);
     assert_ne!(pushed, build);
     world.ok(BuildAction::Cancel { build, why: None });
@@ -67,10 +69,12 @@ fn scheduled_time_starts_one_build_whoever_asks_and_deploys_nothing() {
     };
     world.built(retried, 1, &file);
     assert!(world.rollouts().is_empty());
+
     world.built(pushed, 1, &file);
     assert_eq!(world.rollouts().len(), 1);
     world.wall_offset = 365 * 86_400_000;
     assert_eq!([due, missed, far].map(|cause| repeat(&mut world, cause)), [None; 3]);
+
     world.wall_offset = 0;
     world.now.0 += 60_000;
     world.ok(cron(""));
@@ -100,6 +104,7 @@ fn scheduling_with_a_malformed_ref_or_too_many_branches_is_refused() {
         });
         edit(SchedulingEdit { cron, ..SchedulingEdit::default() })
     };
+
     let hotfix = |count: usize| {
         let hotfix = Some((0..count).map(|number| format!("fix-{number}")).collect());
         edit(SchedulingEdit { hotfix, ..SchedulingEdit::default() })
@@ -119,6 +124,7 @@ fn verification_stands_in_for_no_build_and_is_not_superseded() {
         Cause::Verify(Verification { build, artifact: artifact(1).digest, runner: None }.into());
     let second = repeat(&mut world, cause.clone()).unwrap();
     assert_eq!(world.request(1), build);
+
     world.request(2);
     assert_eq!(world.get::<Build>(key(second.0)).state, BuildState::Queued);
     world.ok(BuildAction::Cancel { build: second, why: None });
@@ -164,12 +170,14 @@ fn runner_that_is_drained_or_lacks_a_label_is_assigned_nothing() {
     world.ok(edit(SchedulingEdit { runner_labels: labels("gpu"), ..SchedulingEdit::default() }));
     assert_eq!(world.refused(assign.clone()), "invalid");
     assert_eq!(world.refused(set(labels("arch"), None)), "invalid");
+
     world.ok(set(labels("gpu"), Some(true)));
     world.ok(FleetAction::RegisterRunner { name: name("r1"), info: Resources::default().into() });
     assert_eq!(world.refused(assign.clone()), "invalid", "a restart ends no drain");
     world.ok(set(None, Some(false)));
     world.ok(assign);
     assert_eq!(world.refused(FleetAction::RemoveRunner { name: name("r1") }), "runner_in_use");
+
     let hotfix = Some(["a*b".to_owned()].into());
     assert_eq!(
         world.refused(edit(SchedulingEdit { hotfix, ..SchedulingEdit::default() })),
@@ -191,6 +199,7 @@ fn edit_of_a_runner_replaces_its_labels_and_keeps_what_it_registered() {
         let labels = Some(BTreeMap::from([(label.to_owned(), "yes".to_owned())]));
         world.ok(FleetAction::EditRunner { name: name("r1"), labels, is_drained: None });
     }
+
     let runner: Runner = world.get(key("r1"));
     assert!(runner.is_pooled);
     assert_eq!(runner.labels.into_keys().collect::<Vec<_>>(), ["arch", "os", "ssd"]);

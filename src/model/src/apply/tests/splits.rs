@@ -132,6 +132,7 @@ fn new_release_gets_no_traffic_until_its_wave_is_healthy_and_all_after_the_last_
         deploy.pass();
         seen.push(deploy.traffic());
     }
+
     assert_eq!(seen, ["0%", "5%", "5%", "25%", "25%", "50%", "100%"]);
     assert_eq!(deploy.head().state, RolloutState::Deployed);
     assert_eq!(
@@ -185,6 +186,7 @@ fn region_that_passed_has_all_traffic_and_a_later_one_none() {
     for number in [2, 3] {
         world.ok(FleetAction::Join { info: TargetInfo { region: "us".into(), ..info(number) } });
     }
+
     let mut deploy = SecondDeploy::in_world(world, &text("waves = [1, '100%']\norder = 'region'"));
     let waves = deploy.world.rollout(deploy.id).plan.waves;
     let [first, second] = [0, 2].map(|wave| waves[wave].region.clone().unwrap());
@@ -195,12 +197,14 @@ fn region_that_passed_has_all_traffic_and_a_later_one_none() {
             format!("{}{}", at.shares.weight, if at.round.is_some() { " judged" } else { "" })
         })
     };
+
     deploy.converge();
     assert_eq!(at_gateways(&deploy), ["5% judged", "0%", "2.5% judged"]);
     deploy.pass();
     deploy.converge();
     deploy.pass();
     assert_eq!(at_gateways(&deploy), ["100%", "0%", "50%"]);
+
     deploy.converge();
     assert_eq!(at_gateways(&deploy), ["100%", "5% judged", "52.5% judged"]);
     deploy.verdict(Gate::Analysis, Verdict::Fail).unwrap();
@@ -249,6 +253,7 @@ fn failed_release_stays_without_traffic_until_the_next_deploy() {
         (deploy.head().state, deploy.split().idle_release()),
         (RolloutState::RolledBack, Some(&deploy.new))
     );
+
     let mended = deploy.world.release(3, &PipelineFile::parse(FILE).unwrap());
     deploy.world.start(&mended, Purpose::Deploy).unwrap();
     assert_eq!(
@@ -264,12 +269,14 @@ fn only_changed_targets_keep_the_old_release_beside_the_new_one_and_only_its_htt
     let mut deploy = SecondDeploy::in_world(World::with_fleet(2, FILE).0, &text);
     let canary = deploy.world.wave_targets(deploy.id).min().unwrap();
     assert_eq!(deploy.beside(canary), None);
+
     deploy.converge();
     assert_eq!(
         [deploy.beside(canary), deploy.beside(1 - canary)],
         [Some(deploy.old.clone()), None]
     );
     assert_eq!(deploy.split().beside(&deploy.new).unwrap().services, [name("web")].into());
+
     deploy.world.ok(abort(deploy.id));
     deploy.world.ok(RolloutAction::RevertTargets { rollout: deploy.id, targets: set([canary]) });
     assert_eq!(
@@ -314,12 +321,14 @@ fn verdict_that_is_repeated_or_about_another_step_changes_nothing() {
             "{gate:?} {verdict:?}"
         );
     }
+
     deploy.pass();
     assert_eq!(
         (deploy.head().wave, deploy.head().gate),
         (first_bake.wave, Gate::Bake),
         "the same wave bakes again"
     );
+
     for gate in [Gate::Analysis, Gate::Bake] {
         for verdict in [Verdict::Pass, Verdict::Fail, Verdict::Suspect, Verdict::Inconclusive] {
             assert_eq!(
@@ -338,11 +347,13 @@ fn next_round_keeps_the_traffic_and_begins_once() {
     let begin = RolloutAction::BeginRound { rollout: deploy.id, after: 1 };
     deploy.world.ok(begin.clone());
     assert_eq!(deploy.world.refused(begin), "illegal_transition");
+
     let split = deploy.split();
     assert_eq!(
         (split.rounds, split.at_gateway("").round.unwrap().first, deploy.traffic().as_str()),
         (2, 1, "5%")
     );
+
     deploy.world.ok(abort(deploy.id));
     assert_eq!(
         deploy.world.refused(RolloutAction::BeginRound { rollout: deploy.id, after: 2 }),
@@ -362,6 +373,7 @@ fn suspect_release_loses_its_traffic_and_resuming_repeats_the_step_with_all_of_i
         deploy.verdict(Gate::Analysis, Verdict::Pass).unwrap_err().code(),
         "illegal_transition"
     );
+
     deploy.world.ok(RolloutAction::Resume { rollout: deploy.id });
     let head = deploy.head();
     assert_eq!(
@@ -461,6 +473,7 @@ fn each_rollout_places_users_anew_and_admits_testers_only_while_it_runs() {
         hex::encode(first.salt()),
         "testers do not learn the salt"
     );
+
     deploy.world.complete(deploy.id);
     assert_eq!((deploy.split().salt(), deploy.split().preview_token()), (first.salt(), None));
     let next = deploy.world.release(3, &PipelineFile::parse(FILE).unwrap());

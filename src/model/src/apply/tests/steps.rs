@@ -39,6 +39,7 @@ fn waves_within(max_first_wave: Option<Amount>, count: u32, deploy: &str) -> Vec
         name: name("production"),
         edit: EnvironmentEdit { max_first_wave, ..Default::default() },
     });
+
     let settings = planned(&world.tables, &production, &release, Purpose::Deploy).unwrap().settings;
     let deploy = file.deploy_to(&production);
     let environment = world.get::<Environment>(key("production"));
@@ -81,6 +82,7 @@ fn canary_gets_half_the_share_of_its_targets_and_at_most_five_percent_at_first()
             "3: convergence 25%, bake 50% +analysis"
         ]
     );
+
     assert_eq!(
         waves(50_000, ""),
         [
@@ -165,6 +167,7 @@ fn first_deploy_runs_the_gates_that_need_no_old_release_and_a_rollback_runs_none
         world.rollout(id).plan.waves[1].steps[1].checks,
         [Gate::Prometheus(0), Gate::Http(1)]
     );
+
     world.complete(id);
     world.deployed(2, &file);
     let back = world.start(&first, Purpose::Rollback).unwrap();

@@ -84,10 +84,12 @@ fn late_joiners_follow_an_in_place_rollout_step_by_step() {
     assert_eq!(on(&world, &new), set(0..4));
     assert_eq!(world.refused(catch_up([4, 5, 6], [])), "too_many_unavailable");
     assert_eq!(step(&world, 0), Some(catch_up([4, 5], [])));
+
     world.ok(catch_up([4, 5], []));
     assert_eq!(step(&world, 0), None, "they stop what they serve");
     world.report(4, Some(&new), Progress::Healthy, true);
     assert_eq!(step(&world, 0), Some(catch_up([6], [])));
+
     world.ok(catch_up([6], []));
     assert_eq!(
         step(&world, LATE),
@@ -110,6 +112,7 @@ fn last_straggler_that_does_not_become_healthy_is_given_up() {
     assert!(world.ok(catch_up([], [5])).events.is_empty());
     assert!(!world.deployment().is_catching_up());
     assert_eq!(step(&world, LATE), None);
+
     let id = world.start(&old, Purpose::Deploy).unwrap();
     assert_eq!(
         world.rollout(id).sets.disturbed,
@@ -139,6 +142,7 @@ fn stragglers_take_what_a_restart_leaves_of_the_limit_in_its_zone() {
         target: None,
         why: None,
     });
+
     world.ok(EnvironmentAction::AdvanceRestart {
         name: name("production"),
         pipeline: name("shop"),
@@ -210,14 +214,17 @@ fn stragglers_on_their_way_are_at_risk_until_a_rollout_has_ended() {
     world.ok(catch_up([4, 5], []));
     // A rollout that never begins does not change which stragglers are at risk.
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
+
     let waits = world.start(&old, Purpose::Deploy).unwrap();
     world.ok(RolloutAction::Abort { rollout: waits, why: Some("never mind".into()) });
     world.ok(EnvironmentAction::Unfreeze { name: name("production") });
     assert_eq!(step(&world, 0), None);
+
     let id = world.start(&old, Purpose::Deploy).unwrap();
     assert_eq!(world.rollout(id).sets.disturbed, set([4, 5]));
     world.report(4, Some(&old), Progress::Healthy, true);
     assert_eq!(world.rollout(id).sets.disturbed, set([4, 5]), "that is what it ran before");
+
     world.report(4, Some(&new), Progress::Healthy, true);
     assert_eq!(world.rollout(id).sets.disturbed, set([5]));
     finish(&mut world, id);
@@ -284,6 +291,7 @@ fn uncordoned_targets_follow_an_in_place_rollout_step_by_step() {
         (set([1, 2, 3]), set([0])),
         "they serve, and one may stop"
     );
+
     let events = world.ok(uncordon(1)).events;
     assert_eq!(
         (events, on(&world, &new)),
@@ -291,6 +299,7 @@ fn uncordoned_targets_follow_an_in_place_rollout_step_by_step() {
         "it is cordoned no more, and still waits for its turn"
     );
     assert_eq!(step(&world, 0), Some(catch_up([1], [])));
+
     world.ok(catch_up([1], []));
     assert_eq!(step(&world, 0), None);
     world.report(1, Some(&new), Progress::Healthy, true);
@@ -345,6 +354,7 @@ fn stragglers_go_with_the_next_rollout() {
     world.ok(FleetAction::Join { info: info(2) });
     world.connect(1, &set(0..3));
     world.report(2, Some(&old), Progress::Healthy, true);
+
     for target in 0..2 {
         world.ok(RolloutAction::AssignTargets {
             rollout: id,
@@ -353,11 +363,13 @@ fn stragglers_go_with_the_next_rollout() {
         });
         world.report(target, Some(&new), Progress::Healthy, true);
     }
+
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.deployment().stragglers, set([2]));
     let third = world.release(3, &file);
     let id = world.start(&third, Purpose::Deploy).unwrap();
     assert_eq!((step(&world, 0), world.refused(catch_up([2], []))), (None, "held"));
+
     world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([2]), left_out: set([]) });
     assert_eq!(world.assigned(2), Some(third));
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
@@ -388,6 +400,7 @@ fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() 
         });
         world.report(target, Some(&bad), Progress::Healthy, true);
     }
+
     world.connect(1, &set([2, 3]));
     world.ok(FleetAction::DeclareLost { targets: set([0, 1]) });
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
@@ -395,15 +408,18 @@ fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() 
     let lost = set([0, 1]);
     let back = decide(&world, id, &connected, &lost, 0).action.unwrap();
     assert_eq!(back, RolloutAction::RevertTargets { rollout: id, targets: set([2]) });
+
     world.ok(back);
     world.report(2, Some(&good), Progress::Healthy, true);
     let end = decide(&world, id, &connected, &lost, 0).action.unwrap();
     assert_eq!(end, RolloutAction::FinishRollback { rollout: id, unreachable: lost.clone() });
+
     world.ok(end);
     assert_eq!((world.rollout(id).state, on(&world, &bad)), (RolloutState::RolledBack, lost));
     assert_eq!(step(&world, 0), None, "they are away");
     world.connect(1, &set(0..4));
     assert_eq!(step(&world, 0), Some(catch_up([0], [])));
+
     world.ok(catch_up([0], []));
     world.report(0, Some(&good), Progress::Healthy, true);
     world.ok(step(&world, 0).unwrap());

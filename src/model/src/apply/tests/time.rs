@@ -18,6 +18,7 @@ fn clock_ahead_by_a_year_expires_no_artifact_and_forgets_no_answer() {
     let mut first = world.command(request(100));
     first.idempotency_key = Some("k".into());
     world.propose(first.clone()).unwrap();
+
     let before = now(&world);
     world.wall_offset = YEAR;
     for number in 0..20 {
@@ -25,10 +26,12 @@ fn clock_ahead_by_a_year_expires_no_artifact_and_forgets_no_answer() {
         command.idempotency_key = Some(format!("k{number}"));
         world.propose(command).unwrap();
     }
+
     assert!(now(&world) <= before + 20 * 6000, "it advanced by {} ms", now(&world) - before);
     assert!(world.propose(first).unwrap().outcome.replayed, "the answer is remembered");
     let clock = world.get::<Cluster>(Key::all()).clock.now;
     assert!(expired_artifacts(&world.tables, clock, 9).unwrap().is_empty());
+
     // Once the wall clock is corrected, the adopted time continues to advance.
     world.wall_offset = 0;
     let ahead = now(&world);

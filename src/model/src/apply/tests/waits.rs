@@ -101,12 +101,14 @@ fn wave_is_changed_then_waited_for_by_name() {
             left_out: none.clone()
         })
     );
+
     world.change_wave(id);
     let next = decide(&world, id, &all, &none, 1);
     assert!(
         matches!(waits(&next), WaitReason::Convergence { targets, .. } if *targets == sample([canary])),
         "{next:?}"
     );
+
     let late = decide(&world, id, &all, &none, LATE);
     assert!(
         matches!(
@@ -128,10 +130,12 @@ fn disconnected_target_is_waited_for_until_it_is_lost() {
     let others = set(0..6) - set([canary]);
     let none = set([]);
     world.change_wave(id);
+
     let away = decide(&world, id, &others, &none, LATE);
     assert_eq!(*waits(&away), WaitReason::Reconnection { targets: sample([canary]) });
     let lost = decide(&world, id, &others, &set([canary]), LATE);
     assert!(matches!(verdict(&lost), Some((Verdict::Fail, _))), "{lost:?}");
+
     world.report(canary, Some(&release), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).gate, Gate::Bake);
@@ -140,12 +144,14 @@ fn disconnected_target_is_waited_for_until_it_is_lost() {
         *waits(&baking),
         WaitReason::Bake { elapsed: Millis::from_secs(3), duration: Millis::from_secs(10) }
     );
+
     world.pass_checks(id).unwrap();
     let targets = sample([canary]);
     assert_eq!(
         *waits(&decide(&world, id, &others, &none, 11)),
         WaitReason::Reconnection { targets: targets.clone() }
     );
+
     let lost = set([canary]);
     assert_eq!(
         *waits(&decide(&world, id, &others, &lost, 11)),
@@ -177,15 +183,18 @@ fn wave_without_connected_targets_never_passes() {
     let away = decide(&world, id, &others, &set([]), LATE);
     assert_eq!(*waits(&away), WaitReason::Connection { targets: sample([canary]) });
     assert!(!waits(&away).needs_person(), "it returns or is lost soon");
+
     let left_out = decide(&world, id, &others, &set([canary]), LATE).action.unwrap();
     assert!(
         matches!(&left_out, RolloutAction::AssignTargets { targets, left_out: unreachable, .. } if targets.is_empty() && unreachable.contains(canary))
     );
+
     world.ok(left_out);
     assert_eq!(
         *waits(&decide(&world, id, &others, &set([canary]), LATE)),
         WaitReason::NoTargetsConnected { wave: 0 }
     );
+
     // Once the target is back, it is assigned the release and is no longer left out.
     world.ok(decide(&world, id, &set(0..6), &set([]), 0).action.unwrap());
     assert!(world.rollout(id).sets.left_out.is_empty());
@@ -214,12 +223,14 @@ fn wave_fails_when_failed_targets_exhaust_the_unavailability_budget() {
     let file = PipelineFile::parse(&text).unwrap();
     let (mut world, _) = World::with_fleet(4, FILE);
     world.deployed(1, &file);
+
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let all = set(0..4);
     let none = set([]);
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.changed, set([0]));
+
     world.report(0, Some(&release), Progress::Failed, true);
     let next = decide(&world, id, &all, &none, 1);
     assert_eq!(*waits(&next), WaitReason::Availability { targets: sample(1..4) });
@@ -248,6 +259,7 @@ fn blocked_and_paused_rollouts_say_what_they_wait_for() {
     let waiting = world.start(&release, Purpose::Deploy).unwrap();
     let blocked = WaitReason::Blocked(BlockReason::Rollout(RolloutId(77)));
     assert_eq!(*waits(&decide(&world, waiting, &all, &none, 0)), blocked);
+
     world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
     let paused = decide(&world, id, &all, &none, 0);
     let reason = PauseReason::Requested(Some("lunch".into()));
@@ -275,16 +287,19 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     for target in world.wave_targets(id) {
         world.report(target, Some(&bad), Progress::Healthy, true);
     }
+
     let touched: Vec<u32> = world.wave_targets(id).iter().collect();
     world.report(touched[0], Some(&bad), Progress::Unhealthy, false);
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     let all = set(0..5);
     let none = set([]);
+
     // The broken target is reverted first. While it is down, no serving target is reverted.
     world.ok(decide(&world, id, &all, &none, 0).action.unwrap());
     assert_eq!(world.rollout(id).sets.reverted, set([touched[0]]));
     let next = decide(&world, id, &all, &none, 1);
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");
+
     // The reverted targets never recover. The others are still reverted, one deadline apart.
     for _ in 0..3 {
         let wave = 0;
@@ -301,6 +316,7 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
                 elapsed
             })
         );
+
         world.ok(RolloutAction::RecordElapsed {
             rollout: id,
             wave,
@@ -310,6 +326,7 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
         });
         world.ok(decide(&world, id, &all, &none, LATE).action.unwrap());
     }
+
     world.report(touched[3], Some(&good), Progress::Healthy, true);
     miss_deadline(&mut world, id);
     let end = decide(&world, id, &all, &none, LATE).action.unwrap();

@@ -40,6 +40,7 @@ fn rollout_wakes_for_each_record_that_it_reads_and_one_elsewhere_sleeps() {
     let woken = |changed: ChangedInputs| {
         (changed.affects(id, &inputs), changed.affects(RolloutId(77), &elsewhere))
     };
+
     let last = |is_of_kind: fn(&Change) -> bool| {
         world
             .applied
@@ -49,6 +50,7 @@ fn rollout_wakes_for_each_record_that_it_reads_and_one_elsewhere_sleeps() {
             .unwrap()
             .clone()
     };
+
     let read = [
         last(|change| matches!(change, Change::Rollout(_))),
         last(|change| matches!(change, Change::Deployment(_))),
@@ -61,6 +63,7 @@ fn rollout_wakes_for_each_record_that_it_reads_and_one_elsewhere_sleeps() {
         Change::Removed(Table::PortLeases, key(0_u32).then("shop")),
         Change::Removed(Table::Targets, key(3_u32)),
     ];
+
     for change in &read {
         assert_eq!(woken(ChangedInputs::of([change], set([]))), (true, false), "{change:?}");
     }
@@ -84,6 +87,7 @@ fn batch_has_its_whole_deadline_and_fails_right_after() {
         [Some(over), Some(over), None]
     );
     assert!(matches!(verdict(&decide_at(&world, id, over)), Some((Verdict::Fail, _))));
+
     world.connect(1, &set([]));
     assert_eq!(
         due(&world, id, Millis(0)),
@@ -115,6 +119,7 @@ fn step_of_a_rollback_has_its_whole_deadline() {
         targets_assigned: 8,
         elapsed,
     };
+
     world.ok(record.clone());
     // A leader that got no answer proposes the same action again.
     world.ok(record);

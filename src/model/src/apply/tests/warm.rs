@@ -42,6 +42,7 @@ fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
         restarts: 0,
         has_data: false,
     };
+
     let report = Report {
         pipeline: name("shop"),
         environment: "production".parse().unwrap(),
@@ -142,6 +143,7 @@ fn rollback_to_the_warm_release_moves_all_traffic_in_the_command_that_asks_for_i
     let late = stop(&deploy);
     let back = deploy.ask_rollback(deploy.old.clone());
     assert_eq!(routed(&deploy), (3, 4, Some("0%".into())));
+
     deploy.world.ok(late);
     deploy.world.begin(back);
     assert_eq!(
@@ -149,6 +151,7 @@ fn rollback_to_the_warm_release_moves_all_traffic_in_the_command_that_asks_for_i
         ("0%", Some(deploy.old.clone())),
         "it runs until it is taken back"
     );
+
     deploy.world.complete(back);
     assert_eq!((deploy.world.assigned(0), deploy.beside(0)), (Some(deploy.old.clone()), None));
     assert_eq!(deploy.traffic(), "0%");
@@ -207,12 +210,14 @@ fn stable_release_gets_its_traffic_back_when_two_rollbacks_are_both_aborted() {
     let third = deploy.world.deployed(3, &PipelineFile::parse(FILE).unwrap());
     deploy.old = std::mem::replace(&mut deploy.new, third);
     (0..4).for_each(|target| report_old(&mut deploy, target, InstanceState::Warm));
+
     let running = deploy.ask_rollback(deploy.old.clone());
     deploy.world.begin(running);
     deploy.world.change_wave(running);
     let waiting = deploy.ask_rollback(first);
     deploy.world.ok(abort(running));
     assert_eq!(deploy.traffic(), "0%", "the other rollback still wants to leave it");
+
     deploy.world.ok(abort(waiting));
     deploy.world.ok(RolloutAction::RevertTargets { rollout: running, targets: set(0..4) });
     deploy.world.ok(RolloutAction::FinishRollback { rollout: running, unreachable: set(0..4) });

@@ -72,6 +72,7 @@ fn make_offer<T: Tables>(
     if build.verification().is_some() {
         return Ok(Subject::Build(build.id));
     }
+
     let scopes = Scopes::of(&*context.tables, &build)?;
     let mut offer =
         Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
@@ -80,6 +81,7 @@ fn make_offer<T: Tables>(
         .filter(|_| !build.reuse.is_forced && !build.is_of_fork());
     offer.unchanged_since =
         unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
+
     for key in lookup.caches.iter().filter(|_| offer.unchanged_since.is_none()) {
         let found = scopes.cache(&*context.tables, &build, *key)?;
         let is_exact = found.as_ref().is_some_and(|saved| saved.cache.key == *key);
@@ -92,6 +94,7 @@ fn make_offer<T: Tables>(
             saved.put_as_used(context.tables)?;
         }
     }
+
     build.reuse.inputs = scopes.written.as_ref().map(|scope| scopes.name_of(scope, lookup.inputs));
     build.reuse.offer = Some(Box::new(offer));
     save(context, build)
@@ -112,6 +115,7 @@ fn save_cache<T: Tables>(
             format!("{} is more than half of the servers' `cache_size`", ByteSize(bytes)),
         ));
     }
+
     let family = SavedCache::family(&*tables, &build.pipeline, &scope, cache.key.family)?;
     // A cache with the same key exists if two builds ran concurrently, or if the objects of the
     // first cache were lost.
@@ -119,6 +123,7 @@ fn save_cache<T: Tables>(
     if let Some(replaced) = same.or(family.first().filter(|_| family.len() >= FAMILY_MAX)) {
         replaced.remove(tables)?;
     }
+
     CacheTotals::change(tables, |totals| {
         totals.saved_bytes = totals.saved_bytes.saturating_add(bytes)
     })?;
@@ -161,11 +166,13 @@ pub(crate) fn take_unchanged<T: Tables>(
     let found = offered.map(|id| Unchanged::of(&*context.tables, id)).transpose()?.flatten();
     let found =
         found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
+
     // This build is not indexed by its inputs, so later builds refer to the build that really ran.
     (build.reuse.unchanged_since, build.reuse.inputs) = (offered, None);
     CacheTotals::change(context.tables, |totals| totals.unchanged_builds += 1)?;
     close_attempt(context, &mut build, AttemptEnd::Succeeded, log)?;
     pass_states(context, &mut build, BuildState::ReadyToDeploy)?;
+
     let Artifact { digest, size, unpacked_size, manifest, .. } = found.artifact;
     let stored = StoredArtifact {
         digest,

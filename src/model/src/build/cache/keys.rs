@@ -56,6 +56,7 @@ pub fn cache_key(
         .iter()
         .filter(|(path, _)| is_too_slow || filter.concerns(std::slice::from_ref(path)))
         .collect();
+
     // A branch that may not use a secret must not find files that were fetched with that secret.
     let secrets = secrets_of(file);
     let setting = digest_of([system].into_iter().chain(secrets.iter().copied()));

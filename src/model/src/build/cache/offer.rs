@@ -72,6 +72,7 @@ impl Scopes {
         };
         let head: Option<ConsideredRef> =
             tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+
         // A manual build may combine any commit with any ref.
         let (scope, is_writer) = match head {
             _ if build.is_of_fork() => (build.git_ref.clone(), false),
@@ -84,6 +85,7 @@ impl Scopes {
             Source::Remote(url) => url.as_str(),
         };
         let default = default_ref(tables, &pipeline)?;
+
         // Forks may read caches once the pipeline's last login is removed. They must not find the
         // caches that were saved before then.
         let private = (pipeline.access != Default::default()).then_some("private");

@@ -186,6 +186,7 @@ pub(crate) fn follow_build(
         }
         _ => {}
     }
+
     let ended =
         after.filter(|after| before.live_attempt().is_some() && after.live_attempt().is_none());
     let Some(attempt) =

@@ -112,17 +112,20 @@ fn key_follows_the_files_that_it_names_and_the_family_the_image() {
             .collect();
         cache_key(&file, &file.cache[0], system, &files).0
     };
+
     let first = of("host", ["1", "1", "1"]);
     assert_eq!(first, of("host", ["1", "1", "2"]));
     for other in [of("host", ["2", "1", "1"]), of("host", ["1", "2", "1"])] {
         assert!(other.family == first.family && other.files != first.files);
     }
+
     assert_ne!(first.family, of("debian", ["1", "1", "1"]).family);
     let private =
         PipelineFile::parse("[build]\nrun = 'true'\nsecrets = ['token']\n[package]\nrun = 'true'")
             .unwrap();
     let with_secrets = cache_key(&private, &file.cache[0], "host", &[]).0;
     assert!(with_secrets.has_secrets && !first.has_secrets && with_secrets.family != first.family);
+
     for path in [".", "a/*/deps"] {
         assert!(
             PipelineFile::parse(&format!("[[cache]]\nkey = ['a']\npaths = ['{path}']")).is_err(),
@@ -138,6 +141,7 @@ fn inputs_follow_tree_image_and_file_and_a_variable_only_where_the_file_names_it
     let [first, second] = ids.map(|id| world.get::<Build>(key(id.0)));
     let plain = inputs(&first, "tree", "host", "make");
     assert_eq!(inputs(&second, "tree", "host", "make"), plain);
+
     for (tree, system, text) in
         [("other", "host", "make"), ("tree", "debian", "make"), ("tree", "host", "make all")]
     {
@@ -207,11 +211,13 @@ fn fork_tag_and_commit_that_only_claims_a_branch_save_nothing() {
         assert_eq!(world.refused(save(build, 1, 10)), "invalid", "{git_ref}");
         succeed(world, build, "");
     }
+
     assert_eq!(
         push(world, MAIN, 9, 1),
         Some((1, true)),
         "nor do they stand in for a build of their tree"
     );
+
     let mut saved: SavedCache = world.tables.scan(&Scan::all(), 1).unwrap().remove(0);
     saved.cache.key.has_secrets = true;
     world.put(&saved);
@@ -245,6 +251,7 @@ fn fork_reads_no_cache_from_when_the_pipeline_had_private_submodules() {
             ..SourceAccess::default()
         },
     );
+
     push(world, MAIN, 1, 1);
     give(world, SourceAccess::default());
     let fork = request(world, "refs/pull/7/head", 2, Cause::Push);
@@ -314,6 +321,7 @@ fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
     for (number, lock) in (1..).zip([1, 2, 3, 4, 1, 5]) {
         push(world, MAIN, number, lock);
     }
+
     let locks = |world: &World| -> Vec<u8> {
         world
             .tables
@@ -323,16 +331,19 @@ fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
             .map(|saved| saved.cache.key.files.0[0])
             .collect()
     };
+
     assert_eq!(locks(world), [1, 3, 4, 5]);
     let build = request(world, TOPIC, 7, Cause::Push);
     start(world, build, 7, 3);
     assert_eq!(world.refused(save(build, 6, 31)), "invalid");
+
     world.ok(save(build, 6, 30));
     world.ok(save(build, 6, 30));
     assert_eq!(
         (locks(world), CacheTotals::load(&world.tables).unwrap().bytes),
         (vec![3, 4, 5, 6], 60)
     );
+
     succeed(world, build, "");
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();
@@ -367,6 +378,7 @@ fn water_mark_forgets_the_less_recently_used_half_of_the_caches() {
     for (number, lock) in [(1, 1), (2, 2), (3, 3), (4, 1)] {
         push(world, MAIN, number, lock);
     }
+
     world.ok(CacheAction::Evict);
     assert_eq!(locks(world), [1, 2, 3], "there is space");
     world.ok(ArtifactAction::RecordLevel { level: Level::Low });
@@ -426,6 +438,7 @@ fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secret
         log: None,
     };
     push(world, MAIN, 1, 1);
+
     let build = request(world, TOPIC, 2, Cause::Push);
     assert_eq!(start(world, build, 1, 1).unchanged_since, Some(BuildId(1)));
     world.ok(take(build));
@@ -436,6 +449,7 @@ fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secret
     );
     assert_eq!(ended.reuse, Reuse { unchanged_since: Some(BuildId(1)), ..Reuse::default() });
     assert_eq!(CacheTotals::load(&world.tables).unwrap().unchanged_builds, 1);
+
     let runs = |world: &mut World, number, cause, build_table| {
         let build = request(world, MAIN, number, cause);
         assert_eq!(start(world, build, 1, 1).unchanged_since, None);
@@ -443,6 +457,7 @@ fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secret
         succeed(world, build, build_table);
     };
     runs(world, 1, Cause::Manual, "");
+
     let newest: Artifact = world.get(key(artifact(3).digest.hex().as_str()));
     world.put(&Artifact { deleted_at: Some(newest.created_at), ..newest });
     runs(world, 4, Cause::Push, "run = 'true'\nsecrets = ['token']");

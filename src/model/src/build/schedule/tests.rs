@@ -34,6 +34,7 @@ fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -
         pipeline.scheduling.runner_labels = labels(called == "gpu");
         (pipeline.name.clone(), PipelineUsage { pipeline: Arc::new(pipeline), running: 0 })
     });
+
     let runners = runners.iter().enumerate().map(|(number, count)| {
         let resources = cpus(*count);
         let labels = labels(number == 2);
@@ -46,6 +47,7 @@ fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -
         };
         RunnerCapacity { runner: Arc::new(runner), left: resources }
     });
+
     let queue =
         builds.iter().zip(0..).map(|(&(pipeline, branch, count, minutes), number)| QueuedBuild {
             build: BuildId(number),
@@ -115,10 +117,12 @@ fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
         Vec::from_iter(input.schedule().assign.iter().map(|(_, runner)| runner.to_string()))
     };
     assert_eq!(runners(&input), ["r1", "r1"]);
+
     Arc::make_mut(&mut input.runners[0].runner).recent.insert(name("a"), Timestamp(1));
     assert_eq!(runners(&input), ["r0", "r1"]);
     input.queue[0].avoided = Some(name("r0"));
     assert_eq!(runners(&input), ["r1", "r0"]);
+
     input.runners[1].left = cpus(0);
     assert_eq!(order(&input), [0], "a lost attempt is no reason to wait");
     input.queue[0].is_repetition = true;
@@ -140,6 +144,7 @@ fn input_after_losses(free: &[u32], losers: &[&str]) -> SchedulerInput {
         world.ok(BuildAction::Assign { build, runner: name(runner) });
         world.ok(BuildAction::EndAttempt { build, attempt, end: lost(), log: None });
     }
+
     let mut input = input(9, &vec![4; free.len()], &[]);
     let queued = QueuedBuild::of(&world.get(key(build.0))).unwrap();
     input.queue.push(QueuedBuild {
@@ -174,6 +179,7 @@ fn build_that_was_lost_twice_waits_for_a_runner_that_has_not_lost_it_if_there_is
         (&[1, 4], &["r0", "r1"], "r0"),
         (&[0, 4], &["r0", "r1"], "r1"),
     ];
+
     for (free, losers, expected) in cases {
         assert_eq!(
             placement(&input_after_losses(free, losers)),
@@ -238,6 +244,7 @@ fn pool_grows_by_the_builds_that_it_could_start_and_keeps_its_oldest_runner() {
     };
     assert_eq!(advice(12, ("a", "main", 1, 0)), [Grow(4), Stay]);
     assert_eq!(advice(12, ("a", "main", 2, 0)), [Grow(12), Stay]);
+
     for (concurrency, build) in
         [(6, ("a", "main", 1, 0)), (12, ("a", "main", 4, 0)), (12, ("gpu", "main", 1, 0))]
     {

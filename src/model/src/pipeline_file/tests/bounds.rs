@@ -77,6 +77,7 @@ fn variables_set_without_a_build_have_the_bounds_of_a_file() {
         set("", (0..count).map(|number| (format!("V{number}"), Some(String::new()))).collect())
     };
     assert_eq!([256, 257].map(variables), [None, Some("too_large")]);
+
     let bytes = |bytes: usize| set("", [("V".to_owned(), Some("x".repeat(bytes - 1)))].into());
     assert_eq!([1 << 20, (1 << 20) + 1].map(bytes), [None, Some("too_large")]);
     let environments = |count| {

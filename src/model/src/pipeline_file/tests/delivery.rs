@@ -41,6 +41,7 @@ gates = [
     { prometheus = 'max(queue_depth{release="${release}"})', below = 1000 },
     { prometheus = 'avg(rate(process_cpu_seconds_total{release="${release}"}[1m]))', compare = "not-higher" },
 ]"#;
+
     let file = parse(&text(WEB, deploy));
     let deploy = file.deploy_to(&"x".parse().unwrap());
     assert_eq!(
@@ -74,6 +75,7 @@ fn each_kind_of_sticky_is_read_printed_and_in_the_schema() {
         assert_eq!(parse(&printed(&file)), file);
         assert!(schema.contains(&format!("\"{word}\"")), "{word} in {schema}");
     }
+
     assert_refused(
         WEB,
         "sticky = { header = 'a', zzzzzzzzzz = 1 }",
@@ -93,6 +95,7 @@ fn setting_that_needs_two_releases_is_refused_where_only_one_can_run() {
         (compare, "comparing two releases"),
         ("keep_warm = '1h'", "keeping the old release warm"),
     ];
+
     for (line, what) in settings {
         for (service, obstacle, way_out) in [
             ("", "needs a service that speaks HTTP", "give a service `health = "),
@@ -117,6 +120,7 @@ fn setting_that_needs_two_releases_is_refused_where_only_one_can_run() {
             assert_refused(&services, line, (3, obstacle, way_out));
         }
     }
+
     for (line, _) in &settings[2..] {
         let deploy = format!("strategy = 'rolling'\nbake = '1m'\n{line}");
         assert_refused(

@@ -19,6 +19,7 @@ fn the_example_says_what_it_seems_to_say() {
     assert_eq!((file.build.cpu, file.build.memory), (Thousandths(2000), ByteSize(4 << 30)));
     assert_eq!(file.build.timeout, Millis::from_secs(1800));
     assert_eq!(file.package.as_ref().unwrap().run, "make install prefix=$OUT");
+
     let api = &file.service[&"api".parse().unwrap()];
     assert_eq!(api.start, Start::Beside);
     assert_eq!(api.ports[&"http".parse().unwrap()], Port::Auto);
@@ -32,11 +33,13 @@ fn the_example_says_what_it_seems_to_say() {
     );
     assert_eq!((api.stop.signal, api.stop.drain), (Signal::Term, Millis::from_secs(10)));
     assert_eq!(api.secrets["TLS_KEY"], SecretUse::File("tls_key".to_owned()));
+
     let production = "production".parse().unwrap();
     let deploy = file.deploy_to(&production);
     assert_eq!(deploy.strategy, Strategy::Canary);
     assert_eq!(deploy.waves, [Amount::Count(1), share(1000), share(5000), share(10_000)]);
     assert_eq!((deploy.order.clone(), deploy.spread), (Order::Region, Spread::Zone));
+
     let branches = ["main", "mainly", "release/2/x", "release/2"];
     assert_eq!(branches.map(|branch| deploy.is_automatic_for(branch)), [true, false, false, true]);
     let env = file.env_of(&"api".parse().unwrap(), &production);
@@ -60,6 +63,7 @@ fn little_is_needed() {
         Health { port: Some(http.clone()), http: Some("/".to_owned()), ..Health::default() }
     );
     assert_eq!((web.start, web.stop.drain), (Start::Beside, Millis::from_secs(10)));
+
     let deploy = file.deploy_to(&"anywhere".parse().unwrap());
     assert_eq!((deploy.bake, deploy.max_unavailable), (Millis::from_secs(300), share(1000)));
     assert_eq!(parse(""), PipelineFile::default());
@@ -178,6 +182,7 @@ fn an_older_or_newer_version_can_read_it() {
         run: &'static str,
         entangled: bool,
     }
+
     let newer = Newer {
         paths: vec!["a/**".to_owned()],
         build: NewerBuild { run: "make", entangled: true },
@@ -187,6 +192,7 @@ fn an_older_or_newer_version_can_read_it() {
     let mut bytes = Vec::new();
     serde::Serializer::serialize_bytes(&mut rmp_serde::Serializer::new(&mut bytes), &packed)
         .unwrap();
+
     let file: PipelineFile = rmp_serde::from_slice(&bytes).unwrap();
     assert_eq!((file.paths, file.build.run.as_deref()), (vec!["a/**".to_owned()], Some("make")));
     assert_eq!(

@@ -44,6 +44,7 @@ fn printed(file: &PipelineFile) -> String {
         };
         kept.map(|(key, value)| (key, inner(value))).collect()
     }
+
     fn inner_item(item: toml::Value) -> toml::Value {
         match item {
             toml::Value::Table(table) => toml::Value::Table(without_empty_lists(table)),

@@ -287,6 +287,7 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
             ],
         ),
     ];
+
     for (text, expected) in cases {
         assert_eq!(refused(text), *expected, "{text}");
     }
@@ -371,10 +372,12 @@ fn sizes_are_bounded() {
         PipelineFile::parse(&services).unwrap_err()[0].message,
         "`service` has 65 entries, at most 64 are possible"
     );
+
     let waves: String = (1..33).map(|number| format!("{number}, ")).collect();
     let found =
         PipelineFile::parse(&format!("[deploy.x]\nwaves = [{waves} \"100%\"]")).unwrap_err();
     assert_eq!(found[0].message, "`deploy.x.waves` has 33 entries, at most 32 are possible");
+
     let nested = format!("paths = {}{}", "[".repeat(50_000), "]".repeat(50_000));
     assert_eq!(PipelineFile::parse(&nested).unwrap_err()[0].code, "syntax");
     let keys: String = (0..50_000).map(|number| format!("k{number} = 1\n")).collect();
@@ -398,6 +401,7 @@ fn build_reaches_only_single_hosts() {
         "each once"
     );
     assert_eq!((read("\"none\"").unwrap(), read("[]").unwrap()), (Network::None, Network::None));
+
     for bad in
         ["[::1]:8080", ":443", "a b:443", "https://a:443", "me@a:443", "*.a:443", "a:0", "a:http"]
     {

@@ -50,6 +50,7 @@ fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
             path,
         );
     }
+
     if let Some((one_of, object)) = schema["oneOf"].as_array().zip(value.as_object()) {
         let one =
             one_of.iter().find(|one| object.keys().any(|key| one["properties"].get(key).is_some()));
@@ -60,6 +61,7 @@ fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
             path,
         );
     }
+
     match value {
         Value::Object(object) => {
             for (key, value) in object.iter().filter(|(_, value)| !value.is_null()) {
@@ -117,6 +119,7 @@ fn every_table_refuses_unknown_keys() {
         {
             open.push(path.clone());
         }
+
         match schema {
             Value::Object(object) => {
                 object.iter().for_each(|(key, inner)| visit(inner, format!("{path}/{key}"), open))
@@ -128,6 +131,7 @@ fn every_table_refuses_unknown_keys() {
             _ => {}
         }
     }
+
     visit(&schema, String::new(), &mut open);
     assert!(open.is_empty(), "{open:?}");
     assert!(!schema.to_string().contains("null"), "TOML has no null");
@@ -155,6 +159,7 @@ fn parser_and_schema_know_the_same_keys() {
         ("[[deploy.a.gates]]", "Gate"),
         ("[deploy.a.rollback]", "Rollback"),
     ];
+
     let definitions: BTreeSet<&str> = schema["$defs"]
         .as_object()
         .unwrap()
@@ -163,6 +168,7 @@ fn parser_and_schema_know_the_same_keys() {
         .map(|(name, _)| name.as_str())
         .collect();
     assert_eq!(definitions, sections[1..].iter().map(|(_, name)| *name).collect());
+
     for (header, name) in sections {
         let found = PipelineFile::parse(&format!("{header}\nzzzzzzzzzz = 1\n")).unwrap_err();
         let help = found

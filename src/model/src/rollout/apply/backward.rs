@@ -83,6 +83,7 @@ fn stop<T: Tables>(
     if rollout.state == RolloutState::RollingBack {
         return save_head(context, rollout);
     }
+
     let by = context.principal.clone();
     if rollout.has_tried_release() {
         // Only the head is needed here. The rollout's targets are read later, when they are
@@ -90,6 +91,7 @@ fn stop<T: Tables>(
         turn_back(context, &mut rollout, RollbackReason::Aborted { by, why }, false)?;
         return save_head(context, rollout);
     }
+
     let rollout = context.rollout(id)?;
     if !rollout.has_moved_targets() {
         return end(context, rollout, RolloutState::Canceled, Some(EndReason::Aborted { by, why }));
@@ -154,6 +156,7 @@ fn turn_back<T: Tables>(
     rollout.pending.clear();
     task::lifecycle::end_step(context, rollout)?;
     move_to(context, rollout, RolloutState::RollingBack, Some(&reason))?;
+
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     traffic::withdraw(context, &mut deployment, rollout);
     // A release that was deployed here before is not to blame. That applies to the release of a
@@ -165,6 +168,7 @@ fn turn_back<T: Tables>(
     {
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
     }
+
     context.put_deployment(&mut deployment)?;
     if let Some(stable) = &rollout.stable {
         pins::announce_replacements(context, rollout, stable)?;
@@ -183,25 +187,30 @@ pub(crate) fn revert_targets<T: Tables>(
     if rollout.state != RolloutState::RollingBack || !targets.is_subset(&rollout.touched()) {
         return Err(illegal(&rollout, RefusedStep::RevertOthers));
     }
+
     // Targets that missed the deadline no longer hold up the others. The deadline restarts for the
     // targets of this batch, which do count as unavailable.
     rollout.sets.given_up = rollout.given_up();
     rollout.elapsed = Millis(0);
     lease_stable(context, &rollout, targets)?;
+
     let lost = lost_of(context.tables, &members)?;
     let newly = targets - &rollout.sets.reverted;
     let serving = ObservedSets::of(context.tables, &rollout.deployment_id(), &newly)?.serving;
     let stopping = &serving - &availability::at_risk(&rollout, &members, &lost);
+
     // Targets that were down before but serve now stop because of this batch, so they count as
     // unavailable.
     rollout.sets.down_before -= serving;
     rollout.sets.reverted |= targets;
+
     let at_risk = availability::at_risk(&rollout, &members, &lost);
     if is_enforced(Check::RollbackAvailability)
         && let Some(bound) = availability::violation(&rollout, &at_risk, &stopping)
     {
         return Err(Rejection::TooManyUnavailable { subject: Subject::Rollout(id), bound }.into());
     }
+
     context
         .event(Subject::Rollout(id), EventKind::RolloutTargetsReverted)
         .data(DataKey::Targets, targets.len());
@@ -224,20 +233,24 @@ pub(crate) fn finish_rollback<T: Tables>(
     if rollout.state != RolloutState::RollingBack || !all_reverted {
         return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));
     }
+
     review_quarantine(context, &mut rollout)?;
     let missing = touched - &rollout.sets.restored;
     let absent = &missing & unreachable;
     rollout.sets.left_out |= &absent;
+
     let stuck = &missing - unreachable;
     if stuck.is_empty() {
         let reason = EndReason::Restored { unreachable: absent.len() };
         return end(context, rollout, RolloutState::RolledBack, Some(reason));
     }
+
     // The leader may have decided to finish just before a restored target reported that it is
     // restarting.
     if !rollout.is_rollback_late() {
         return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));
     }
+
     let reason = EndReason::NotRestored { targets: stuck.len() };
     rollout.sets.restore_failed = stuck;
     end(context, rollout, RolloutState::Failed, Some(reason))

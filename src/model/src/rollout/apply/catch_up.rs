@@ -36,6 +36,7 @@ pub(crate) fn catch_up<T: Tables>(
     if let Some(Quarantined { release, rollout, .. }) = deployment.quarantine_of_stable().cloned() {
         return Err(Rejection::Quarantined { release, environment: subject, rollout }.into());
     }
+
     let Some(pace) = Pace::of(context.tables, &deployment)? else {
         return Err(Rejection::NotFound(subject).into());
     };
@@ -45,6 +46,7 @@ pub(crate) fn catch_up<T: Tables>(
     if !cordoned_of(context.tables, targets)?.is_empty() {
         return Err(invalid("targets", "a cordoned target keeps its release"));
     }
+
     let observed = ObservedSets::of(context.tables, &deployment.id(), targets)?;
     let mut stopping = RoaringBitmap::new();
     for index in targets {
@@ -56,6 +58,7 @@ pub(crate) fn catch_up<T: Tables>(
         }
         deployment.stop_retaining(index);
     }
+
     let at_risk = &(&pace.at_risk - given_up) | &stopping;
     if !stopping.is_empty() && is_enforced(Check::Availability) {
         let unavailable = at_risk.len();
@@ -70,6 +73,7 @@ pub(crate) fn catch_up<T: Tables>(
             return Err(Rejection::TooManyUnavailable { subject, bound }.into());
         }
     }
+
     deployment.catching_up = at_risk | ((pace.lost & &deployment.catching_up) - given_up);
     context.put_deployment(&mut deployment)?;
     if !targets.is_empty() {
@@ -120,6 +124,7 @@ pub(crate) fn follow_again<T: Tables>(
     for id in release.iter().chain(&deployment.stable) {
         in_place |= context.release(id)?.file.starts_in_place();
     }
+
     let observed = ObservedSets::of(context.tables, &deployment.id(), &[target].into())?;
     // A waiting rollback needs its own check, because it quarantines the stable release only when
     // it starts.

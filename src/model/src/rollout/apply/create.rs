@@ -62,6 +62,7 @@ pub(crate) fn create<T: Tables>(
     if request.is_forced && request.reason.why().is_none() {
         return Err(invalid("force", "it needs a reason, given with `--why`"));
     }
+
     let mut clearance = check_request(
         context.tables,
         &environment,
@@ -70,6 +71,7 @@ pub(crate) fn create<T: Tables>(
         Some(&request.by),
         context.steady,
     )?;
+
     clearance.authors = clearance.authors.and(&request.by);
     if request.purpose == Purpose::Rollback
         && let Some(same) = running_rollback(context.tables, &deployment)?
@@ -80,6 +82,7 @@ pub(crate) fn create<T: Tables>(
     if environment.target_count == 0 {
         return Err(Rejection::NoTargets(Subject::Environment(environment.name)).into());
     }
+
     let total = u32::try_from(environment.target_count).unwrap_or(u32::MAX);
     // The settings are computed again when the rollout starts. The plan excludes cordoned targets,
     // so its total may be lower.
@@ -91,10 +94,12 @@ pub(crate) fn create<T: Tables>(
         request.purpose,
         total,
     )?;
+
     // Nothing may be rejected below this line. If an automatic rollout is rejected, the rest of its
     // command is still applied, so a rejection must come before any change.
     let id = RolloutId(context.cluster.next_rollout);
     context.cluster.next_rollout += 1;
+
     let mut rollout = Rollout::new(RolloutHead {
         id,
         pipeline: release.id.pipeline.clone(),
@@ -128,11 +133,13 @@ pub(crate) fn create<T: Tables>(
         unsettled_chunks: Some(Default::default()),
         before_releases: Vec::new(),
     });
+
     rollout.blocked = blocked(&environment, Some(&deployment), &rollout, context.at)
         .or(Some(BlockReason::Planning));
     context.tables.put(&OpenRollout::of(&rollout))?;
     let subject = Subject::Rollout(id);
     context.created.push(subject.clone());
+
     let event = context.event(subject.clone(), EventKind::RolloutCreated);
     event
         .data(DataKey::Pipeline, &rollout.pipeline)
@@ -141,6 +148,7 @@ pub(crate) fn create<T: Tables>(
         .data(DataKey::Purpose, rollout.purpose.name())
         .data(DataKey::By, &rollout.by)
         .why_given(rollout.start_reason.why());
+
     if request.is_forced {
         event.data(DataKey::Forced, true);
     }
@@ -154,6 +162,7 @@ pub(crate) fn create<T: Tables>(
             traffic::roll_back(context, &mut deployment, &rollout)?;
         }
     }
+
     if let Some(blocked) =
         rollout.blocked.as_ref().filter(|blocked| **blocked != BlockReason::Planning)
     {
@@ -241,6 +250,7 @@ pub(crate) fn quarantine<T: Tables>(
         }
         deployment.quarantined = kept;
     }
+
     let event = context.event(
         Subject::Environment(deployment.environment.clone()),
         EventKind::EnvironmentReleaseQuarantined,
@@ -340,6 +350,7 @@ fn create_automatic<T: Tables>(
             )
         }),
     };
+
     match started {
         Err(RuleError::Rejected(rejection)) => {
             let event = context
@@ -381,6 +392,7 @@ fn check_commit<T: Tables>(context: &Context<'_, T>, release: &Release) -> Resul
     if build.is_none_or(|build| build.cause != Cause::Push) {
         return Ok(());
     }
+
     for deployment in deployments_of(context.tables, &release.id.pipeline)? {
         for Quarantined { release: id, rollout, .. } in deployment.quarantined {
             let other: Option<Release> = context.tables.get(&release_key(&id))?;

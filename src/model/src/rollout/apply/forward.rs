@@ -47,36 +47,43 @@ pub(crate) fn assign_targets<T: Tables>(
     if !is_forward || rollout.gate != Gate::Convergence || rollout.paused.is_some() {
         return Err(illegal(&rollout, RefusedStep::AssignTargets));
     }
+
     let wave = rollout.wave_targets(&members);
     let is_of_wave = batch.is_subset(&wave) || !is_enforced(Check::Membership);
     if !is_of_wave || !targets.is_disjoint(&rollout.sets.changed) {
         return Err(illegal(&rollout, RefusedStep::ChangeOtherTargets));
     }
+
     let deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     if deployment.rollback.is_some() {
         return Err(illegal(&rollout, RefusedStep::ChangeBeforeRollback));
     }
+
     let release = context.release(&rollout.release)?;
     let unleased =
         port_leases::lease_uncordoned(context.tables, targets, &rollout.environment, &release)?;
     if !unleased.cordoned.is_empty() {
         return Err(illegal(&rollout, RefusedStep::ChangeCordoned));
     }
+
     port_leases::refuse(context.tables, &unleased.without_ports, &release)?;
     let none_lost = RoaringBitmap::new();
     let returned = availability::returned(context.tables, &rollout, &members)?;
     let stopping = targets - &(availability::at_risk(&rollout, &members, &none_lost) | &returned);
     let serving = ObservedSets::of(context.tables, &rollout.deployment_id(), targets)?.serving;
+
     // Targets that the preempted rollout touched are down because of that rollout, so they do not
     // count as down before.
     rollout.sets.down_before |= &(targets - &serving) - &rollout.touched();
     rollout.sets.down_before -= &serving;
+
     let first_batch = !rollout.has_tried_release();
     let planned = rollout.plan.waves.get(rollout.wave as usize);
     rollout.sets.late |= planned.map_or_else(|| targets.clone(), |wave| targets - &wave.targets);
     rollout.sets.changed |= targets;
     rollout.sets.left_out |= left_out;
     rollout.sets.left_out -= &rollout.sets.changed;
+
     let at_risk = availability::at_risk(&rollout, &members, &none_lost) | returned;
     if is_enforced(Check::Availability)
         && let Some(bound) = availability::violation(&rollout, &at_risk, &(stopping & serving))
@@ -87,6 +94,7 @@ pub(crate) fn assign_targets<T: Tables>(
         // The deadline applies to one batch, so it restarts with each batch.
         rollout.elapsed = Millis(0);
     }
+
     let event = context.event(Subject::Rollout(id), EventKind::RolloutTargetsAssigned);
     event
         .data(DataKey::Wave, rollout.wave + 1)
@@ -147,6 +155,7 @@ fn judge<T: Tables>(
     if rollout.paused.is_some() && verdict != Verdict::Fail {
         return Err(illegal(&rollout, RefusedStep::PassPaused));
     }
+
     if leads
         && matches!(verdict, Verdict::Pass | Verdict::Overridden)
         && is_enforced(Check::Verdict)
@@ -157,6 +166,7 @@ fn judge<T: Tables>(
         let members = members(context.tables, &rollout.environment)?;
         check_passable(&rollout, &members, &lost_of(context.tables, &members)?, verdict)?;
     }
+
     if let Some((_, run)) =
         rollout.tasks.iter().find(|(of, _)| *of == gate && verdict == Verdict::Pass)
         && context
@@ -166,12 +176,14 @@ fn judge<T: Tables>(
     {
         return Err(illegal(&rollout, RefusedStep::PassUnchecked));
     }
+
     let event = context.event(Subject::Rollout(id), EventKind::RolloutGateJudged);
     event
         .data(DataKey::Wave, wave + 1)
         .data(DataKey::Gate, gate.name())
         .data(DataKey::Verdict, verdict.name());
     evidence.describe(event);
+
     let by = match &evidence {
         Evidence::Promoted { by, .. } => by.clone(),
         _ => context.principal.clone(),
@@ -186,6 +198,7 @@ fn judge<T: Tables>(
         by,
         at,
     });
+
     match verdict {
         Verdict::Pass | Verdict::Overridden if leads => pass(context, rollout),
         Verdict::Pass | Verdict::Overridden => {
@@ -249,6 +262,7 @@ fn check_passable(
     {
         return Err(illegal(rollout, RefusedStep::PassUnhealthy));
     }
+
     if rollout.gate == Gate::Convergence {
         let mut unhealthy = &tally.changed - &tally.healthy;
         if rollout.purpose == Purpose::Rollback {
@@ -257,6 +271,7 @@ fn check_passable(
         }
         tally = tally.with_overdue(rollout, unhealthy);
     }
+
     if tally.has_too_many_failures() {
         return Err(illegal(rollout, RefusedStep::PassFailing));
     }
@@ -288,12 +303,14 @@ pub(crate) fn promote<T: Tables>(
     {
         return Err(ProtectionRejection::NotApproved(id).into());
     }
+
     if !rollout.state.is_forward() {
         return Err(illegal(&rollout, RefusedStep::Promote));
     }
     if rollout.gate == Gate::Before {
         return Err(TaskRejection::MigrationPending(id).into());
     }
+
     check_operator(&context.environment(&rollout.environment)?, &context.principal, "skip a gate")?;
     let members = members(context.tables, &rollout.environment)?;
     if rollout.settings.checks_regions
@@ -314,6 +331,7 @@ pub(crate) fn promote<T: Tables>(
             .why_given(why.as_ref());
         return save(context, rollout);
     }
+
     if force && why.is_some() {
         // Accept the failures, or they would fail every later gate too.
         rollout.sets.accepted |= &rollout.sets.failed;
@@ -346,6 +364,7 @@ pub(crate) fn promote<T: Tables>(
         let changed = tally.changed.len();
         return Err(Rejection::NeedsForce { rollout: id, healthy, changed }.into());
     }
+
     rollout.paused = None;
     let at = (rollout.wave, rollout.step, rollout.gate);
     let by = context.principal.clone();
@@ -371,6 +390,7 @@ pub(crate) fn resume<T: Tables>(
     ) {
         return save_head(context, head);
     }
+
     let mut rollout = context.rollout(id)?;
     rollout.paused = None;
     begin_step(context, rollout)
@@ -392,15 +412,18 @@ fn pass<T: Tables>(
         }
         return begin_step(context, rollout);
     }
+
     if rollout.is_last_wave() {
         rollout.elapsed = Millis(0);
         return end(context, rollout, RolloutState::Deployed, None);
     }
+
     (rollout.wave, rollout.step) = (rollout.wave + 1, 0);
     rollout.sets.late.clear();
     if rollout.state != RolloutState::RollingOut {
         move_to(context, &mut rollout, RolloutState::RollingOut, None)?;
     }
+
     context
         .event(Subject::Rollout(rollout.id), EventKind::RolloutWaveStarted)
         .data(DataKey::Wave, rollout.wave + 1)
@@ -423,6 +446,7 @@ fn begin_step<T: Tables>(
     {
         return skip_bake(context, rollout, skipped);
     }
+
     task::lifecycle::begin_step(context, &mut rollout)?;
     if rollout.settings.unsplit.is_none() {
         traffic::shift(context, &rollout)?;

@@ -49,6 +49,7 @@ pub(crate) fn apply<T: Tables>(
                 release,
                 options.consent.unwrap_or_default(),
             )?;
+
             let reason = StartReason::Requested(given(why.as_ref()));
             urgent::request(
                 context,

@@ -75,6 +75,7 @@ impl Progress {
             }
             self.pipelines.insert(pipeline.clone(), at_work);
         }
+
         for id in self.pipelines.get(pipeline).into_iter().flatten() {
             if let Some(rollout) = self.rollouts.get_mut(id)
                 && rollout.head.environment == observation.report.environment
@@ -101,6 +102,7 @@ impl Progress {
             if head.state == RolloutState::RollingBack {
                 event.data(DataKey::Restored, head.counts.restored);
             }
+
             head.revision = context.index;
             let changed = chunks
                 .into_values()
@@ -133,6 +135,7 @@ impl AtWork {
                 new.insert(targets.map(|targets| Chunk { targets, is_changed: false }))
             }
         };
+
         let Some(chunk) =
             chunk.as_mut().filter(|chunk| chunk.targets.is_touched(observation.target))
         else {
@@ -146,6 +149,7 @@ impl AtWork {
         if has_rebooted && chunk.targets.sets.changed.contains(observation.target) {
             counted.is_changed |= chunk.targets.sets.interrupted.set(observation.target, true);
         }
+
         chunk.is_changed |= counted.is_changed;
         self.is_counted |= counted.is_changed;
         if let Some(failure) = observation.report.failure.clone().filter(|_| counted.is_failed) {
@@ -172,6 +176,7 @@ impl AtWork {
         if self.evidence.is_none() {
             self.evidence = tables.get(&key(id.0))?;
         }
+
         let evidence = self.evidence.get_or_insert_with(|| RolloutEvidence {
             rollout: id,
             verdicts: Vec::new(),
@@ -184,6 +189,7 @@ impl AtWork {
         {
             return Ok(false);
         }
+
         evidence.failures.push(failed);
         self.has_new_failure = true;
         self.head.failures_kept = evidence.failures.len() as u32;
@@ -207,6 +213,7 @@ fn is_last_step<T: ReadTables>(
         ) => rollout,
         Some(AssignedBy::Restart(_)) | None => return Ok(false),
     };
+
     // Follow the chain of preempted rollouts. Each was preempted by one with a higher id.
     while preempted < id {
         let targets: Option<RolloutTargets> =
@@ -256,6 +263,7 @@ fn count(
         is_other
     };
     set(&mut sets.not_serving, !report.serving);
+
     let is_reverting = sets.reverted.contains(target);
     let step = if is_reverting { AssignedBy::Revert(head.id) } else { AssignedBy::Change(head.id) };
     // Compare steps rather than releases, because an outdated report may name the same release.

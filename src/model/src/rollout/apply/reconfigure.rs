@@ -199,10 +199,12 @@ fn copy_release<T: Tables>(
     pipeline.next_release = Restore::unused_release(context.tables, pipeline.next_release)?;
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
+
     // Otherwise the next deploy of the default release would undo the new settings.
     if pipeline.default_release == Some(stable.number) {
         pipeline.default_release = Some(id.number);
     }
+
     context.tables.put(&pipeline)?;
     let file = pin(context, (&pipeline, &base.commit), file, Some(&base.file))?;
     let release = Release {
@@ -213,6 +215,7 @@ fn copy_release<T: Tables>(
         created_at: context.at,
         ..base
     };
+
     context.tables.put(&release)?;
     pins::inherit_ref(context, stable, &release)?;
     uses::add_release(context.tables, &release)?;

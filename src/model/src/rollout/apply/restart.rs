@@ -42,6 +42,7 @@ pub(crate) fn request<T: Tables>(
         }
         .into());
     }
+
     let assigned = assigned_sets(&deployment, None, &members(context.tables, name)?);
     if deployment.stable.is_none() && assigned.is_empty() {
         return Err(Rejection::NotDeployed {
@@ -50,6 +51,7 @@ pub(crate) fn request<T: Tables>(
         }
         .into());
     }
+
     let running = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
     let waiting = match target {
         Some(target) => running & RoaringBitmap::from([context.target(target)?.index]),
@@ -116,6 +118,7 @@ fn begin<T: Tables>(
     if let Some(target) = target {
         event.data(DataKey::Target, target);
     }
+
     // The new instances need the ports of the warm release.
     traffic::end_warm_time(context, &mut deployment);
     deployment.restart = Some(Restart {
@@ -164,6 +167,7 @@ fn take_step<T: Tables>(
     let healthy = restart.answers(context.tables, &deployment.id())?.healthy;
     restart.restarted += healthy.len();
     restart.batch -= healthy;
+
     let subject = Subject::Environment(deployment.environment.clone());
     let event = match step {
         RestartStep::Batch(batch) => {
@@ -178,6 +182,7 @@ fn take_step<T: Tables>(
                 .moved(RestartState::Restarting.name(), state.name())
         }
     };
+
     event
         .data(DataKey::Pipeline, &deployment.pipeline)
         .data(DataKey::Healthy, restart.restarted)

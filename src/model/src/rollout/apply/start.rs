@@ -46,6 +46,7 @@ pub(super) fn start<T: Tables>(
     if rollout.state != RolloutState::Blocked {
         return Err(illegal(&rollout, RefusedStep::Start));
     }
+
     let environment = context.environment(&rollout.environment)?;
     let release = context.release(&rollout.release)?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
@@ -71,10 +72,12 @@ pub(super) fn start<T: Tables>(
         }
         Some(BlockReason::Planning) | None => {}
     }
+
     let members = members(context.tables, &environment.name)?;
     if !basis.is_current(context.tables, plan, &environment, &members, &deployment)? {
         return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
     }
+
     // Nothing that the plan depends on has changed, so the leader would retry a rejected start
     // forever. The rollout is canceled instead.
     let entry = (rollout.purpose, rollout.clearance.is_forced);
@@ -88,6 +91,7 @@ pub(super) fn start<T: Tables>(
             error => Err(error),
         };
     }
+
     let now = plan_digest(plan, deployment.stable.as_ref(), &rollout.release);
     if rollout.if_plan.is_some_and(|expected| expected != now) {
         return cancel(
@@ -96,6 +100,7 @@ pub(super) fn start<T: Tables>(
             Rejection::PlanChanged { subject: place, now: now.to_string() },
         );
     }
+
     let deploy = release.file.deploy_to(&environment.name);
     let shape = plan_shape(&deploy, &environment, rollout.purpose, plan.total);
     if !is_allowed(plan, &shape, &members) {
@@ -104,10 +109,12 @@ pub(super) fn start<T: Tables>(
             format!("it is not one that {} allows for {}", rollout.release, environment.name),
         ));
     }
+
     let placed = placement::place(context.tables, &deployment, Some(&rollout.release))?;
     if rollout.purpose == Purpose::Deploy && misses_services(&placed, &release, &plan.targets()) {
         return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
     }
+
     rollout.settings = planned_settings(
         context.tables,
         &release,
@@ -116,6 +123,7 @@ pub(super) fn start<T: Tables>(
         rollout.purpose,
         plan,
     )?;
+
     rollout.stable = deployment.stable.clone();
     rollout.plan = plan.clone();
     rollout.plan.set_steps(&shape, &deploy, &rollout.head.settings);
@@ -127,6 +135,7 @@ pub(super) fn start<T: Tables>(
     if rollout.purpose == Purpose::Rollback {
         preempt(context, &mut deployment, &rollout)?;
     }
+
     restart::supersede(context, &mut deployment)?;
     traffic::start(context, &mut deployment, &rollout, &release, secret)?;
     restore::attach::rollout_starts(context, &mut deployment)?;
@@ -142,6 +151,7 @@ pub(super) fn start<T: Tables>(
     if rollout.present_step().is_none_or(|step| step.gate != Gate::Before) {
         return save(context, rollout);
     }
+
     // Save the rollout first, because choosing the migration's target reads the stored plan.
     rollout.gate = Gate::Before;
     save(context, rollout)?;
@@ -217,6 +227,7 @@ fn preempt<T: Tables>(
         end(context, open, RolloutState::Preempted, Some(reason))?;
         *deployment = context.deployment(&deployment.environment, &deployment.pipeline)?;
     }
+
     let stable = deployment.stable.clone().filter(|stable| *stable != rollback.release);
     gone_back_from.extend(stable.map(|stable| (stable, rollback.id)));
     for (release, rollout) in gone_back_from {

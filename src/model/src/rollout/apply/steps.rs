@@ -149,6 +149,7 @@ pub(super) fn end<T: Tables>(
     rollout.pending.clear();
     task::lifecycle::end_step(context, &mut rollout)?;
     rollout.end_reason = reason;
+
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     // There is no earlier release to go back to after a failed rollback. Every target keeps its
     // assignment until a person decides.
@@ -167,6 +168,7 @@ pub(super) fn end<T: Tables>(
             deployment.retain(index, Some(rollout.release.clone()));
         }
     }
+
     if rollout.started_at.is_some()
         && !matches!(end, RolloutState::Preempted | RolloutState::Canceled)
     {
@@ -174,6 +176,7 @@ pub(super) fn end<T: Tables>(
         // rollout until its deadline. A canceled rollout leaves them as they are.
         deployment.catching_up.clear();
     }
+
     if end == RolloutState::Preempted {
         // The rollback must find these targets on the release that this rollout assigned, not on a
         // release on which they were retained earlier.
@@ -183,6 +186,7 @@ pub(super) fn end<T: Tables>(
     } else if was_back {
         settle_reverted(context, &mut deployment, &rollout)?;
     }
+
     if end == RolloutState::Deployed {
         let members = members(context.tables, &rollout.environment)?;
         settle_left_out(context, &mut deployment, &rollout, &members)?;
@@ -208,6 +212,7 @@ pub(super) fn end<T: Tables>(
         // been canceled since.
         traffic::withdraw(context, &mut deployment, &rollout);
     }
+
     let was_started = rollout.started_at.is_some();
     let was_aborted = (was_back && end != RolloutState::Preempted)
         || (was_started && end == RolloutState::Canceled);
@@ -218,6 +223,7 @@ pub(super) fn end<T: Tables>(
         // The rollback had quarantined the stable release, which now keeps running.
         clear_quarantine(context, &mut deployment, &stable);
     }
+
     deployment.rollout = deployment.rollout.filter(|id| *id != rollout.id);
     deployment.next = deployment.next.filter(|id| *id != rollout.id);
     deployment.rollback = deployment.rollback.filter(|id| *id != rollout.id);
@@ -298,6 +304,7 @@ fn free_ports<T: Tables>(
             gone.remove(&port);
         }
     }
+
     let healthy = members & &rollout.sets.healthy;
     for port in &gone {
         port_leases::free(context.tables, &healthy, &rollout.deployment_id(), port)?;
@@ -323,6 +330,7 @@ fn settle_left_out<T: Tables>(
     let stays = unleased.cordoned | unleased.without_ports;
     let observed = ObservedSets::of(context.tables, &rollout.deployment_id(), &left_out)?;
     let carriers = carriers(&deployment.placement, &release, &left_out, |_| true);
+
     for index in left_out {
         if !stays.contains(index) && !carriers.contains(index) {
             // It starts nothing, so it need not wait for its turn.

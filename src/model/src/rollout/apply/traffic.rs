@@ -45,6 +45,7 @@ pub(super) fn start<T: Tables>(
         deployment.split = before
             .filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
     }
+
     let Some(old) = rollout.stable.as_ref().filter(|_| rollout.settings.unsplit.is_none()) else {
         return Ok(());
     };
@@ -79,6 +80,7 @@ pub(super) fn shift<T: Tables>(
         return Ok(());
     };
     let mut trial = Trial::default();
+
     if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_)))
     {
         let members = members(context.tables, &rollout.environment)?;
@@ -258,6 +260,7 @@ impl Trial {
                 _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
             };
             first_wave += waves.len();
+
             let targets = waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
             let targets = (targets & present) - &rollout.sets.left_out;
             let healthy = targets.intersection_len(&rollout.sets.healthy);
@@ -270,10 +273,12 @@ impl Trial {
                 },
                 paired,
             };
+
             trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
             weighted += u64::from(shares.weight.0) * targets.len();
             (all_healthy, all) = (all_healthy + healthy, all + targets.len());
         }
+
         let paired = Weight::of(all_healthy, all);
         trial.overall = Shares {
             weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired),

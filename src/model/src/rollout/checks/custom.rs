@@ -115,6 +115,7 @@ pub(super) fn conclude(
             Evidence::Query { query: gate.query(&rollout.release, &rollout.environment), result },
         )
     };
+
     let unanswered = |error: &QueryError| {
         let is_final = is_late || *error == QueryError::NotConfigured;
         is_final.then(|| of_query(Verdict::Inconclusive, QueryResult::Unanswered(error.clone())))
@@ -138,6 +139,7 @@ pub(super) fn conclude(
                 () if is_late => Verdict::Inconclusive,
                 () => return None,
             };
+
             let path = gate.http.clone().unwrap_or_default();
             let last_failure = last_failure.clone();
             Some((
@@ -179,6 +181,7 @@ pub(super) fn conclude(
                 Comparison::Pass => Verdict::Pass,
                 Comparison::Worse => failure,
             };
+
             let mean = |values: &[f64]| number(values.iter().sum::<f64>() / values.len() as f64);
             let is_worse = verdict != Verdict::Pass;
             let points = new.len() as u32;

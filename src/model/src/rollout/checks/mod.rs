@@ -55,6 +55,7 @@ pub fn next_check<T: ReadTables>(
     };
     let mut concluded: Vec<(Gate, Conclusion)> = Vec::new();
     let mut full_round = None;
+
     if let Some((split, reading)) = deployment.split.as_ref().zip(readings.traffic.as_ref())
         && (reading.key.rollout, reading.key.round) == (split.rollout, split.rounds)
     {
@@ -65,6 +66,7 @@ pub fn next_check<T: ReadTables>(
         full_round =
             reading.traffic.reports.values().any(|report| report.is_full()).then_some(split.rounds);
     }
+
     let release: Option<Release> = if readings.gates.is_empty() {
         None
     } else {
@@ -73,6 +75,7 @@ pub fn next_check<T: ReadTables>(
     let gates = release
         .map(|release| release.file.deploy_to(&rollout.environment).gates)
         .unwrap_or_default();
+
     for gate in &rollout.pending {
         let Some((settings, reading)) = gate
             .place()
@@ -85,6 +88,7 @@ pub fn next_check<T: ReadTables>(
                 .map(|conclusion| (*gate, conclusion)),
         );
     }
+
     concluded.retain(|(_, (verdict, _))| rollout.paused.is_none() || *verdict == Verdict::Fail);
     // A failure takes priority, so that a pause for another gate cannot delay it.
     let first = concluded.into_iter().min_by_key(|(_, (verdict, _))| *verdict != Verdict::Fail);

@@ -63,6 +63,7 @@ impl GatewaySilence {
         let services: Vec<ServiceKey> = split.services.iter().cloned().map(service).collect();
         let before = std::mem::take(&mut self.0);
         let mut silent = Vec::new();
+
         tables.for_each(Scan::all(), |gateway: RegisteredGateway| {
             if !gateway.is_lost
                 && !traffic.gateways.contains(&gateway.id)
@@ -93,6 +94,7 @@ pub fn assess(
     let analysis = &rollout.settings.analysis;
     let nothing = Report::default();
     let mut results = Vec::new();
+
     for (service, region) in split
         .services
         .iter()
@@ -117,6 +119,7 @@ pub fn assess(
             series: None,
         });
     }
+
     results.sort_by_key(|result| {
         let rank = match result.assessment.finding {
             Finding::Worse(_) => 0,
@@ -146,6 +149,7 @@ pub(super) fn conclude(
     if !rollout.pending.contains(&Gate::Analysis) {
         return None;
     }
+
     let analysis = &rollout.settings.analysis;
     let bake = rollout.settings.bake;
     let results = assess(rollout, split, &reading.traffic);
@@ -156,6 +160,7 @@ pub(super) fn conclude(
     if matches!(first.assessment.finding, Finding::Worse(_)) {
         return concluded(Verdict::Fail);
     }
+
     if reading.silent.iter().any(|(_, silence)| *silence >= GATEWAY_SILENCE_MAX) {
         let names =
             reading.silent.iter().take(SAMPLE_NAMES_MAX).map(|(name, _)| name.clone()).collect();
@@ -164,6 +169,7 @@ pub(super) fn conclude(
             Evidence::GatewaysSilent { names, count: reading.silent.len() as u64 },
         ));
     }
+
     // If any gateway measures for this bake, the bake counts from the time at which the gateways
     // applied the weight.
     let watched = if reading.traffic.watched > Millis(0) {
@@ -174,6 +180,7 @@ pub(super) fn conclude(
     if watched < bake || !reading.silent.is_empty() {
         return None;
     }
+
     // A judge in shadow mode does not delay a rollout.
     let end =
         if analysis.mode == AnalysisMode::Shadow { bake } else { Millis(bake.0 + OVERTIME.0) };
@@ -181,6 +188,7 @@ pub(super) fn conclude(
     {
         return None;
     }
+
     concluded(match first.assessment.finding {
         Finding::Suspect(_) if analysis.judge == Judge::Threshold => Verdict::Fail,
         Finding::Worse(_) | Finding::Suspect(_) => Verdict::Suspect,

@@ -30,6 +30,7 @@ pub(super) fn next<T: ReadTables>(
     let unreverted = &left - &postponed;
     let missing = &(&touched - &unreverted) - &sets.restored;
     let late = seen.elapsed > rollout.settings.rollback_deadline;
+
     if unreverted.is_empty() {
         let unreachable = &missing & &(&seen.lost | &(&missing - &seen.connected));
         if !late && !missing.is_subset(&seen.lost) {
@@ -42,6 +43,7 @@ pub(super) fn next<T: ReadTables>(
         }
         return Ok(Next::act(RolloutAction::FinishRollback { rollout: rollout.id, unreachable }));
     }
+
     let open = (&unreverted | &missing) & &seen.connected;
     let waiting = if late { RoaringBitmap::new() } else { waiting_givers(tables, rollout, &open)? };
     let targets = step(tables, rollout, seen, &members, &(&unreverted - &waiting))?;
@@ -52,6 +54,7 @@ pub(super) fn next<T: ReadTables>(
         // Targets that missed the deadline no longer hold up the others.
         return Ok(record_elapsed(rollout, seen));
     }
+
     let on_the_way = at_risk(rollout, &members, &seen.lost) | waiting;
     if on_the_way.is_empty() {
         return Ok(Next::wait(WaitReason::Connection {
@@ -94,6 +97,7 @@ fn step<T: ReadTables>(
     let at_risk = at_risk(rollout, members, &seen.lost);
     let down = serving_nothing(tables, rollout, unreverted)?;
     let mut zones = zones_of(rollout, &rollout.touched());
+
     // A zone that has unavailable targets already comes first.
     zones.sort_by_key(|zone| zone.is_disjoint(&rollout.given_up()));
     let input = BatchInput {

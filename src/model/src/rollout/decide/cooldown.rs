@@ -133,6 +133,7 @@ mod tests {
         let release = world.rollout(id).release.clone();
         failed.report(0, Some(&release), Progress::Failed, true);
         assert_eq!(cooldown.left(&failed.rollout(id), Millis(100)), None);
+
         let why = Some("no".to_owned());
         for action in [
             RolloutAction::Abort { rollout: id, why: why.clone() },

@@ -45,6 +45,7 @@ pub(super) fn next<T: ReadTables>(
     if is_settled && wave.tally.has_too_many_failures() {
         return too_many_failures(tables, rollout, &wave);
     }
+
     let of_tasks = tasks::next(tables, rollout)?;
     // During the bake, report the bake as the reason to wait, even if a command gate is still
     // running.
@@ -61,6 +62,7 @@ pub(super) fn next<T: ReadTables>(
             next
         });
     }
+
     if let Some((region, targets)) =
         unhealthy_region(tables, rollout, &wave.tally.members, &seen.connected)?
     {
@@ -69,6 +71,7 @@ pub(super) fn next<T: ReadTables>(
             targets: TargetSample::of(tables, &targets)?,
         }));
     }
+
     match rollout.gate {
         Gate::Convergence => converge(tables, rollout, seen, &wave),
         _ if is_baking => Ok(Next::wait(WaitReason::Bake {
@@ -104,6 +107,7 @@ fn wave(rollout: &Rollout, members: &RoaringBitmap, seen: &Conditions) -> Wave {
         // A rollback does not wait for lost targets: they converge when they connect again.
         pending -= &seen.lost;
     }
+
     // A target that has just disconnected is waited for. It is overdue once it is lost.
     let overdue =
         if is_late { &pending & &(&seen.connected | &seen.lost) } else { RoaringBitmap::new() };
@@ -122,14 +126,17 @@ fn converge<T: ReadTables>(
     let mut changeable = &unchanged & &seen.connected;
     let cordoned = cordoned_of(tables, &changeable)?;
     changeable -= &cordoned;
+
     let left_out = (&unchanged & &seen.lost) | cordoned;
     // Exclude targets that were left out and still lack ports. Otherwise they would take the places
     // of other targets in every batch.
     changeable -= without_ports(tables, rollout, &(&changeable & &sets.left_out))?;
+
     let next = &changeable - waiting_givers(tables, rollout, &(&changeable | &wave.pending))?;
     let mut batch = batch(tables, rollout, &wave.tally.members, &next)?;
     let without_ports = without_ports(tables, rollout, &batch)?;
     batch -= &without_ports;
+
     let left_out = (left_out | without_ports) - &sets.left_out;
     if !batch.is_empty() || !left_out.is_empty() {
         return Ok(Next::act(RolloutAction::AssignTargets {
@@ -138,6 +145,7 @@ fn converge<T: ReadTables>(
             left_out,
         }));
     }
+
     if !wave.pending.is_empty() {
         let targets = TargetSample::of(tables, &wave.pending)?;
         if wave.is_late {
@@ -147,6 +155,7 @@ fn converge<T: ReadTables>(
             whole_secs(Millis(rollout.settings.batch_deadline.0.saturating_sub(seen.elapsed.0)));
         return Ok(Next::wait(WaitReason::Convergence { targets, remaining }));
     }
+
     if !changeable.is_empty() {
         let targets = TargetSample::of(tables, &changeable)?;
         if wave.is_late {
@@ -160,12 +169,14 @@ fn converge<T: ReadTables>(
         }
         return Ok(Next::wait(WaitReason::Availability { targets }));
     }
+
     let undecided = &(&unchanged - &sets.left_out) - &seen.lost;
     if !undecided.is_empty() {
         return Ok(Next::wait(WaitReason::Connection {
             targets: TargetSample::of(tables, &undecided)?,
         }));
     }
+
     // A rollback can reach this point with failures if it left targets out, because those targets
     // never settle.
     if wave.tally.has_too_many_failures() {
@@ -174,6 +185,7 @@ fn converge<T: ReadTables>(
     if let Some(next) = missing_data(tables, rollout, seen, wave)? {
         return Ok(next);
     }
+
     let unhealthy = &wave.tally.changed - &wave.tally.healthy;
     let down_before = (&unhealthy & &sets.down_before).len();
     let evidence = Evidence::Converged {
@@ -202,6 +214,7 @@ fn missing_data<T: ReadTables>(
     if is_vacuous(tables, rollout)? {
         return Ok(Some(Next::wait(WaitReason::NoTargetsLeft { wave: number })));
     }
+
     let away = &(&tally.healthy - &seen.connected) - &seen.lost;
     if !away.is_empty() {
         let targets = TargetSample::of(tables, &away)?;
@@ -216,12 +229,14 @@ fn missing_data<T: ReadTables>(
             targets: TargetSample::of(tables, &silent)?,
         })));
     }
+
     let judged = &tally.judged - &rollout.sets.accepted;
     if !judged.is_empty() && judged.is_subset(&tally.failed) {
         let failed = TargetSample::of(tables, &tally.counted)?;
         let evidence = Evidence::NoneHealthy { failed, cause: cause(rollout, wave) };
         return Ok(Some(verdict(rollout, Verdict::Fail, evidence)));
     }
+
     let reason = match (tally.targets.is_empty(), tally.changed.is_empty()) {
         // This wave has no targets left, and the earlier waves were judged.
         (true, _) if rollout.wave > 0 => return Ok(None),
@@ -256,6 +271,7 @@ fn batch<T: ReadTables>(
         // availability.
         return Ok(changeable.clone());
     }
+
     let input = BatchInput {
         left: changeable,
         down: &serving_nothing(tables, rollout, changeable)?,

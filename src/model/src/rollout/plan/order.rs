@@ -58,6 +58,7 @@ pub(crate) fn regions(
         let region = input.by_region.then_some(target.region.as_str());
         regions.entry(region).or_default().push(Candidate { index: target.index, class, zone });
     }
+
     let mut regions: Vec<_> = regions.into_iter().collect();
     regions.sort_by_key(|(region, candidates)| {
         (
@@ -66,6 +67,7 @@ pub(crate) fn regions(
             candidates.len(),
         )
     });
+
     regions
         .into_iter()
         .map(|(region, candidates)| (region.map(str::to_owned), candidates))

@@ -31,6 +31,7 @@ impl Plan {
             .filter(|gate| is_split && matches!(gate, Gate::Http(_)))
             .collect();
         let mut waves_left = self.waves.len();
+
         for waves in self.waves.chunk_by_mut(|one, next| one.region == next.region) {
             let count: u32 = waves.iter().map(|wave| wave.targets.len() as u32).sum();
             let mut of_waves: Vec<Vec<Step>> = Vec::new();
@@ -49,6 +50,7 @@ impl Plan {
                             .collect(),
                     );
                 }
+
                 let before = weight;
                 if is_split {
                     weight = weight.max(traffic(
@@ -58,6 +60,7 @@ impl Plan {
                         Weight::of(changed.into(), count.into()),
                     ));
                 }
+
                 let is_watched = !checks.is_empty() || bakes && waves_left > 0;
                 if let Some(steps) = of_waves
                     .last_mut()
@@ -68,6 +71,7 @@ impl Plan {
             }
             waves.iter_mut().zip(of_waves).for_each(|(wave, steps)| wave.steps = steps);
         }
+
         if settings.unsplit == Some(Unsplit::Rollback) {
             return;
         }

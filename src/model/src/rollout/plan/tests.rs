@@ -64,6 +64,7 @@ fn six_hosts_work_as_well_as_fifty_thousand() {
         (vec![1, 2, 3], 1),
         "10 % of six adds none to the first"
     );
+
     let many = plan(&canary(fleet(50_000, 3))).unwrap();
     assert_eq!((many.sizes(), many.max_unavailable), (vec![1, 4999, 20_000, 25_000], 5000));
     let may_fail: Vec<u32> = many.waves.iter().map(|wave| wave.max_failures).collect();
@@ -231,6 +232,7 @@ fn the_least_times_are_sums_of_what_must_pass() {
         (timing.in_place, timing.batch_deadline),
         (true, Millis::from_secs(60 + 10 + 30 + 90 + 10))
     );
+
     let with_steps = |input: PlanInput| {
         let mut planned = plan(&input).unwrap();
         planned.set_steps(
@@ -240,12 +242,14 @@ fn the_least_times_are_sums_of_what_must_pass() {
         );
         planned
     };
+
     let planned = with_steps(canary(fleet(100, 2)));
     // Waves of 1, 9, 40 and 50 in batches of 10: 1 + 1 + 4 + 5 times 10 s drain and 10 s proof;
     // three bakes.
     assert_eq!(least_duration(&planned, &timing), Millis::from_secs(11 * 20 + 3 * 300));
     assert_eq!(least_rollback_duration(&planned, &timing), Millis::from_secs(2 * 20));
     assert_eq!(wave_deadline(&planned, 3, &timing), Millis::from_secs(5 * 200));
+
     let beside = Timing { in_place: false, batched: false, ..timing };
     assert_eq!(
         least_duration(&planned, &beside),
@@ -254,6 +258,7 @@ fn the_least_times_are_sums_of_what_must_pass() {
     );
     assert_eq!(wave_deadline(&planned, 3, &beside), Millis::from_secs(200));
     assert_eq!(least_rollback_duration(&planned, &beside), Millis::from_secs(10));
+
     let by_zone = with_steps(PlanInput { spread_zone: true, ..canary(fleet(100, 2)) });
     assert!(
         least_duration(&by_zone, &timing) > Millis::from_secs(11 * 20 + 3 * 300),

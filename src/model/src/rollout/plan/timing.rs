@@ -61,6 +61,7 @@ impl Timing {
                 + service.health.start_timeout.0
                 + service.health.min_healthy.0
         });
+
         let in_place = file.starts_in_place();
         Self {
             bake: deploy.bake,

@@ -136,6 +136,7 @@ impl Workload {
             }
             return;
         };
+
         match self.progress {
             Progress::Fetching => {
                 if self.returns(&release) {
@@ -215,6 +216,7 @@ impl Workload {
             self.leave();
             return;
         }
+
         let own = self.instances.iter().map(|instance| instance.port).collect();
         // No port is free while two instances are draining.
         let Some(port) =
@@ -225,6 +227,7 @@ impl Workload {
         if luck.unlucky || luck.taken.contains(&port) {
             return self.to(Progress::Failed);
         }
+
         self.step_aside();
         ports.insert(port, PortState::Answers);
         self.instances.push(Instance {
@@ -251,6 +254,7 @@ impl Workload {
             output: String::new(),
             output_blob: None,
         });
+
         let instances = self.instances.iter().map(|instance| InstanceObserved {
             service: name("web"),
             release: instance.release.clone(),
@@ -265,6 +269,7 @@ impl Workload {
             restarts: 0,
             has_data: false,
         });
+
         Report {
             pipeline: deployment.pipeline.clone(),
             environment: deployment.environment.clone(),

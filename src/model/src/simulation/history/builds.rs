@@ -20,6 +20,7 @@ impl History {
         if builds.is_empty() || self.random.chance(20) {
             return if self.faults { self.push() } else { Ok(()) };
         }
+
         for _ in 0..2 {
             let open = state::open_builds(&self.world.tables);
             // In histories that lose runners often, builds run one after another, so that some
@@ -39,6 +40,7 @@ impl History {
             self.next_commit.wrapping_add(1)
         };
         self.next_commit = number;
+
         let again = self.random.chance(10);
         let git_ref = if self.random.chance(80) {
             "refs/heads/main"
@@ -47,6 +49,7 @@ impl History {
         } else {
             "refs/heads/next"
         };
+
         let cause = if self.random.chance(90) { Cause::Push } else { Cause::Manual };
         let pipeline = self.random.pick(&self.pipelines).unwrap().clone();
         let resources = Resources::default();
@@ -56,6 +59,7 @@ impl History {
             let file = self.draw_file(&pipeline);
             return self.import(&pipeline, number, git_ref, file);
         }
+
         self.person(BuildAction::Request {
             pipeline,
             commit,
@@ -100,10 +104,12 @@ impl History {
             self.note("build canceled");
             return self.person(BuildAction::Cancel { build: id, why: None }).map(drop);
         }
+
         let runner = name(if self.random.chance(50) { "r1" } else { "r2" });
         if build.live_attempt().is_none() || self.faults && self.random.chance(5) {
             return self.lead(BuildAction::Assign { build: id, runner });
         }
+
         let Some(live) = build.live_attempt() else { return Ok(()) };
         let attempt = live.number;
         if self.faults && self.random.chance(5) {
@@ -117,6 +123,7 @@ impl History {
                 log: None,
             });
         }
+
         if build.cancel_requested && self.random.chance(50) {
             return self.lead(BuildAction::EndAttempt {
                 build: id,
@@ -125,6 +132,7 @@ impl History {
                 log: None,
             });
         }
+
         // In histories that lose runners often, every attempt of a build is lost at the same phase.
         let is_due = self.losses < LOSSES_OFTEN || live.phases.len() as u64 == id.0 % 6;
         if self.faults && is_due && self.random.chance(self.losses) {
@@ -136,6 +144,7 @@ impl History {
                 log: None,
             });
         }
+
         if !live.acknowledged {
             return self.lead(BuildAction::Acknowledge { build: id, attempt, unisolated: None });
         }
@@ -154,11 +163,13 @@ impl History {
             };
             return self.lead(BuildAction::EndAttempt { build: id, attempt, end, log: None });
         }
+
         if self.faults && self.random.chance(5) {
             self.note("phase out of order");
             let phase = phase_record(*self.random.pick(&Phase::ALL).unwrap());
             return self.lead(BuildAction::RecordPhase { build: id, attempt, phase });
         }
+
         let last = live.phases.iter().map(|ended| ended.phase).max();
         match Phase::ALL.into_iter().find(|phase| last.is_none_or(|last| *phase > last)) {
             Some(next) => self.lead(BuildAction::RecordPhase {

@@ -38,6 +38,7 @@ impl History {
                 ("selector changed", EnvironmentAction::Edit { name, edit }.into())
             }
         };
+
         let foretold = dry_run(&self.world.tables, action.clone(), Principal::system("test"), None);
         let command = self.command(action);
         let is_applied = self.propose(command)?.is_some();

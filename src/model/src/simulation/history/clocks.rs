@@ -35,6 +35,7 @@ impl History {
         if self.faults && self.random.chance(25) {
             self.jump();
         }
+
         for rollout in self.open_rollouts() {
             let elapsed = self.elapsed(&rollout);
             let seen = Conditions::from_state(&self.world.tables, &rollout, elapsed).unwrap();
@@ -46,6 +47,7 @@ impl History {
                 self.lead(record)?;
             }
         }
+
         if self.random.chance(20) {
             let before = self.applied;
             self.lead(ClusterAction::ConfirmTime)?;
@@ -53,6 +55,7 @@ impl History {
                 self.note("time confirmed");
             }
         }
+
         self.stop_warm_releases()?;
         self.take_presence_away()?;
         self.declare_lost()
@@ -111,12 +114,14 @@ impl History {
         for target in &known - &connected {
             self.gone_since.entry(target).or_insert(now);
         }
+
         let gone = self.gone_since.iter().filter(|(_, since)| now.since(**since) > TARGET_GRACE);
         let gone: RoaringBitmap = gone.map(|(target, _)| *target).collect();
         let new = gone - state::lost_targets(&self.world.tables);
         if new.is_empty() {
             return Ok(());
         }
+
         self.note("target declared lost");
         // Targets may have connected again by the time the command is applied.
         let late =

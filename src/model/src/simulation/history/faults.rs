@@ -26,6 +26,7 @@ impl History {
                 Some(_) => {}
             }
         }
+
         // Moves another agent, preferably one with a message in flight.
         let agent = self.draw_agent();
         let server = self.random.below(self.servers.len());
@@ -88,6 +89,7 @@ impl History {
         {
             return Ok(());
         }
+
         self.note("server fell silent");
         self.servers[server].fall_silent(is_dead, now);
         for agent in 0..self.agents.len() {
@@ -108,10 +110,12 @@ impl History {
         if self.agents.iter().any(|agent| agent.has_leaving()) {
             self.note("all servers away during a switch");
         }
+
         let now = self.world.now;
         for server in &mut self.servers {
             server.fall_silent(true, now);
         }
+
         self.gateways.iter_mut().for_each(|gateway| gateway.lose_server(now));
         for agent in 0..self.agents.len() {
             self.end_session(agent);
@@ -126,6 +130,7 @@ impl History {
             }
             self.check_routes()?;
         }
+
         self.routings.clear();
         self.in_flight.clear();
         // The outage does not count toward the time for which a gateway has been disconnected.
@@ -133,6 +138,7 @@ impl History {
         for gateway in &mut self.gateways {
             gateway.away_since = gateway.away_since.map(|_| now);
         }
+
         self.servers.iter_mut().for_each(|server| server.come_back());
         self.change_leader()?;
         for server in 0..self.servers.len() {

@@ -37,6 +37,7 @@ impl History {
             self.work(agent);
             self.hand_over(agent);
         }
+
         for server in 0..self.servers.len() {
             if self.faults && !self.servers[server].inbox.is_empty() && self.random.chance(4) {
                 self.silence(server, false)?;
@@ -66,6 +67,7 @@ impl History {
             self.note("older desired state refused");
             return;
         }
+
         let agent = &mut self.agents[agent];
         let desired = view.assignments(target);
         if desired.iter().any(|(deployment, desired)| agent.is_news(deployment, desired)) {
@@ -87,6 +89,7 @@ impl History {
         if self.agents[agent].workloads.values().any(Workload::takes_warm_back) {
             self.note("warm instance taken back");
         }
+
         let is_in_place = |release: &ReleaseId| {
             let release: &Release = self.world.tables.find(&release_key(release)).unwrap();
             release.file.service.values().any(|service| service.start == Start::InPlace)
@@ -119,6 +122,7 @@ impl History {
                 message.reports.origin.sequence = self.sessions;
             }
         }
+
         for message in &messages {
             let agent = &self.agents[message.agent];
             let is_newest = agent.session.is_some_and(|session| session.number == message.session);
@@ -139,12 +143,14 @@ impl History {
                 _ => self.note("report of a replaced session"),
             }
         }
+
         let mut batch: Vec<TargetReports> =
             messages.iter().map(|message| message.reports.clone()).collect();
         if self.faults && self.random.chance(10) {
             self.note("batch out of order");
             batch.reverse();
         }
+
         let action = FleetAction::RecordReports { targets: batch };
         let applied = self.server_says(action.clone())?;
         if applied.is_none() {
@@ -153,11 +159,13 @@ impl History {
             messages.iter().for_each(|message| self.end_session(message.agent));
             return Ok(());
         }
+
         let index = self.world.index;
         if self.faults && self.random.chance(10) {
             self.note("batch came twice");
             self.server_says(action)?;
         }
+
         for message in messages {
             let sequence = message.reports.origin.sequence;
             let agent = &mut self.agents[message.agent];
@@ -198,10 +206,12 @@ impl History {
         if self.server_says(FleetAction::Join { info })?.is_none() {
             return Ok(());
         }
+
         let known = state::target_number(&self.world.tables, &target_name);
         if self.agents[agent].target.is_some() && self.agents[agent].target != known {
             self.note("removed target joined anew");
         }
+
         self.agents[agent].target = known;
         self.sessions += 1;
         self.agents[agent].session = Some(Session { server, number: self.sessions });

@@ -59,6 +59,7 @@ impl History {
         if self.gateways[place].update.is_some() {
             return Ok(());
         }
+
         let view = &self.servers[server].view;
         let table = view.routes();
         let index = view.index;
@@ -66,16 +67,19 @@ impl History {
             self.checks.route_table(self, table)?;
             self.routes_checked = index;
         }
+
         let is_first = self.gateways[place].applied_routes.is_none();
         let gateway = &mut self.gateways[place];
         if table.state_version < gateway.table.state_version {
             return Ok(());
         }
+
         let is_known = table.state_version == gateway.table.state_version
             && table.hash() == gateway.table.hash();
         if is_known && !is_first && !gateway.is_forgotten {
             return Ok(());
         }
+
         // An update without changes still raises the state version, so that the gateway refuses
         // older routes from a lagging server.
         let whole = is_first
@@ -115,6 +119,7 @@ impl History {
                 Err(error) => return Err(format!("12: gateway {place}: {error}")),
             }
         }
+
         let newest_routed = self.newest_routed;
         self.gateways[place]
             .take(newest_routed)

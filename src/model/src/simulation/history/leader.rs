@@ -115,6 +115,7 @@ impl History {
             let given_up = RoaringBitmap::new();
             self.lead(EnvironmentAction::CatchUp { name, pipeline, targets, given_up })?;
         }
+
         let open = self.open_rollouts();
         // In-place rollbacks are rare and the easiest to break, so rogue steps prefer them.
         let mut in_place =
@@ -123,6 +124,7 @@ impl History {
         let fragile = fragile.or(in_place.next()).filter(|_| self.random.chance(80));
         let Some(rollout) = fragile.or(self.random.pick(&open)).cloned() else { return Ok(()) };
         self.note("rogue actor");
+
         let id = rollout.id;
         let members = self.members(&rollout.environment);
         let unchanged = &members - &rollout.sets.changed - self.cordoned();
@@ -163,6 +165,7 @@ impl History {
             },
             _ => return Ok(()),
         };
+
         let mut command = self.command(action);
         command.principal = Principal::system("rogue");
         self.propose(command).map(drop)
@@ -193,6 +196,7 @@ impl History {
         self.asleep.clear();
         self.step_clocks.clear();
         self.gone_since.clear();
+
         let epoch = Epoch(self.epoch);
         let server = self.servers[leader].id;
         let command = self.command(ClusterAction::BeginEpoch { epoch, server });

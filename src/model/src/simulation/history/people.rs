@@ -24,6 +24,7 @@ impl History {
         {
             return (open.environment.clone(), open.pipeline.clone());
         }
+
         let pipeline = self.random.pick(&self.pipelines).unwrap().clone();
         let usual = match (self.environments.len(), pipeline.as_str()) {
             (3, "mail") => name("edge"),
@@ -57,6 +58,7 @@ impl History {
         let (environment, pipeline) = self.draw_place();
         let release = self.draw_release(&pipeline);
         let target = Self::target_name(self.random.below(self.agents.len()) as u32);
+
         match (self.random.below(46), rollout, release) {
             (0..=11, _, Some(release)) => self.start(environment, release, Purpose::Deploy),
             (12..=15, _, release) => self.roll_back(environment, pipeline, release),
@@ -204,6 +206,7 @@ impl History {
             self.end_session(agent);
             self.say_presence()?;
         }
+
         if self.person(FleetAction::Remove { name: Self::target_name(agent as u32) })?.is_some()
             && state::target_number(&self.world.tables, &Self::target_name(agent as u32)).is_none()
         {

@@ -26,6 +26,7 @@ impl History {
         for environment in self.environments.clone() {
             self.person(EnvironmentAction::Unfreeze { name: environment })?;
         }
+
         self.everyone_connects()?;
         for index in self.cordoned() {
             let target = state::targets(&self.world.tables)
@@ -34,6 +35,7 @@ impl History {
                 .unwrap();
             self.person(FleetAction::Uncordon { name: target.info.name.clone() })?;
         }
+
         for round in 0..400 {
             self.everyone_connects()?;
             for _ in 0..3 {
@@ -41,11 +43,13 @@ impl History {
                 self.route_all()?;
                 self.leader_step()?;
             }
+
             let builds: Vec<_> =
                 state::open_builds(&self.world.tables).into_iter().cloned().collect();
             for build in builds {
                 self.build(build)?;
             }
+
             self.time()?;
             self.world.now.0 += 10_000;
             let open = self.open_rollouts();
@@ -59,6 +63,7 @@ impl History {
             {
                 break;
             }
+
             // People abort the rollouts that wait for a person's decision.
             for rollout in open.iter().filter(|_| round % 20 == 19) {
                 let waits = self.waits.get(&rollout.id);
@@ -70,6 +75,7 @@ impl History {
                 }
             }
         }
+
         let open = self.open_rollouts();
         if let Some(rollout) = open.first() {
             let waits = self.waits.get(&rollout.id);
@@ -78,6 +84,7 @@ impl History {
                 rollout.id, rollout.state
             ));
         }
+
         if let Some(build) = state::open_builds(&self.world.tables).first() {
             return Err(format!("liveness: {} is still {}", build.id, build.state));
         }
@@ -139,6 +146,7 @@ impl History {
             if deployment.warm_until().is_some() {
                 return Err(format!("liveness: {place} keeps its old release warm for ever"));
             }
+
             let members = self.members(&deployment.environment);
             for agent in self
                 .agents
@@ -159,6 +167,7 @@ impl History {
                         agent.number
                     ));
                 }
+
                 let is_bad = assigned
                     .as_ref()
                     .is_some_and(|release| matches!(Self::behavior(release), Behavior::Bad(_)));

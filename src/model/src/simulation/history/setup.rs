@@ -89,6 +89,7 @@ fn file(kind: usize) -> PipelineFile {
         };
         format!("[deploy.{environment}]\n{auto}\n{bake}\n")
     });
+
     let text = format!(
         "[build]\nrun = \"make\"\n[package]\nrun = \"make install\"\n[service.web]\ncommand = [\"bin/web\"]\nstart = \"{start}\"\n\
          ports = {{ http = \"auto\"{ports} }}\nhealth = {{ port = \"http\", http = \"/healthz\" }}\n{}",
@@ -144,6 +145,7 @@ impl History {
                 retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
             });
         }
+
         // The last environment shares targets with both others.
         let selectors = [
             ("production", "role", "web"),
@@ -152,6 +154,7 @@ impl History {
         ];
         let selectors: Vec<_> =
             selectors.into_iter().take(if pipelines.len() == 3 { 3 } else { 2 }).collect();
+
         for (environment, label, value) in &selectors {
             let max_first_wave = (*environment == "staging").then_some(Amount::Count(1));
             world.ok(EnvironmentAction::Create {
@@ -160,10 +163,12 @@ impl History {
                 policy: PolicyLimits { max_first_wave, ..PolicyLimits::default() },
             });
         }
+
         for runner in ["r1", "r2"] {
             let resources = Resources { cpu_millis: 4000, memory: ByteSize(8 << 30) };
             world.ok(FleetAction::RegisterRunner { name: name(runner), info: resources.into() });
         }
+
         let are_apart = seed % 5 < 2 && !is_in_place;
         let mut agents: Vec<Agent> =
             (0..count).map(|number| Agent::new(number, first_role(number, are_apart))).collect();
@@ -177,6 +182,7 @@ impl History {
             let server = agent.number as usize % SERVERS as usize;
             agent.session = Some(Session { server, number: u64::from(agent.number) });
         }
+
         for server in 1..=SERVERS {
             let of_server = |agent: &&Agent| {
                 agent.session.is_some_and(|session| session.server as u64 + 1 == server)
@@ -186,6 +192,7 @@ impl History {
             let action = state::presence(&world.tables, server, connected);
             world.ok(action);
         }
+
         let mut checks = Checks::default();
         checks.begin(&world);
         world.applied.clear();
@@ -228,6 +235,7 @@ impl History {
             world,
             random,
         };
+
         if history.environments.len() == 3 {
             history.note("targets of two environments overlap");
         }

@@ -104,6 +104,7 @@ impl History {
                 54..=55 => Measured::BlownFuse,
                 _ => Measured::Fine,
             };
+
             let elapsed = self.elapsed(rollout);
             let readings = self.readings(rollout, &deployment, measured, elapsed);
             if let Some(action) =
@@ -171,6 +172,7 @@ impl History {
         if has(EventKind::EnvironmentWarmTimeEnded) {
             self.note("warm time ended");
         }
+
         let is_shifted = has(EventKind::RolloutTrafficShifted);
         if let Action::Rollout(RolloutAction::Create { environment, release, .. }) = &command.action
             && is_shifted
@@ -184,6 +186,7 @@ impl History {
                 "rollback during a trial"
             });
         }
+
         let Some(id) = state::rollout_of(&command.action).filter(|_| !applied.outcome.replayed)
         else {
             return;
@@ -192,6 +195,7 @@ impl History {
         if let Some(happening) = happening_of(&command.action, &rollout) {
             self.note(happening);
         }
+
         let deployment =
             state::deployment(&self.world.tables, &rollout.environment, &rollout.pipeline);
         let Some(split) = deployment.and_then(|deployment| deployment.split).filter(|_| is_shifted)
@@ -261,6 +265,7 @@ fn traffic_reading(
         }
         recorder
     });
+
     let report = TrialReport {
         service: ServiceKey {
             pipeline: key.pipeline.clone(),
@@ -274,6 +279,7 @@ fn traffic_reading(
         is_fuse_blown: measured == Measured::BlownFuse,
         report: recorder.map(|recorder| recorder.report()).unwrap_or_default(),
     };
+
     let mut traffic = TrialTraffic::default();
     traffic.add(&key, (&GatewayId("edge".into()), "edge"), &report);
     let silent =
@@ -290,6 +296,7 @@ fn gate_reading(gate: &pipeline_file::Gate, measured: Measured) -> GateReading {
         }
         return GateReading::Http(reading);
     }
+
     let mut reading = QueryReading::default();
     let answer = if measured == Measured::Nothing {
         Err(QueryError::NoData)

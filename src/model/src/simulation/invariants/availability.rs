@@ -85,6 +85,7 @@ impl Checks {
             if !report.serving || is_answer && report.progress == Progress::Healthy {
                 book.beside.remove(target);
             }
+
             match report.progress {
                 Progress::Healthy if is_answer => {
                     book.disturbed.remove(target);
@@ -121,6 +122,7 @@ impl Checks {
         book.apply_deadline(now);
         book.reverting =
             goes_back.then_some((step, Timestamp(now.0 + rollout.settings.rollback_deadline.0)));
+
         let mut costs = false;
         let stragglers = self.caught_up.get(&place_of(rollout));
         for target in targets {
@@ -144,6 +146,7 @@ impl Checks {
                 book.free.insert(target);
             }
         }
+
         let out_of_reach = if goes_back {
             self.lost.clone()
         } else {
@@ -153,12 +156,14 @@ impl Checks {
                 - self.waves[&rollout.id].iter().fold(RoaringBitmap::new(), |all, wave| all | wave);
             (history.cordoned() | &self.lost | unplanned) - &rollout.sets.changed
         };
+
         let disturbed = (&(&book.disturbed - &book.beside) - out_of_reach)
             & history.members(&rollout.environment);
         self.disturbances.insert(place_of(rollout), book);
         if !costs || !rollout.settings.in_place || goes_back && rollout.stable.is_none() {
             return Ok(());
         }
+
         let most = if goes_back {
             rollout.settings.rollback_max_unavailable
         } else {
@@ -176,6 +181,7 @@ impl Checks {
         if rollout.settings.batched {
             book.disturbed |= overdue;
         }
+
         // Targets that start the new instance beside the old one keep the old instance until the
         // new one serves, no matter when they receive their step.
         book.answered |= &book.beside;
@@ -186,6 +192,7 @@ impl Checks {
         let unmoved: RoaringBitmap = book.beside.iter().filter(is_unmoved).collect();
         book.disturbed -= &unmoved;
         book.beside -= unmoved;
+
         // A target that returns to the environment follows the stable release, like any target that
         // joins.
         let members = history.members(&rollout.environment);
@@ -211,17 +218,20 @@ impl Checks {
         let healthy: RoaringBitmap =
             late.iter().filter(|target| self.said_healthy(environment, &stable, *target)).collect();
         late -= healthy;
+
         let serves = |target: &u32| {
             self.said(&DeploymentId::new(pipeline, environment), *target)
                 .is_some_and(|said| said.serving)
         };
         let stopping: RoaringBitmap = targets.iter().filter(serves).collect();
         late |= &stopping;
+
         // A step forgets the targets that have left the environment. If one returns, it follows the
         // stable release like any target that joins.
         let members = history.members(environment);
         late &= &members;
         self.caught_up.insert(place.clone(), late.clone());
+
         let unavailable = late - &self.lost;
         let release: Release = history.world.get(release_key(&stable));
         let most = release
@@ -230,6 +240,7 @@ impl Checks {
             .max_unavailable
             .rounded_down(members.len() as u32)
             .max(1);
+
         if !stopping.is_empty() && unavailable.len() > u64::from(most) {
             return Err(format!(
                 "4: stragglers of {pipeline} in {environment} disturb {unavailable:?}, and {most} may be"
@@ -266,6 +277,7 @@ impl Checks {
             let release: Release = history.world.get(release_key(stable));
             let in_place =
                 release.file.service.values().any(|service| service.start == Start::InPlace);
+
             if is_stopped && in_place && history.members(&place.0).contains(target) {
                 self.catching_up(
                     history,
@@ -312,6 +324,7 @@ fn within(
             rollout.id
         ));
     }
+
     let zone = |index: u32| {
         history.world.tables.get::<Target>(&key(index)).unwrap().map(|target| target.info.zone)
     };

@@ -46,6 +46,7 @@ impl Checks {
             | BuildAction::EndAttempt { build, attempt, .. } => (build, attempt),
             _ => return Ok(()),
         };
+
         let live = self.live.get(build);
         if live == Some(attempt) {
             return Ok(());
@@ -62,6 +63,7 @@ impl Checks {
                 build.attempts.len()
             ));
         }
+
         if build.state.is_end() && live > 0 || build.state.is_running() && live != 1 {
             return Err(format!("2: {} is {} with {live} live attempts", build.id, build.state));
         }
@@ -71,6 +73,7 @@ impl Checks {
                 build.id, build.state, build.release
             ));
         }
+
         match build.attempts.iter().find(|attempt| attempt.end.is_none()) {
             Some(live) => self.live.insert(build.id, live.number),
             None => self.live.remove(&build.id),

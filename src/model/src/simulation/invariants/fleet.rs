@@ -35,6 +35,7 @@ impl Checks {
             self.lost -= &connected;
             self.present.insert(server, connected);
         }
+
         if let FleetAction::DeclareLost { targets } = action {
             let present =
                 self.present.values().fold(RoaringBitmap::new(), |all, connected| all | connected);
@@ -45,6 +46,7 @@ impl Checks {
             self.lost &= &known;
             self.present.values_mut().for_each(|connected| *connected &= &known);
         }
+
         let count = state::cluster(tables).target_count;
         if u64::from(count) != known.len() {
             return Err(format!(
@@ -52,10 +54,12 @@ impl Checks {
                 known.len()
             ));
         }
+
         let lost = state::lost_targets(tables);
         if lost != self.lost {
             return Err(format!("lost: {lost:?} count as lost, and {:?} are", self.lost));
         }
+
         match action {
             FleetAction::RecordReports { .. } => self.reports(history, action, &known),
             _ => Ok(()),
@@ -85,6 +89,7 @@ impl Checks {
                 self.count_disturbed(&open, said.target, report);
             }
         }
+
         for said in targets.iter().filter(|said| known.contains(said.target)) {
             for report in &said.reports {
                 self.known_report(history, &report.deployment_id(), said.target)?;
@@ -212,6 +217,7 @@ impl Checks {
             };
             instances.filter(answers).count()
         };
+
         let serving: RoaringBitmap = history
             .members(&environment)
             .into_iter()
@@ -222,6 +228,7 @@ impl Checks {
         let are_most_lost =
             lost.iter().map(served).sum::<usize>() > reachable.iter().map(served).sum::<usize>();
         let key = ServiceKey { pipeline, environment, service: crate::apply::testing::name("web") };
+
         let routed: BTreeSet<u32> = match table.services().get(&key) {
             None => BTreeSet::new(),
             Some(route) => {
@@ -238,6 +245,7 @@ impl Checks {
                     .collect()
             }
         };
+
         let routed: RoaringBitmap = routed.into_iter().collect();
         let cordoned = cordoned_of(&history.world.tables, &serving).unwrap();
         let mut wanted =
@@ -245,6 +253,7 @@ impl Checks {
         if are_most_lost {
             wanted |= lost - cordoned;
         }
+
         let wanted = if wanted.is_empty() { serving } else { wanted };
         if routed == wanted {
             Ok(())
@@ -267,6 +276,7 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
     if cordoned_of(tables, &all).unwrap() != cordoned {
         return Err(format!("sets: {cordoned:?} are cordoned"));
     }
+
     for name in state::possible_deployments(tables) {
         let mut expected = ObservedSets {
             releases: [(None, RoaringBitmap::new())].into(),
@@ -281,6 +291,7 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
             if report.as_ref().is_none_or(|report| report.progress == settled) {
                 expected.settled.insert(target);
             }
+
             let instances = report.iter().flat_map(|report| &report.instances);
             let mut kept = instances
                 .filter(|instance| {
@@ -296,6 +307,7 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
             }
             expected.releases.entry(release).or_default().insert(target);
         }
+
         let kept = ObservedSets::of(tables, &name, &all).unwrap();
         if kept != expected {
             return Err(format!(

@@ -38,6 +38,7 @@ impl Checks {
                 needed.push(former);
             }
         }
+
         for release in needed {
             let artifact =
                 history.world.tables.find::<Release>(&release_key(&release)).unwrap().artifact;

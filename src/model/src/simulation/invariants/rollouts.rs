@@ -53,6 +53,7 @@ impl Checks {
                 ));
             }
         }
+
         if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) =
             &command.action
         {
@@ -69,10 +70,12 @@ impl Checks {
         {
             self.accepted.insert(*rollout, history.rollout(*rollout).sets.accepted);
         }
+
         let changed = state::changed_rollouts(applied);
         for id in &changed {
             self.rollout(history, command, &history.rollout(*id))?;
         }
+
         match &command.action {
             Action::Rollout(RolloutAction::Start { rollout, .. })
                 if history.rollout(*rollout).started_at.is_some() =>
@@ -125,6 +128,7 @@ impl Checks {
         if rollout.state == RolloutState::Blocked {
             return Ok(());
         }
+
         head_agrees_with_sets(history, rollout)?;
         // Invariant 5: no wave passes without a verdict.
         let judged =
@@ -137,6 +141,7 @@ impl Checks {
                 other => return Err(format!("5: {id} went past wave {wave} with {other:?}")),
             }
         }
+
         steps_passed_their_checks(rollout)?;
         // Invariant 6: the members of the waves do not change.
         let waves: Vec<_> = rollout.plan.waves.iter().map(|wave| wave.targets.clone()).collect();
@@ -146,10 +151,12 @@ impl Checks {
                 return Err(format!("6: the waves of {id} have changed"));
             }
         }
+
         if state::rollout_of(&command.action) == Some(id) {
             self.verdict(history, command, rollout)?;
             self.note_bake(history, rollout);
         }
+
         let moved: Vec<_> = self.moved.iter().filter(|(moved, _)| *moved == id).cloned().collect();
         moved.iter().try_for_each(|(_, to)| self.arrived(history, rollout, to))?;
         let has_worked = rollout.started_at.is_some() && rollout.state != RolloutState::Preempted;
@@ -184,6 +191,7 @@ impl Checks {
         else {
             return Ok(());
         };
+
         if *gate == Gate::Bake {
             let baked = self
                 .baking
@@ -196,6 +204,7 @@ impl Checks {
                 false => Ok(()),
             };
         }
+
         if *gate != Gate::Convergence {
             return Ok(());
         }
@@ -220,6 +229,7 @@ impl Checks {
                 .get(&id)
                 .map(|accepted| accepted & &rollout.sets.accepted)
                 .unwrap_or_default();
+
         if bad.len() > u64::from(max_failures) && rollout.stable.is_some() {
             return Err(format!(
                 "5: a wave of {id} passed although {bad:?} are not healthy: {:?}",
@@ -242,6 +252,7 @@ impl Checks {
         } else {
             RoaringBitmap::new()
         };
+
         if matches!(to, "rolled-back" | "failed") && rollout.rollback_reason.is_some() {
             // Targets that are not reverted by the end would all change at once. Lost targets are
             // exempt, because they catch up in steps later.
@@ -250,6 +261,7 @@ impl Checks {
                 return Err(format!("7: {id} is {to}, and {left:?} were not reverted before"));
             }
         }
+
         let place = (rollout.environment.clone(), release.clone());
         if matches!(to, "rolled-back" | "canceled")
             && rollout.purpose == Purpose::Rollback
@@ -268,6 +280,7 @@ impl Checks {
                 ));
             }
         }
+
         match to {
             // Invariant 7: a rollback ends only when its targets are restored.
             "rolled-back" => {
@@ -282,11 +295,13 @@ impl Checks {
                             said.release.is_none() && said.progress == Progress::Stopped
                         }
                     };
+
                     if !is_back && !rollout.sets.left_out.contains(target) {
                         return Err(format!(
                             "7: {id} is rolled back, but target {target} is not: {said:?}"
                         ));
                     }
+
                     let runs = runs(history, rollout, target)
                         .filter(|runs| Some(runs) != rollout.stable.as_ref());
                     if let Some(runs) = runs.filter(|_| !rollout.sets.left_out.contains(target)) {
@@ -311,6 +326,7 @@ impl Checks {
             }
             _ => {}
         }
+
         // Invariant 8 does not cover a release whose machines were at fault.
         if let Some(reason) = &rollout.rollback_reason
             && !rollout.targets_to_blame(reason).is_empty()
@@ -330,11 +346,13 @@ impl Checks {
                 rollout.state
             ));
         }
+
         let planned = self.waves.get(&id).into_iter().flatten().take(rollout.wave as usize + 1);
         let planned = planned.fold(RoaringBitmap::new(), |all, wave| all | wave);
         if changed.is_subset(&planned) {
             return Ok(());
         }
+
         Err(format!(
             "6: wave {} of {id} assigns its release to {changed:?}, and {planned:?} are its targets so far",
             rollout.wave
@@ -419,6 +437,7 @@ fn assigned_by_waves(history: &History) -> Check {
                 deployment.environment
             ));
         }
+
         let Some(rollout) = rollout else { continue };
         let planned =
             rollout.plan.waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
@@ -452,6 +471,7 @@ fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
             rollout.counts
         ));
     }
+
     let mut awaited = &rollout.sets.reverted - &rollout.sets.restored;
     if availability::is_stepwise(rollout) {
         awaited |= availability::at_risk(
@@ -460,6 +480,7 @@ fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
             &RoaringBitmap::new(),
         );
     }
+
     if !rollout
         .unsettled_chunks
         .as_ref()

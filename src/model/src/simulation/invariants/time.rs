@@ -55,10 +55,12 @@ impl Checks {
             if now < self.at {
                 return Err(format!("time: it ran backwards at {}", event.seq));
             }
+
             self.at = now;
             if confirms {
                 continue;
             }
+
             // Adopted time passes at most six times as fast as true time, apart from one step for
             // each new process. The first command may have arrived late, so the measurement starts
             // when it was stamped.
@@ -89,6 +91,7 @@ impl Checks {
             first: elapsed,
             latest: elapsed,
         });
+
         seen.latest = seen.latest.max(elapsed);
         self.wall_clock = Some(seen);
         Millis(seen.latest.0 - seen.first.0)

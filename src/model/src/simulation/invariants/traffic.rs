@@ -28,6 +28,7 @@ impl Checks {
         {
             self.withdrawn.remove(&(name.clone(), pipeline.clone()));
         }
+
         for (id, to) in &self.moved {
             let rollout = history.rollout(*id);
             let place = place_of(&rollout);
@@ -44,6 +45,7 @@ impl Checks {
                 _ => {}
             }
         }
+
         let before = std::mem::take(&mut self.weights);
         for deployment in history.world.tables.records::<Deployment>() {
             let place = (deployment.environment.clone(), deployment.pipeline.clone());
@@ -59,6 +61,7 @@ impl Checks {
                 rollout.paused.as_ref().map(|pause| &pause.reason),
                 Some(PauseReason::Suspect(_))
             );
+
             if !rollout.state.is_forward()
                 || deployment.rollback.is_some()
                 || is_suspect && weights != [Weight::ZERO; 3]
@@ -68,6 +71,7 @@ impl Checks {
                     rollout.id, rollout.state
                 ));
             }
+
             let before = before.get(&rollout.id).copied().unwrap_or_default();
             for ((region, weight), _) in REGIONS
                 .into_iter()
@@ -95,6 +99,7 @@ impl Checks {
         for wave in &rollout.plan.waves {
             *by_region.entry(wave.region.as_deref()).or_default() |= &wave.targets;
         }
+
         let planned = by_region.remove(&Some(region)).unwrap_or_else(|| rollout.plan.targets());
         let targets =
             (planned & history.members(&rollout.environment)) - &self.lost - &rollout.sets.left_out;
@@ -158,6 +163,7 @@ impl Checks {
                 serving.push(release);
             }
         }
+
         let failed =
             self.withdrawn.get(&(deployment.environment.clone(), deployment.pipeline.clone()));
         let has_other = serving.iter().any(|release| Some(*release) != failed);

@@ -21,6 +21,7 @@ fn read(provider: Provider, event: &str, body: Value) -> String {
             pushed.commit.as_ref().map_or(without, |commit| &commit.as_str()[..1])
         )
     };
+
     match parse(provider, event, body.to_string().as_bytes()).unwrap().event {
         ForgeEvent::Push(refs) => refs.iter().map(shown).collect::<Vec<_>>().join(", "),
         ForgeEvent::PullRequest(PullRequest { number, is_open, is_of_fork }) => {

@@ -46,10 +46,12 @@ fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
         now += 7 * SECOND;
         gateways.disconnect(session, now);
     }
+
     let session = gateways.connect(&id, "edge", Some(at(5)));
     gateways.sent(session, at(5), now);
     gateways.confirmed(session, at(8));
     assert_eq!(gateways.lowest(now), Some(at(8)), "it counts again once it confirmed");
+
     gateways.sent(session, at(8), now);
     assert_eq!(
         gateways.lowest(now + GATEWAY_GRACE - SECOND),
@@ -81,6 +83,7 @@ fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
     for second in 0..60 {
         gateways.advanced(session, at(5), start + second * SECOND);
     }
+
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)));
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE), None);
     gateways.confirmed(session, at(9));
@@ -99,20 +102,24 @@ fn gateway_applies_later_states_until_routes_change() {
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     gateways.published(at(6), false);
     assert_eq!(gateways.lowest(now), Some(at(5)), "its table may be of a state that was lost");
+
     gateways.confirmed(session, at(5));
     assert_eq!(gateways.lowest(now), Some(at(6)));
     gateways.published(at(7), false);
     assert_eq!(gateways.lowest(now), Some(at(7)));
+
     gateways.published(at(8), true);
     gateways.published(at(9), false);
     // The gateway was compared before the routes changed.
     gateways.confirmed(session, at(7));
     assert_eq!(gateways.lowest(now), Some(at(7)));
+
     gateways.sent(session, at(7), now);
     gateways.published(at(10), false);
     assert_eq!(gateways.lowest(now), Some(at(7)));
     gateways.confirmed(session, at(8));
     assert_eq!(gateways.lowest(now), Some(at(10)));
+
     gateways.published(at(11), true);
     gateways.sent(session, at(8), now);
     assert_eq!(gateways.lowest(now), Some(at(10)), "it was compared last at 8");
@@ -198,6 +205,7 @@ fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
     gateways.note_alive(first);
     gateways.disconnect(first, start);
     assert_eq!(gateways.lowest(start), Some(at(5)));
+
     gateways.disconnect(copy, start);
     gateways.connect(&id, "edge", Some(at(10)));
     assert_eq!(
@@ -260,6 +268,7 @@ fn gateway_of_a_silent_server_counts_for_its_grace_which_waits_for_a_majority() 
     second.mirror(1, Vec::new(), start);
     let later = start + GATEWAY_GRACE - SECOND;
     assert_eq!(second.lowest(later), Some(at(5)));
+
     second.renew_grace(later);
     assert_eq!(
         (second.lowest(start + GATEWAY_GRACE), second.known(start + GATEWAY_GRACE).len()),

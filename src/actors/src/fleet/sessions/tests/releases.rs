@@ -44,11 +44,13 @@ impl Server {
             supersede: true,
             retention: Retention::default(),
         };
+
         self.apply(create).await.unwrap();
         let name = name("production");
         let selector = Default::default();
         let policy = Default::default();
         self.apply(EnvironmentAction::Create { name, selector, policy }).await.unwrap();
+
         let commit = commit(1);
         let git_ref = "HEAD".into();
         let file = Box::new(PipelineFile::parse(FILE).unwrap());
@@ -80,6 +82,7 @@ impl Server {
         })
         .await
         .unwrap();
+
         let rollout = RolloutId(number);
         let begin = start_or_reject(
             &self.node.view(),
@@ -88,6 +91,7 @@ impl Server {
         )
         .unwrap();
         self.apply(begin).await.unwrap();
+
         let change = RolloutAction::AssignTargets {
             rollout,
             targets: [0].into(),
