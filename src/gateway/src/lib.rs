@@ -1,67 +1,40 @@
 //! A reverse proxy for HTTP/1.1, HTTP/2 and upgrades that routes by its own copy of a routing
 //! table. It must not depend on how tables are derived, and must keep serving without a server.
 //!
-//! A request passes through the modules in this order:
+//! To follow a request, read `proxy/path.rs`. The modules form layers, and each one imports only
+//! those below it in this list:
 //!
-//! 1. `listen`, `front`, `workers`, `activity`: the connection, its TLS and its thread
-//! 2. `proxy`: the service and the attempts
-//! 3. `visitor`, `trial`: the user and the arm
-//! 4. `pools`, `balance`, `endpoint`: the instance
-//! 5. `outgoing`, `headers`, `body`: the forwarded request
-//! 6. `upstream`: the connection to the instance
-//! 7. `response_body` or `upgrade`: the response, or a tunnel
-//! 8. `tally`: the outcome
-//!
-//! The other modules support them:
-//!
-//! - `table`, `shared_map`, `table_file`: the routes, which are swapped atomically and saved on
-//!   disk
-//! - `session`: receives table updates from a server, and sends reports
-//! - `hosts`, `certificates`: the hosts that are served, and their HTTPS certificates
-//! - `retry`: the rules and the budget for retries
-//! - `measure`, `metrics`, `access_log`: request counts, the names of their metrics, and the log
-//! - `admin`: endpoints for probes and operators
-//! - `conditional`: `If-Modified-Since`
-//! - `closing`: responses that are sent before the request has ended
+//! - `server`: listeners, threads, client connections and admin endpoints
+//! - `proxy`: the stages that each request passes through
+//! - `session`: receives routes from a server, and sends reports
+//! - `certificates`: the certificates for HTTPS
+//! - `routes`: the routing table, in memory and on disk
+//! - `transport`: connections to instances, response bodies and tunnels
+//! - `split`: the release that a user gets, and the outcomes for the judge
+//! - `instances`: load balancing, ejection and the rules for retries
+//! - `protocol`: header fields, request bodies and closing
+//! - `telemetry`: counts, metrics and the access log
+//! - `config`, `clock`: settings and time
 
-mod access_log;
-mod activity;
-mod admin;
-mod balance;
-mod body;
 mod certificates;
-mod closing;
-mod conditional;
+mod clock;
 mod config;
-mod endpoint;
-mod front;
-mod headers;
-mod hosts;
-mod listen;
-mod measure;
-mod metrics;
-mod outgoing;
-mod pools;
-mod problem;
+mod instances;
+mod protocol;
 mod proxy;
-mod response_body;
-mod retry;
+mod routes;
+mod server;
 mod session;
 mod shared_map;
-mod table;
-mod table_file;
-mod tally;
-mod trial;
-mod upgrade;
-mod upstream;
-mod visitor;
-mod workers;
+mod split;
+mod telemetry;
+mod transport;
 
 pub use config::{GatewayConfig, Limits, Listener};
-pub use listen::{Gateway, GatewayError};
-pub use metrics::METRICS;
+pub use routes::table::TableHandle;
+pub use server::listen::{Gateway, GatewayError};
 pub use swell_system::metrics::Metric;
-pub use table::TableHandle;
+pub use telemetry::metrics::METRICS;
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{Certificates, Live, Status};
-use crate::{config::GatewayConfig, table::TableHandle};
+use crate::{config::GatewayConfig, routes::table::TableHandle};
 use swell_model::{
     certificate::{CertificateOffer, GATEWAYS_ASK_EVERY, GENERATION_HEADER, HostName},
     digest::Digest,

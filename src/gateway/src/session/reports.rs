@@ -2,7 +2,7 @@
 
 use swell_model::routing::messages::GatewayToServer;
 
-use crate::table::TableHandle;
+use crate::routes::table::TableHandle;
 
 /// Maximum trial reports in one message. A full report takes about 150 KiB, so a message stays
 /// below a third of a frame.

@@ -1,6 +1,6 @@
 //! Assembles route updates from their frames, and applies each update once it is complete.
 
-use crate::table::TableHandle;
+use crate::routes::table::TableHandle;
 use swell_model::{
     rollout::assignment::StateVersion,
     routing::update::{RouteUpdate, UPDATE_FRAMES_MAX, UpdateError},

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::support::*;
-use crate::endpoint::FAILURES_BEFORE_EJECTION;
+use crate::instances::endpoint::FAILURES_BEFORE_EJECTION;
 use swell_model::units::Millis;
 
 /// Opens an HTTP/2 connection with a flow-control window of `window` bytes per response. Also

@@ -10,7 +10,7 @@ use tokio_tungstenite::{
 };
 
 use super::support::*;
-use crate::table_file;
+use crate::routes::table_file;
 use swell_model::{
     routing::{
         messages::{GatewayHello, GatewayToServer, ServedServices, ServerToGateway},

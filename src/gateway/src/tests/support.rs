@@ -29,7 +29,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{Gateway, GatewayConfig, Listener, TableHandle, hosts::Hosts};
+use crate::{Gateway, GatewayConfig, Listener, TableHandle, config::hosts::Hosts};
 use swell_model::{
     rollout::assignment::StateVersion,
     routing::table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute},

@@ -6,7 +6,7 @@ use hyper::{
     header::{self, HeaderValue},
 };
 
-use super::response_body::ResponseBody;
+use crate::transport::response_body::ResponseBody;
 
 /// An error response from the gateway itself. `detail` says what happened and what to do.
 pub fn problem(status: StatusCode, detail: &str) -> Response<ResponseBody> {

@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
-use super::{body::BoxError, endpoint::now_ms, response_body::ResponseBody};
+use crate::{clock::now_ms, protocol::body::BoxError, transport::response_body::ResponseBody};
 
 /// The requests of one connection.
 #[derive(Debug, Default)]

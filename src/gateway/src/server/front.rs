@@ -22,11 +22,9 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    activity::Activity,
-    body::BoxError,
-    closing::Lingering,
-    headers::Peer,
+use super::activity::Activity;
+use crate::{
+    protocol::{body::BoxError, closing::Lingering, headers::Peer},
     proxy::{Inbound, Proxy},
 };
 use swell_model::routing::table::ServiceKey;

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 
-use super::{
-    endpoint::{now_ms, now_us},
-    measure::lock,
+use crate::{
+    clock::{now_ms, now_us},
+    telemetry::measure::lock,
 };
 
 /// Any error of a body.

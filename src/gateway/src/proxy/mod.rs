@@ -1,6 +1,9 @@
 //! Forwards one request: finds its service, chooses an instance, sends the request, and retries it
 //! if necessary.
 
+pub mod conditional;
+pub mod problem;
+
 use std::{
     borrow::Cow,
     net::SocketAddr,
@@ -20,26 +23,33 @@ use hyper::{
 };
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-use super::{
-    access_log::{AccessLog, Line},
-    balance::Candidate,
-    body::{BodyError, ClientBody},
+use crate::{
     certificates::{CHALLENGE_PATH, Certificates},
-    conditional,
+    clock::now_ms,
     config::Limits,
-    endpoint::{InFlight, now_ms},
-    headers::{self, Host, Peer},
-    measure::Meters,
-    outgoing::{Outgoing, OutgoingBody},
-    pools::Wanted,
-    problem::{problem, text},
-    response_body::ResponseBody,
-    retry::{self, Failure},
-    table::{LiveService, LiveTable, TableHandle},
-    tally::Tally,
-    upgrade::{self, Tunnels},
-    upstream::Upstream,
-    visitor::Visitor,
+    instances::{
+        balance::Candidate,
+        endpoint::InFlight,
+        pools::Wanted,
+        retry::{self, Failure},
+    },
+    protocol::{
+        body::{BodyError, ClientBody},
+        headers::{self, Host, Peer},
+    },
+    proxy::problem::{problem, text},
+    routes::table::{LiveService, LiveTable, TableHandle},
+    split::{tally::Tally, visitor::Visitor},
+    telemetry::{
+        access_log::{AccessLog, Line},
+        measure::Meters,
+    },
+    transport::{
+        outgoing::{Outgoing, OutgoingBody},
+        response_body::ResponseBody,
+        upgrade::{self, Tunnels},
+        upstream::Upstream,
+    },
 };
 use swell_model::{rollout::assignment::StateVersion, routing::table::ServiceKey};
 

@@ -12,7 +12,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::table::TableHandle;
+use crate::routes::table::TableHandle;
 use swell_model::{
     rollout::assignment::StateVersion,
     routing::{

@@ -20,14 +20,22 @@ use swell_model::{
 use swell_system::clock::unix_ms;
 use tokio::sync::Notify;
 
-use super::{
-    measure::{Meters, lock},
-    pools::Wanted,
-    visitor::{IdSource, Visitor},
+use super::visitor::{IdSource, Visitor};
+use crate::{
+    instances::pools::Wanted,
+    telemetry::measure::{Meters, lock},
 };
 
 /// How much of the old release's recent traffic serves as the baseline of a bake.
 const BASELINE: Millis = Millis::from_secs(300);
+
+/// The instances and the trial that a request belongs to.
+#[derive(Debug)]
+pub struct Assignment {
+    pub wanted: Wanted,
+    /// The trial in which the request's outcome counts, and the request's user in that trial.
+    pub judged: Option<(Arc<LiveTrial>, User)>,
+}
 
 /// One version of a service's trial. The next version inherits the fuse and the recorder if they
 /// still apply.

@@ -21,14 +21,13 @@ use tokio::{
     time::{Instant, Sleep, sleep, sleep_until, timeout},
 };
 
-use super::{
-    body::RequestBody,
-    closing::Answerable,
+use super::outgoing::{Outgoing, OutgoingBody};
+use crate::{
+    clock::now_ms,
     config::Limits,
-    endpoint::{Endpoint, now_ms},
-    measure::lock,
-    outgoing::{Outgoing, OutgoingBody},
-    retry::Failure,
+    instances::{endpoint::Endpoint, retry::Failure},
+    protocol::{body::RequestBody, closing::Answerable},
+    telemetry::measure::lock,
 };
 use swell_system::sockets::prepare;
 

@@ -1,6 +1,8 @@
 //! The configuration of a gateway: its listeners, its servers, and its limits with the reasons for
 //! their values. The caller parses the command line and reads the file.
 
+pub mod hosts;
+
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::PathBuf,
@@ -10,7 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::hosts::Hosts;
+use hosts::Hosts;
 use swell_model::{
     routing::{messages::ServedServices, table::ServiceKey},
     units::{ByteSize, Millis},
@@ -41,7 +43,7 @@ pub struct GatewayConfig {
     /// any server. `None` keeps the table in memory only.
     pub table_file: Option<PathBuf>,
     /// Servers that send routes; `None` when tables are applied by the caller
-    /// ([`super::TableHandle::apply`]).
+    /// ([`crate::TableHandle::apply`]).
     #[serde(skip)]
     pub servers: Option<Servers>,
     /// Whether to keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and

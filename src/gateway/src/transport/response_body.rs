@@ -10,10 +10,10 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use super::{
-    body::{BodyError, BoxError, Idle},
-    endpoint::InFlight,
-    tally::Tally,
+use crate::{
+    instances::endpoint::InFlight,
+    protocol::body::{BodyError, BoxError, Idle},
+    split::tally::Tally,
 };
 
 /// The body of a response.

@@ -8,7 +8,8 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use super::{endpoint::Endpoint, measure::ReleaseMeter};
+use super::endpoint::Endpoint;
+use crate::telemetry::measure::ReleaseMeter;
 use swell_model::{ids::ReleaseId, routing::table::Instance};
 
 /// The location of a gateway. A field is empty if it is not configured.
@@ -145,7 +146,7 @@ fn less_loaded<'a>(a: &'a Arc<Candidate>, b: &'a Arc<Candidate>) -> &'a Arc<Cand
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::endpoint::FAILURES_BEFORE_EJECTION;
+    use crate::instances::endpoint::FAILURES_BEFORE_EJECTION;
 
     fn candidate(port: u16) -> Arc<Candidate> {
         let endpoint = Arc::new(Endpoint::new(([127, 0, 0, 1], port).into()).unwrap());

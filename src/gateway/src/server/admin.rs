@@ -11,15 +11,13 @@ use std::{
 
 use hyper::{Method, Response, StatusCode};
 
-use super::{
-    access_log::AccessLog,
+use crate::{
     certificates::{Certificates, Status},
-    endpoint::now_ms,
-    measure::Meters,
-    metrics,
-    problem::{problem, text},
-    response_body::ResponseBody,
-    table::{LiveTable, TableHandle},
+    clock::now_ms,
+    proxy::problem::{problem, text},
+    routes::table::{LiveTable, TableHandle},
+    telemetry::{access_log::AccessLog, measure::Meters, metrics},
+    transport::response_body::ResponseBody,
 };
 use swell_model::{
     digest::Digest,

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use hyper::HeaderMap;
 use tokio::sync::watch;
 
-use swell_analysis::{User, Weight};
+use swell_analysis::Weight;
 use swell_model::{
     ids::ReleaseId,
     rollout::assignment::StateVersion,
@@ -24,16 +24,21 @@ use swell_model::{
     },
 };
 
-use super::{
-    balance::{Candidate, Place},
-    endpoint::{Endpoint, InFlight, now_ms},
-    hosts::Hosts,
-    measure::{Meters, unix_second},
-    pools::{Pools, Wanted},
-    retry::RetryBudget,
+use crate::{
+    clock::now_ms,
+    config::hosts::Hosts,
+    instances::{
+        balance::{Candidate, Place},
+        endpoint::{Endpoint, InFlight},
+        pools::{Pools, Wanted},
+        retry::RetryBudget,
+    },
     shared_map::SharedMap,
-    trial::LiveTrial,
-    visitor::Visitor,
+    split::{
+        trial::{Assignment, LiveTrial},
+        visitor::Visitor,
+    },
+    telemetry::measure::{Meters, unix_second},
 };
 
 /// Maximum number of hosts listed in the response to a request for an unknown host.
@@ -54,14 +59,6 @@ pub struct LiveService {
     pub budget: Arc<RetryBudget>,
     /// Set once the current table no longer contains this version of the service.
     is_replaced: AtomicBool,
-}
-
-/// The instances and the trial that a request belongs to.
-#[derive(Debug)]
-pub struct Assignment {
-    pub wanted: Wanted,
-    /// The trial in which the request's outcome counts, and the request's user in that trial.
-    pub judged: Option<(Arc<LiveTrial>, User)>,
 }
 
 impl LiveService {

@@ -8,10 +8,9 @@ use hyper::{
     http::uri::{Parts, PathAndQuery, Scheme},
 };
 
-use super::{
-    body::{BodyError, ClientBody, RequestBody},
-    endpoint::Endpoint,
-    retry::BodyLeft,
+use crate::{
+    instances::{endpoint::Endpoint, retry::BodyLeft},
+    protocol::body::{BodyError, ClientBody, RequestBody},
 };
 
 /// A request that is ready to be sent to an instance.

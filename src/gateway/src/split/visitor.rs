@@ -10,7 +10,7 @@ use hyper::{
 use swell_analysis::User;
 use swell_model::{pipeline_file::Sticky, rollout::PREVIEW_HEADER};
 
-use super::headers;
+use crate::protocol::headers;
 
 /// The cookie that identifies a user when the pipeline file names nothing else.
 const USER_COOKIE: &str = "swell_user";

@@ -7,9 +7,11 @@ use hyper::StatusCode;
 use swell_analysis::{Outcome, User};
 use swell_system::clock::unix_ms;
 
-use super::{
-    balance::Candidate, body::ClientBody, measure::Ending, pools::Wanted, table::Assignment,
-    trial::LiveTrial,
+use super::trial::{Assignment, LiveTrial};
+use crate::{
+    instances::{balance::Candidate, pools::Wanted},
+    protocol::body::ClientBody,
+    telemetry::measure::Ending,
 };
 
 /// The record of one request. If it is dropped before an answer came, the client has gone away, and

@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::endpoint::now_ms;
+use crate::clock::now_ms;
 
 /// Time for both sides to hand over their connection after the instance has agreed.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -28,20 +28,22 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    access_log::AccessLog,
     admin::Admin,
-    balance::Place,
+    front::{Entrance, Front},
+    workers::Workers,
+};
+use crate::{
     certificates::{Certificates, keeper::Keeper},
     config::GatewayConfig,
-    front::{Entrance, Front},
-    measure::Meters,
+    instances::balance::Place,
     proxy::{Https, Proxy},
+    routes::{
+        table::TableHandle,
+        table_file::{self, SavedTable, TableFile},
+    },
     session::{self, Identity},
-    table::TableHandle,
-    table_file::{self, SavedTable, TableFile},
-    upgrade::Tunnels,
-    upstream::Upstream,
-    workers::Workers,
+    telemetry::{access_log::AccessLog, measure::Meters},
+    transport::{upgrade::Tunnels, upstream::Upstream},
 };
 use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
 use swell_security::site;

@@ -10,7 +10,7 @@ use hyper::{
     header::{self, HeaderValue},
 };
 
-use super::response_body::ResponseBody;
+use crate::transport::response_body::ResponseBody;
 
 /// Removes `If-Modified-Since` from a request and returns its date. Returns `None` if the request
 /// also has an entity tag, which takes precedence (RFC 9110, 13.1.3).

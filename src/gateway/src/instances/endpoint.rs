@@ -4,13 +4,13 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{
             AtomicU8, AtomicU32, AtomicU64, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
         },
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use hyper::{Version, http::uri::Authority};
@@ -22,18 +22,6 @@ pub const FAILURES_BEFORE_EJECTION: u32 = 5;
 pub const EJECTION_BASE: Duration = Duration::from_secs(5);
 /// The longest ejection.
 pub const EJECTION_MAX: Duration = Duration::from_secs(60);
-
-/// Microseconds since the first call. Monotonic.
-pub fn now_us() -> u64 {
-    static START: OnceLock<Instant> = OnceLock::new();
-    // Start at one millisecond, because zero means "never" in the stored times.
-    START.get_or_init(Instant::now).elapsed().as_micros() as u64 + 1000
-}
-
-/// The monotonic clock of `now_us`, in milliseconds.
-pub fn now_ms() -> u64 {
-    now_us() / 1000
-}
 
 /// An address, with its requests in flight and its recent failures.
 #[derive(Debug)]

@@ -1,0 +1,6 @@
+//! The rules of HTTP that any proxy follows: header fields, request bodies, and closing a
+//! connection. These modules must not know about services or instances.
+
+pub mod body;
+pub mod closing;
+pub mod headers;

@@ -1,0 +1,7 @@
+//! Carries requests to instances, and their responses and tunnels back. These modules never choose
+//! an instance, and never decide about a retry.
+
+pub mod outgoing;
+pub mod response_body;
+pub mod upgrade;
+pub mod upstream;
