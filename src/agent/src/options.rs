@@ -9,8 +9,7 @@ use swell_model::{
     fleet::TargetInfo,
     units::{ByteSize, Millis},
 };
-use swell_session::Backoff;
-use swell_system::{checksummed_file, files::FileError};
+use swell_system::{backoff::Backoff, checksummed_file, files::FileError};
 
 /// Options of an agent.
 #[derive(Clone, Deserialize)]
@@ -111,8 +110,8 @@ impl Default for Timing {
             retry_most: Millis::from_secs(300),
             fetch_first: Millis::from_secs(1),
             fetch_most: Millis::from_secs(60),
-            session_first: Backoff::AGENT.first,
-            session_most: Backoff::AGENT.most,
+            session_first: swell_session::Backoff::AGENT.first,
+            session_most: swell_session::Backoff::AGENT.most,
         }
     }
 }
@@ -120,7 +119,8 @@ impl Default for Timing {
 /// The delay after `failures` consecutive failures (at least one). It doubles from `first` up to
 /// `most`.
 pub(super) fn backoff_ms(failures: u32, first: Millis, most: Millis) -> u64 {
-    first.0.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most.0)
+    let backoff = Backoff::new(first.as_duration(), most.as_duration());
+    backoff.delay_after(failures.saturating_sub(1)).as_millis() as u64
 }
 
 /// Why an agent cannot work at all.

@@ -24,7 +24,7 @@ use super::{
 use swell_model::distribution::{
     ANNOUNCE_EVERY_MS, FetchRole, FetchedBytes, Outcome, Peer, PieceSet, Request, Selector, Source,
 };
-use swell_system::error_chain::chain;
+use swell_system::{backoff::Backoff, error_chain::chain};
 
 /// Maximum interval between polls of the selector, so that its time-based decisions are carried
 /// out.
@@ -35,8 +35,7 @@ const TICK: Duration = Duration::from_millis(100);
 const UPSTREAM_FAILURES_MAX: u32 = 4;
 
 /// Initial and maximum delay before reconnecting to a neighbor's announcements.
-const LISTEN_AGAIN_AFTER: (Duration, Duration) =
-    (Duration::from_millis(50), Duration::from_secs(2));
+const LISTEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Maximum announcements queued for the selector. While the queue is full, the neighbors' streams
 /// are not read.
@@ -332,7 +331,7 @@ impl Transfers {
         let digest = self.archive.artifact.digest;
         let total = self.archive.pieces.borrow().total();
         let rollout = self.state.rollout_of(digest);
-        let mut pause = LISTEN_AGAIN_AFTER.0;
+        let mut backoff = LISTEN_BACKOFF;
         let mut reported = None;
         loop {
             let opened = neighbor.announcements(digest).await;
@@ -348,12 +347,11 @@ impl Transfers {
                     forward(stream, target, total, &announce).await;
                 }
                 announce.send((target, is_reached.then(|| PieceSet::empty(total)))).await.ok();
-                sleep(pause).await;
+                sleep(backoff.next_delay()).await;
             });
             if listened.await.is_none() {
                 return;
             }
-            pause = (pause * 2).min(LISTEN_AGAIN_AFTER.1);
         }
     }
 }

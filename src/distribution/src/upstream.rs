@@ -12,10 +12,11 @@ use super::{
     remote::{Reader, Remote},
 };
 use swell_session::Servers;
+use swell_system::backoff::Backoff;
 
 /// Initial and maximum time for which a failed source is tried last. The time doubles with each
 /// further failure.
-const PASSED_OVER_FOR: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const PASSED_OVER_FOR: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 #[derive(Default)]
 struct Health {
@@ -71,7 +72,7 @@ impl Upstream {
             }
             let mut all = lock(&self.health);
             let health = all.entry(name).or_default();
-            let pause = (PASSED_OVER_FOR.0 * (1 << health.failures.min(8))).min(PASSED_OVER_FOR.1);
+            let pause = PASSED_OVER_FOR.delay_after(health.failures);
             *health = Health {
                 failures: health.failures + 1,
                 passed_over_until: Some(Instant::now() + pause),

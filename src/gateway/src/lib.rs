@@ -25,7 +25,6 @@ mod proxy;
 mod routes;
 mod server;
 mod session;
-mod shared_map;
 mod split;
 mod telemetry;
 mod transport;

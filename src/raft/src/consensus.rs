@@ -18,6 +18,7 @@ use crate::{
     machine::Raft, options::Options, progress::Progress, status::Leadership,
     stop_signal::StopSignal, types::Metrics,
 };
+use swell_system::backoff::Backoff;
 
 /// The longest pause before a leader is asked again.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -251,12 +252,11 @@ pub fn since_majority(metrics: &Metrics) -> Option<Duration> {
 /// Repeats `attempt` until it returns `Some`. The caller must set a timeout. The first pauses are
 /// short, because a new leader is ready within milliseconds.
 pub async fn retry<T, F: Future<Output = Option<T>>>(mut attempt: impl FnMut() -> F) -> T {
-    let mut pause = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), PAUSE_MAX);
     loop {
         if let Some(done) = attempt().await {
             return done;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

@@ -21,9 +21,10 @@ use super::{
     log::{Found, LogExtent, LogReader},
 };
 use swell_model::interfaces::LogChunk;
+use swell_system::backoff::Backoff;
 
 /// The polling interval just after a log has changed, and the longest interval while it is idle.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Delay after which a follower shows an unterminated line, such as a prompt or a progress bar.
 const PARTIAL_LINE_AFTER: Duration = Duration::from_millis(500);
@@ -75,17 +76,16 @@ impl FollowedLogs {
 /// Polls a log until nobody follows it.
 async fn watch_files(folder: Folder, changes: watch::Sender<()>) {
     let mut known = None;
-    let mut pause = POLL_INTERVAL.0;
+    let mut backoff = POLL_BACKOFF;
     loop {
         let folder = folder.clone();
         // Fails when the program begins to shut down.
         let Ok(extent) = spawn_blocking(move || LogExtent::of(&folder)).await else { return };
         if known.replace(extent) != Some(extent) {
-            pause = POLL_INTERVAL.0;
+            backoff.reset();
             changes.send_replace(());
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(POLL_INTERVAL.1);
+        sleep(backoff.next_delay()).await;
     }
 }
 

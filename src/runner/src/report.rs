@@ -11,9 +11,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster::{Cluster, ClusterError};
 use swell_model::build::{assignment::AttemptKey, report::AttemptReport};
+use swell_system::backoff::Backoff;
 
 /// The initial and the maximum delay before a report is retried.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Timeout for one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -127,7 +128,7 @@ async fn send_all(
 
 /// Sends a report until there is an answer.
 async fn send(cluster: &dyn Cluster, attempt: AttemptKey, report: AttemptReport) -> ReportOutcome {
-    let mut pause = RETRY_AFTER.0;
+    let mut backoff = BACKOFF;
     loop {
         match timeout(REPORT_TIMEOUT, cluster.report(attempt, report.clone())).await {
             Ok(Ok(())) => return ReportOutcome::Applied,
@@ -141,7 +142,6 @@ async fn send(cluster: &dyn Cluster, attempt: AttemptKey, report: AttemptReport)
             }
             Err(_) => tracing::debug!("no answer to the report of an attempt, trying again"),
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(RETRY_AFTER.1);
+        sleep(backoff.next_delay()).await;
     }
 }

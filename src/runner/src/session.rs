@@ -21,10 +21,11 @@ use swell_model::{
     wire::{PROTOCOL_VERSION, Refusal},
 };
 use swell_session::{Client, Session, SessionError, refusal_text};
+use swell_system::backoff::Backoff;
 
 /// The initial and the maximum delay before reconnecting. The maximum is well within the grace
 /// period that a restarted server allows.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 type RunnerSession = Session<ServerToRunner, RunnerToServer>;
 
@@ -61,7 +62,7 @@ impl Connection {
     /// `is_once`, this returns when the servers refuse a runner that they had accepted, which
     /// happens after its attempt has ended.
     pub async fn keep(&self, is_once: bool) -> Result<(), SessionError> {
-        let mut pause = RETRY_AFTER.0;
+        let mut failures = 0_u32;
         loop {
             let began = Instant::now();
             let Err(error) = self.converse().await;
@@ -73,12 +74,8 @@ impl Connection {
             if let SessionEnd::Session(error @ SessionError::Token { .. }) = error {
                 return Err(error);
             }
-            pause = if began.elapsed() > RETRY_AFTER.1 {
-                RETRY_AFTER.0
-            } else {
-                (pause * 2).min(RETRY_AFTER.1)
-            };
-            let wait = pause.mul_f64(0.5 + fastrand::f64() / 2.0);
+            failures = if began.elapsed() > BACKOFF.max() { 0 } else { failures.saturating_add(1) };
+            let wait = BACKOFF.delay_after(failures).mul_f64(0.5 + fastrand::f64() / 2.0);
             tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "no session, keeping builds running");
             sleep(wait).await;
         }

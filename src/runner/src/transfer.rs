@@ -20,12 +20,13 @@ use swell_model::{
     digest::Digest,
     pipeline::OpenLogins,
 };
+use swell_system::backoff::Backoff;
 
 /// Bytes of a file that are read at once.
 const READ_BYTES: usize = 256 << 10;
 
 /// The initial and the maximum delay before a transfer is retried.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// How long a runner retries a fetch from a server or a forge. This is short, because little is
 /// lost with an attempt that has not begun.
@@ -40,7 +41,7 @@ pub(super) async fn upload(
     digest: Digest,
     open: impl Fn(u64) -> io::Result<ByteStream>,
 ) -> Result<(), ClusterError> {
-    let mut pause = RETRY_AFTER.0;
+    let mut backoff = BACKOFF;
     let mut offset = 0;
     loop {
         let content = open(offset).map_err(|error| {
@@ -52,7 +53,7 @@ pub(super) async fn upload(
             }
             done => return done,
         }
-        back_off(&mut pause).await;
+        sleep(backoff.next_delay()).await;
         offset = cluster.upload_offset(attempt, kind, digest).await.unwrap_or(0);
     }
 }
@@ -66,7 +67,7 @@ where
     F: Future<Output = Result<(), GitError>>,
 {
     let deadline = Instant::now() + max_wait;
-    let mut pause = RETRY_AFTER.0;
+    let mut backoff = BACKOFF;
     loop {
         match fetch().await {
             Err(error @ GitError::Unreachable { .. }) if Instant::now() < deadline => {
@@ -74,7 +75,7 @@ where
             }
             done => return done,
         }
-        back_off(&mut pause).await;
+        sleep(backoff.next_delay()).await;
     }
 }
 
@@ -86,20 +87,15 @@ pub(super) async fn fetch_logins(
     max_wait: Duration,
 ) -> Result<OpenLogins, ClusterError> {
     let deadline = Instant::now() + max_wait;
-    let mut pause = RETRY_AFTER.0;
+    let mut backoff = BACKOFF;
     loop {
         match cluster.logins(attempt).await {
             Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => {
-                back_off(&mut pause).await
+                sleep(backoff.next_delay()).await
             }
             done => return done,
         }
     }
-}
-
-async fn back_off(pause: &mut Duration) {
-    sleep(*pause).await;
-    *pause = (*pause * 2).min(RETRY_AFTER.1);
 }
 
 /// Opens a file as a stream of its bytes from `offset` on.

@@ -18,7 +18,10 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use swell_system::files::{FileError, failed};
+use swell_system::{
+    backoff::Backoff,
+    files::{FileError, failed},
+};
 
 /// Why a control group could not be used.
 #[derive(Debug, thiserror::Error)]
@@ -311,7 +314,7 @@ impl Cgroup {
     /// left the group, so they count as gone.
     pub fn kill_all(&self, max_wait: Duration) -> Result<(), CgroupError> {
         let started = Instant::now();
-        let mut pause = Duration::from_millis(1);
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         loop {
             let pids = self.pids();
             if pids.is_empty() {
@@ -321,8 +324,7 @@ impl Cgroup {
             if started.elapsed() > max_wait {
                 return Err(CgroupError::Undead { path: self.path.clone(), count: pids.len() });
             }
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(50));
+            std::thread::sleep(backoff.next_delay());
         }
     }
 

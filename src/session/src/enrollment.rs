@@ -12,11 +12,12 @@ use tokio::{
 use crate::{credential, error::SessionError};
 use swell_model::identity::{Applicant, JoinAnswer};
 use swell_security::{Identity, IdentityError, JoinToken, MachineKey};
+use swell_system::backoff::Backoff;
 
 /// How long a join is retried while no server accepts it.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
 /// The initial and the maximum delay after all servers have been tried.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
@@ -58,7 +59,7 @@ pub async fn join(
         .tls_backend_preconfigured(key.client_config(token.authority)?)
         .build()?;
     let deadline = Instant::now() + JOIN_WITHIN;
-    let mut pause = RETRY_AFTER.0;
+    let mut backoff = BACKOFF;
     let mut servers = token.servers.clone();
     fastrand::shuffle(&mut servers);
     loop {
@@ -83,8 +84,7 @@ pub async fn join(
             error if Instant::now() >= deadline => return Err(JoinError::Unavailable(error)),
             error => tracing::warn!(%error, "failed to join, trying again"),
         }
-        sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
-        pause = (pause * 2).min(RETRY_AFTER.1);
+        sleep(backoff.next_delay().mul_f64(0.5 + fastrand::f64() / 2.0)).await;
     }
 }
 

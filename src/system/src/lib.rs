@@ -1,6 +1,7 @@
 //! Operating system utilities that the standard library lacks. This crate imports no other
 //! Groundswell crate, so every crate that does I/O may import it.
 //!
+//! - `backoff`: delays between retries that double up to a maximum
 //! - `checksummed_file`: small single-value files that survive a power loss and detect damage
 //! - `clock`: the wall clock
 //! - `crash`: named points at which tests kill this process or an actor
@@ -15,6 +16,7 @@
 //! - `sockets`: socket options and HTTP version detection for accepted connections
 //! - `value_log`: append-only files of values that survive a power loss
 
+pub mod backoff;
 pub mod checksummed_file;
 pub mod clock;
 pub mod crash;

@@ -15,12 +15,12 @@ use swell_model::{
         status::{PendingStatus, destination},
     },
 };
+use swell_system::backoff::Backoff;
 
 /// Maximum number of statuses whose age is checked in one step.
 const READ_AT_ONCE: usize = 100;
 /// The first delay after a failure. It doubles with each failure, up to the maximum.
-const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Sends one status at a time, so that an old status never overtakes a newer one, and so that a
 /// former leader stops sending.
@@ -30,12 +30,12 @@ pub(crate) struct StatusReconciler {
     /// fails does not block the others.
     after: Option<Key>,
     retry_at: Instant,
-    retry_delay: Duration,
+    backoff: Backoff,
 }
 
 impl StatusReconciler {
     pub fn new(name: PipelineName) -> Self {
-        Self { name, after: None, retry_at: Instant::now(), retry_delay: RETRY_DELAY_FIRST }
+        Self { name, after: None, retry_at: Instant::now(), backoff: BACKOFF }
     }
 }
 
@@ -68,11 +68,10 @@ impl Reconciler for StatusReconciler {
         let failure = context.remotes.send(&forge, &repository, &status).await.err();
         if failure.as_ref().is_none_or(|failure| failure.is_final) {
             done.truncate(1);
-            self.retry_delay = RETRY_DELAY_FIRST;
+            self.backoff.reset();
         } else {
             done.retain(|status| status.is_expired(context.node.now()));
-            self.retry_at = Instant::now() + self.retry_delay;
-            self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
+            self.retry_at = Instant::now() + self.backoff.next_delay();
         }
 
         let failure = failure.map(|failure| failure.why);

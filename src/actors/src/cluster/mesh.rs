@@ -27,6 +27,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use actors::MeshActors;
 use swell_peers::{PeerStream, Peers};
+use swell_system::backoff::Backoff;
 
 /// Timeout for an answer, and for each step of opening a session.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
@@ -35,8 +36,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 const QUESTIONS_MAX: usize = 512;
 
 /// The first delay before a server is dialed again. It doubles each time, up to the maximum.
-const REDIAL_FIRST: Duration = Duration::from_millis(50);
-const REDIAL_MAX: Duration = Duration::from_secs(1);
+const REDIAL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The sessions with other servers. There are none until the mesh runs. Cheap to clone.
 #[derive(Clone, Default)]
@@ -124,19 +124,15 @@ impl Mesh {
     }
 
     async fn dial(self, peers: Peers, actors: MeshActors, server: u64) {
-        let mut delay = REDIAL_FIRST;
+        let mut failures = 0_u32;
         loop {
             let began = Instant::now();
             match peers.connect_mesh(server).await {
                 Ok(stream) => self.keep_session(&actors, server, stream, false).await,
                 Err(error) => tracing::debug!(server, %error, "failed to connect the mesh"),
             }
-            delay = if began.elapsed() > REDIAL_MAX {
-                REDIAL_FIRST
-            } else {
-                (2 * delay).min(REDIAL_MAX)
-            };
-            sleep(delay).await;
+            failures = if began.elapsed() > REDIAL.max() { 0 } else { failures.saturating_add(1) };
+            sleep(REDIAL.delay_after(failures)).await;
         }
     }
 

@@ -21,7 +21,7 @@ use swell_model::{
     units::Timestamp,
 };
 use swell_raft::{EventStore, EventsError};
-use swell_system::clock::unix_ms;
+use swell_system::{backoff::Backoff, clock::unix_ms};
 
 /// Delay before the log is read again when it had nothing to send.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -30,8 +30,7 @@ const BATCH_EVERY: Duration = Duration::from_secs(5);
 /// Interval at which the cursor is recorded while it only passes events that need no notification.
 const RECORD_EVERY: Duration = Duration::from_secs(60);
 /// The first delay after a failed delivery. It doubles with each failure, up to the maximum.
-const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// Maximum number of pages of events in one batch. The next constant is the size of a page.
 const PAGES_MAX: usize = 100;
 const PAGE_EVENTS: usize = 1000;
@@ -46,19 +45,13 @@ pub(crate) struct NotifierTask {
     /// a notification.
     passed: EventSeq,
     recorded_at: Instant,
-    retry_delay: Duration,
+    backoff: Backoff,
 }
 
 impl NotifierTask {
     pub fn new(receiver: Arc<dyn NotificationReceiver>) -> Self {
         let (unsent, passed) = Default::default();
-        Self {
-            receiver,
-            unsent,
-            passed,
-            recorded_at: Instant::now(),
-            retry_delay: RETRY_DELAY_FIRST,
-        }
+        Self { receiver, unsent, passed, recorded_at: Instant::now(), backoff: BACKOFF }
     }
 
     async fn record(
@@ -106,16 +99,10 @@ impl NotifierTask {
             }
             Err(error) => {
                 tracing::error!(receiver = %cursor.receiver, %error, "failed to read events for notifications");
-                return Ok(self.back_off());
+                return Ok(self.backoff.next_delay());
             }
         }
         Ok(Duration::ZERO)
-    }
-
-    fn back_off(&mut self) -> Duration {
-        let delay = self.retry_delay;
-        self.retry_delay = (delay * 2).min(RETRY_DELAY_MAX);
-        delay
     }
 }
 
@@ -140,12 +127,12 @@ impl PeriodicTask for NotifierTask {
         let topic = notification.topic;
         let count = notification.count;
         match self.receiver.deliver(notification).await {
-            Ok(()) => self.retry_delay = RETRY_DELAY_FIRST,
+            Ok(()) => self.backoff.reset(),
             Err(error) if notification.is_expired(Timestamp(unix_ms())) => {
                 tracing::error!(%receiver, ?topic, count, error, "failed to deliver a notification, giving it up");
             }
             Err(error) => {
-                let delay = self.back_off();
+                let delay = self.backoff.next_delay();
                 tracing::warn!(%receiver, ?topic, error, retry_in_ms = delay.as_millis() as u64, "failed to deliver a notification");
                 return Ok(delay);
             }

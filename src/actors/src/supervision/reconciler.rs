@@ -20,6 +20,7 @@ use tracing::{Instrument as _, Span};
 
 use crate::supervision::leader_context::LeaderContext;
 use swell_model::{interfaces::ProposeError, tables::TablesError};
+use swell_system::backoff::Backoff;
 
 /// A reconciliation's request for when to run the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -197,7 +198,7 @@ fn requeue(
         {
             // Usually state changed between the read and the proposal, or another leader took over.
             tracing::debug!(%rejection, in_a_row = *rejections + 1, "step rejected, trying again");
-            let delay = RETRY_AFTER * (1 << *rejections);
+            let delay = Backoff::new(RETRY_AFTER, Duration::MAX).delay_after(*rejections);
             *rejections += 1;
             Ok(Requeue::After(delay))
         }

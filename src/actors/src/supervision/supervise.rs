@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use ractor::{ActorRef, Message};
+use swell_system::backoff::Backoff;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The delay before the first restart; each further one doubles it.
@@ -34,7 +35,7 @@ impl Failures {
         }
         self.last = Some(now);
         self.in_a_row = self.in_a_row.saturating_add(1);
-        BACKOFF_MIN.saturating_mul(1 << (self.in_a_row - 1).min(16)).min(BACKOFF_MAX)
+        Backoff::new(BACKOFF_MIN, BACKOFF_MAX).delay_after(self.in_a_row - 1)
     }
 
     /// Whether the child keeps failing, and has failed recently.

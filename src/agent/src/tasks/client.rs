@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::context::Context;
 use swell_model::{ids::TaskId, restore::RestoreRejection};
-use swell_system::error_chain::chain;
+use swell_system::{backoff::Backoff, error_chain::chain};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 /// The initial and the maximum delay before a retry when no server has answered.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// Maximum size of a response, which holds a release with its settings or the values of its
 /// secrets.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
@@ -41,7 +41,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 ) -> Result<T, Refused> {
     // Plain fields always serialize.
     let body = rmp_serde::to_vec_named(body).unwrap_or_default();
-    let mut pause = PAUSE.0;
+    let mut backoff = BACKOFF;
     loop {
         for server in context.servers.urls() {
             let request = context
@@ -55,8 +55,7 @@ pub(super) async fn call<T: DeserializeOwned>(
                 }
             }
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE.1);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

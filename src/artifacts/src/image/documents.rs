@@ -1,13 +1,14 @@
 //! The JSON documents of an image, in the OCI and Docker formats: indexes, manifests and
 //! configurations.
+//!
+//! The outer structures are our own. Those of oci-spec require fields that we do not, such as
+//! `mediaType`, and accept digests other than SHA-256.
 
 use std::{collections::BTreeMap, fmt::Display};
 
 use futures::TryStreamExt as _;
-use serde::{
-    Deserialize,
-    de::{DeserializeOwned, IgnoredAny},
-};
+use oci_spec::image::Config;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
     error::{ImageError, invalid},
@@ -64,19 +65,8 @@ struct Platform {
 struct Configuration {
     os: String,
     architecture: String,
-    config: Option<Execution>,
+    config: Option<Config>,
     rootfs: RootFs,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Execution {
-    env: Option<Vec<String>>,
-    entrypoint: Option<Vec<String>>,
-    cmd: Option<Vec<String>>,
-    working_dir: Option<String>,
-    user: Option<String>,
-    exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 #[derive(Deserialize)]
@@ -151,12 +141,10 @@ pub(super) async fn assemble(
         layers.push(describe_layer(store, stored, diff_id).await?);
     }
 
-    config.unwrap_or_default().add_to(Image {
-        digest: first.digest,
-        architecture,
-        layers,
-        ..Image::default()
-    })
+    with_config(
+        &config.unwrap_or_default(),
+        Image { digest: first.digest, architecture, layers, ..Image::default() },
+    )
 }
 
 /// Checks a layer, and stores the manifest by which targets fetch it. The same layer always gets
@@ -204,30 +192,29 @@ async fn describe_layer(
     Ok(Layer { digest, size, diff_id, manifest, unpacked_size })
 }
 
-impl Execution {
-    fn add_to(self, image: Image) -> Result<Image, ImageError> {
-        let command: Vec<String> =
-            [self.entrypoint, self.cmd].into_iter().flatten().flatten().collect();
-        let variables = self.env.unwrap_or_default();
-        let folder = self.working_dir.unwrap_or_default();
-        let user = self.user.unwrap_or_default();
-        let all = [variables.join(" "), command.join(" "), folder.clone(), user.clone()].concat();
-        if all.len() > ENV_BYTES_MAX || all.contains('\0') {
-            return Err(invalid(format!(
-                "its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte"
-            )));
-        }
-
-        let pairs = variables
-            .iter()
-            .filter_map(|variable| variable.split_once('='))
-            .filter(|(name, _)| !name.is_empty());
-        let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let ports = self
-            .exposed_ports
-            .into_iter()
-            .flatten()
-            .filter_map(|(port, _)| port.split('/').next()?.parse().ok());
-        Ok(Image { env, command, folder, user, ports: ports.take(PORTS_MAX).collect(), ..image })
+/// Adds the command, environment, directory, user and ports of `config` to an image.
+fn with_config(config: &Config, image: Image) -> Result<Image, ImageError> {
+    let command: Vec<String> =
+        [config.entrypoint(), config.cmd()].into_iter().flatten().flatten().cloned().collect();
+    let variables = config.env().clone().unwrap_or_default();
+    let folder = config.working_dir().clone().unwrap_or_default();
+    let user = config.user().clone().unwrap_or_default();
+    let all = [variables.join(" "), command.join(" "), folder.clone(), user.clone()].concat();
+    if all.len() > ENV_BYTES_MAX || all.contains('\0') {
+        return Err(invalid(format!(
+            "its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte"
+        )));
     }
+
+    let pairs = variables
+        .iter()
+        .filter_map(|variable| variable.split_once('='))
+        .filter(|(name, _)| !name.is_empty());
+    let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+
+    // oci-spec lists the ports in a random order.
+    let mut exposed = config.exposed_ports().clone().unwrap_or_default();
+    exposed.sort_unstable();
+    let ports = exposed.iter().filter_map(|port| port.split('/').next()?.parse().ok());
+    Ok(Image { env, command, folder, user, ports: ports.take(PORTS_MAX).collect(), ..image })
 }

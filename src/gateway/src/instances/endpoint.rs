@@ -14,6 +14,7 @@ use std::{
 };
 
 use hyper::{Version, http::uri::Authority};
+use swell_system::backoff::Backoff;
 
 /// Consecutive failures after which an address is ejected. An ejected address gets no requests
 /// while other addresses are available.
@@ -105,8 +106,8 @@ impl Endpoint {
         }
         // One more failure after an ejection is enough for the next, longer one.
         self.failures_in_row.store(FAILURES_BEFORE_EJECTION - 1, Relaxed);
-        let earlier = self.ejections.fetch_add(1, Relaxed).min(16);
-        let length = EJECTION_BASE.saturating_mul(1 << earlier).min(EJECTION_MAX);
+        let earlier = self.ejections.fetch_add(1, Relaxed);
+        let length = Backoff::new(EJECTION_BASE, EJECTION_MAX).delay_after(earlier);
         self.ejected_until_ms.store(now_ms + length.as_millis() as u64, Relaxed);
         true
     }

@@ -33,7 +33,6 @@ use crate::{
         pools::{Pools, Wanted},
         retry::RetryBudget,
     },
-    shared_map::SharedMap,
     split::{
         trial::{Assignment, LiveTrial},
         visitor::Visitor,
@@ -79,14 +78,14 @@ pub struct LiveTable {
     /// The first hosts that are served, followed by `…` if there are more than [`EXAMPLES_MAX`].
     /// `None` unless the gateway serves all environments, as for `swell dev`.
     pub examples: Option<Vec<String>>,
-    by_key: SharedMap<ServiceKey, Arc<LiveService>>,
-    trials: SharedMap<ServiceKey, Arc<LiveTrial>>,
+    by_key: imbl::HashMap<ServiceKey, Arc<LiveService>>,
+    trials: imbl::HashMap<ServiceKey, Arc<LiveTrial>>,
     hosts: Arc<Hosts>,
     /// The services that `hosts` serves under their prefix, by that prefix. Names may contain dots,
     /// so several services can have the same prefix. The one with the shortest name sorts first and
     /// is served. A pipeline file therefore cannot take over another's host through the name of a
     /// service.
-    by_prefix: SharedMap<String, Vec<ServiceKey>>,
+    by_prefix: imbl::HashMap<String, Vec<ServiceKey>>,
 }
 
 impl LiveTable {
@@ -129,14 +128,21 @@ impl LiveTable {
             let mut keys: Vec<ServiceKey> =
                 others.chain(service.is_some().then_some(key)).cloned().collect();
             keys.sort_by_key(|key| (key.service.as_str().len(), key.pipeline.as_str().len()));
-            self.by_prefix.set(&prefix, (!keys.is_empty()).then_some(keys));
+            if keys.is_empty() {
+                self.by_prefix.remove(&prefix);
+            } else {
+                self.by_prefix.insert(prefix, keys);
+            }
         }
 
-        let trial = service.as_ref().and_then(|service| service.trial.clone());
-        if trial.is_some() || self.trials.get(key).is_some() {
-            self.trials.set(key, trial);
-        }
-        self.by_key.set(key, service);
+        match service.as_ref().and_then(|service| service.trial.clone()) {
+            Some(trial) => self.trials.insert(key.clone(), trial),
+            None => self.trials.remove(key),
+        };
+        match service {
+            Some(service) => self.by_key.insert(key.clone(), service),
+            None => self.by_key.remove(key),
+        };
         changes_hosts
     }
 }

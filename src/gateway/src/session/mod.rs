@@ -24,6 +24,7 @@ use swell_model::{
     wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
 };
 use swell_session::{Client, Servers, SessionError, refusal_text};
+use swell_system::backoff::Backoff;
 use updates::{Applied, Updates};
 
 /// Initial delay before another server is tried. It doubles after each failure.
@@ -124,7 +125,7 @@ fn wait_after(error: &SessionEnd, failures: u32, is_only_server: bool) -> Durati
 /// Full jitter (Brooker, *Exponential Backoff and Jitter*, 2015), so that gateways do not reconnect
 /// all at once.
 fn backoff(failures: u32) -> Duration {
-    let most = BACKOFF_BASE.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX);
+    let most = Backoff::new(BACKOFF_BASE, BACKOFF_MAX).delay_after(failures);
     most.mul_f64(fastrand::f64().max(0.05))
 }
 
