@@ -7,6 +7,7 @@ use super::{
     judgment::{Compared, millis},
     traffic::{ArmView, FindingView, percent},
 };
+use crate::open::Open;
 use swell_analysis::Limits;
 use swell_model::{
     rollout::{RolloutHead, TrafficEvidence, Verdict},
@@ -35,9 +36,11 @@ pub struct RoundView {
     /// Region whose gateways took the measurements, if the rollout changes one region at a time.
     pub region: Option<String>,
     /// The verdict; null while the bake runs.
-    pub verdict: Option<Verdict>,
+    #[schema(value_type = Option<Verdict>)]
+    pub verdict: Option<Open<Verdict>>,
     /// The last finding of the judge.
-    pub finding: FindingView,
+    #[schema(value_type = FindingView)]
+    pub finding: Open<FindingView>,
     /// Up to about 180 readings, oldest first. Readings from before a change of leader are missing.
     pub points: Vec<PointView>,
 }
@@ -80,8 +83,8 @@ impl RoundView {
             share: percent(last.weight),
             service: last.service.to_string(),
             region: last.region.clone(),
-            verdict,
-            finding: last.assessment.finding.into(),
+            verdict: verdict.map(Open::Known),
+            finding: Open::Known(last.assessment.finding.into()),
             points: points.map(|point| PointView::of(point, &compared, limits)).collect(),
         }
     }

@@ -1,17 +1,20 @@
 //! The API's view of a build: its state, its attempts, and what it waits for.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::build_reason;
 use super::cache::CacheView;
 use super::egress::EgressView;
 use super::test_results::TestCountsView;
+use crate::open::Open;
 use swell_model::{
     build::{
         Attempt, AttemptEnd, Build, BuildFailure, BuildState, Cause, Phase, PhaseRecord,
         queue::wait_of, schedule::BuildWait,
     },
+    ids::PipelineName,
+    repository::CommitId,
     units::Timestamp,
 };
 
@@ -27,12 +30,14 @@ pub struct BuildView {
     /// Git ref through which the commit was requested.
     pub git_ref: String,
     /// Reason for the build.
-    pub cause: BuildCause,
+    #[schema(value_type = BuildCause)]
+    pub cause: Open<BuildCause>,
     /// Sentence that says whether the build reproduced an earlier build's artifact. Set only for
     /// the cause `verify`, once the build has produced its own artifact.
     pub verification: Option<String>,
     /// State of the build.
-    pub state: BuildState,
+    #[schema(value_type = BuildState)]
+    pub state: Open<BuildState>,
     /// Whether the state is final.
     pub ended: bool,
     /// What the build is waiting for. Null while it runs and after it has ended.
@@ -124,7 +129,8 @@ pub struct AttemptView {
     /// Digest of the attempt's log, set once it has ended.
     pub log: Option<String>,
     /// Outcome of the attempt. Null while it runs.
-    pub end: Option<AttemptOutcome>,
+    #[schema(value_type = Option<AttemptOutcome>)]
+    pub end: Option<Open<AttemptOutcome>>,
     /// Failure of the attempt, if it failed.
     pub failure: Option<FailureView>,
     /// Time at which the attempt ended.
@@ -135,7 +141,8 @@ pub struct AttemptView {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PhaseView {
     /// Name of the phase.
-    pub phase: Phase,
+    #[schema(value_type = Phase)]
+    pub phase: Open<Phase>,
     /// Time at which the phase started.
     pub started_at: u64,
     /// Time at which the phase ended. Null while it runs.
@@ -155,7 +162,8 @@ pub struct PhaseView {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct FailureView {
     /// Phase that failed, if the failure occurred in a phase.
-    pub phase: Option<Phase>,
+    #[schema(value_type = Option<Phase>)]
+    pub phase: Option<Open<Phase>>,
     /// Sentence that says what failed and why.
     pub reason: String,
     /// Advice on fixing the failure.
@@ -184,15 +192,15 @@ impl BuildView {
             pipeline: build.pipeline.to_string(),
             commit: build.commit.to_string(),
             git_ref: build.git_ref.clone(),
-            cause: match build.cause {
+            cause: Open::Known(match build.cause {
                 Cause::Push => BuildCause::Push,
                 Cause::Manual => BuildCause::Manual,
                 Cause::Import => BuildCause::Import,
                 Cause::Schedule(_) => BuildCause::Schedule,
                 Cause::Verify(_) => BuildCause::Verify,
-            },
+            }),
             verification: build_reason::verification(build),
-            state: build.state,
+            state: Open::Known(build.state),
             ended: build.state.is_end(),
             waits_for: wait.as_ref().map(build_reason::wait),
             wait_code: wait.as_ref().map(|wait| wait.code().to_owned()),
@@ -229,7 +237,7 @@ impl AttemptView {
             caches: attempt.facts.caches.iter().map(CacheView::of).collect(),
             tests: attempt.facts.tests.map(Into::into),
             log: attempt.log.map(|digest| digest.to_string()),
-            end: attempt.end.as_ref().map(outcome),
+            end: attempt.end.as_ref().map(outcome).map(Open::Known),
             failure: failure(build, attempt),
             ended_at: millis(attempt.ended_at),
         }
@@ -239,7 +247,7 @@ impl AttemptView {
 impl PhaseView {
     fn of(record: &PhaseRecord) -> Self {
         Self {
-            phase: record.phase,
+            phase: Open::Known(record.phase),
             started_at: record.started_at.0,
             ended_at: millis(record.ended_at),
             skipped: record.skipped,
@@ -278,7 +286,7 @@ fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
 impl FailureView {
     fn of(failure: &BuildFailure) -> Self {
         Self {
-            phase: Some(failure.phase),
+            phase: Some(Open::Known(failure.phase)),
             reason: failure.reason.clone(),
             hint: failure.hint.clone(),
             output: failure.output.clone(),
@@ -289,4 +297,51 @@ impl FailureView {
 /// Converts a time to milliseconds since 1970, the form that the API uses.
 pub fn millis(at: Option<Timestamp>) -> Option<u64> {
     at.map(|at| at.0)
+}
+
+/// The position of an upload's body within its object.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UploadQuery {
+    /// Number of bytes that were already sent, to any server.
+    #[serde(default)]
+    pub offset: u64,
+}
+
+/// Filters of a list of builds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BuildFilter {
+    /// Returns only builds of this pipeline.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Returns only builds in this state, such as `queued`. `open` and `ended` select groups of
+    /// states.
+    pub state: Option<String>,
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
+    /// Number of items, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
+}
+
+/// A request for a build. Without `commit`, the commit that `ref` points to is built. If both are
+/// omitted, the head of the default branch is built.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateBuild {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pub pipeline: PipelineName,
+    /// Commit to build: its full hash.
+    #[schema(value_type = Option<String>)]
+    pub commit: Option<CommitId>,
+    /// Branch or tag, by its short or full name.
+    #[serde(rename = "ref")]
+    pub git_ref: Option<String>,
+    /// Builds the commit even if it already has a build, or if an earlier build had the same
+    /// inputs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub again: bool,
 }

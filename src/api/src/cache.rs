@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::open::Open;
 use swell_model::build::cache::{CacheOutcome, CacheResult};
 
 /// How an attempt used one `[[cache]]` of the pipeline file.
@@ -11,7 +12,8 @@ pub struct CacheView {
     /// First path of the cache.
     pub path: String,
     /// `hit`, `fallback` for an older cache with another key, or `miss`.
-    pub result: CacheResult,
+    #[schema(value_type = CacheResult)]
+    pub result: Open<CacheResult>,
     /// Id of the build that saved the restored cache.
     pub restored_from: Option<String>,
     /// Time taken to fetch and mount the cache.
@@ -25,7 +27,7 @@ impl CacheView {
     pub(super) fn of(outcome: &CacheOutcome) -> Self {
         Self {
             path: outcome.path.clone(),
-            result: outcome.result,
+            result: Open::Known(outcome.result),
             restored_from: outcome.restored_from.map(|build| build.to_string()),
             restore_ms: outcome.restore_time.0,
             uploaded_bytes: outcome.uploaded_bytes,

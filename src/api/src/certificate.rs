@@ -6,7 +6,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use swell_model::{certificate::HostCertificate, units::Timestamp};
+use crate::open::Open;
+use swell_model::{
+    certificate::{HostCertificate, HostName},
+    ids::{EnvironmentName, SecretName},
+    units::Timestamp,
+};
 
 /// The certificate of one host name.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -19,7 +24,8 @@ pub struct CertificateView {
     pub gateways: BTreeSet<String>,
     /// The URL of the ACME directory.
     pub authority: String,
-    pub state: CertificateState,
+    #[schema(value_type = CertificateState)]
+    pub state: Open<CertificateState>,
     /// Expiry of the current certificate, in milliseconds since 1970. Null until the first one is
     /// issued.
     pub expires_at: Option<u64>,
@@ -66,7 +72,7 @@ impl CertificateView {
             environment: settings.environment.to_string(),
             gateways: settings.gateways,
             authority: settings.authority.directory,
-            state,
+            state: Open::Known(state),
             expires_at: issued.map(|issued| issued.not_after.0),
             next_order_at: due_at.max(now).0,
             failure: failure.map(|failure| failure.why),
@@ -81,4 +87,30 @@ const AUTHORITY_HINT: &str = "the servers must reach the authority; if the syste
 /// The hint for an order that failed with the message `why`.
 pub fn order_hint(why: &str) -> &'static str {
     if why.starts_with("failed to reach the authority") { AUTHORITY_HINT } else { ORDER_HINT }
+}
+
+/// A request for a certificate. Sending it accepts the certificate authority's terms of service.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateRequest {
+    #[schema(value_type = String)]
+    pub host: HostName,
+    /// The environment whose gateways get the certificate, if they serve the host.
+    #[schema(value_type = String)]
+    pub environment: EnvironmentName,
+    /// If given, only the gateways with these names get the certificate.
+    #[serde(default)]
+    pub gateways: BTreeSet<String>,
+    /// The https URL of an ACME directory. Default: that of Let's Encrypt.
+    pub authority: Option<String>,
+    /// PEM certificates with which the authority's https endpoint is verified. Default: the
+    /// system's trust store.
+    pub ca: Option<String>,
+    /// Email address for the authority's notices.
+    pub email: Option<String>,
+    /// The key id of an external account binding.
+    pub eab_key_id: Option<String>,
+    /// Name of the secret that holds the key of that binding, in base64url.
+    #[schema(value_type = Option<String>)]
+    pub eab_secret: Option<SecretName>,
 }

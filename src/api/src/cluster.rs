@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// State of the cluster as this server sees it.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -125,4 +125,41 @@ pub struct ChainView {
     pub head: Option<String>,
     /// First event whose hash does not link to the event before it.
     pub broken_at: Option<String>,
+}
+
+/// Range of events to verify.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ChainQuery {
+    /// Begins after this event, such as `120.3`. Default: begins with the oldest event.
+    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
+    pub after: Option<String>,
+    /// Ends with this event at the latest.
+    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
+    pub up_to: Option<String>,
+}
+
+/// Request for a backup.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewBackup {
+    /// 1 to 16 public keys in the format of age, each beginning with `age1pq1`. The secret key of
+    /// any of them decrypts the backup.
+    pub recipients: Vec<String>,
+}
+
+/// Key that encrypts the secrets in the cluster's state.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+pub struct SealKeyView {
+    /// Content of the file `identity/seal.key` in a server's data directory.
+    pub seal_key: String,
+}
+
+/// Level of detail of the response.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ReadyQuery {
+    /// If set to any value, the response lists each check.
+    pub verbose: Option<String>,
 }

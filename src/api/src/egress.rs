@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::open::Open;
 use swell_model::build::egress::{EgressEntry, EgressLedger, EgressOutcome};
 
 /// Outbound network traffic of an attempt.
@@ -25,7 +26,8 @@ pub struct EgressEntryView {
     /// TCP port. Null for a DNS lookup.
     pub port: Option<u16>,
     /// Outcome of these connections or lookups.
-    pub outcome: EgressOutcome,
+    #[schema(value_type = EgressOutcome)]
+    pub outcome: Open<EgressOutcome>,
     /// Number of connections or lookups.
     pub count: u64,
     /// Bytes from the build to the host.
@@ -39,7 +41,7 @@ impl EgressView {
         let view = |entry: &EgressEntry| EgressEntryView {
             host: entry.host.clone(),
             port: entry.port,
-            outcome: entry.outcome,
+            outcome: Open::Known(entry.outcome),
             count: entry.count,
             sent_bytes: entry.sent_bytes,
             received_bytes: entry.received_bytes,

@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use swell_model::event::Event;
+use crate::problem::ProblemView;
+use swell_model::{
+    event::{Event, EventSeq},
+    ids::PipelineName,
+};
 
 /// Entry of the event log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -82,4 +86,65 @@ impl From<Event> for EventView {
 /// An event as `/v1/events` shows it, for notifications.
 pub fn event_json(event: Event) -> serde_json::Value {
     serde_json::json!(EventView::from(event))
+}
+
+/// Filters and position of an event list or stream.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct EventQuery {
+    /// Returns only events after this one, such as `120.3`. `0.0` starts with the oldest event. By
+    /// default a stream starts with the next event (or after `Last-Event-ID`), and a page starts
+    /// with the oldest.
+    pub after: Option<String>,
+    /// Returns only events about these subjects, separated by commas. Name one subject as
+    /// `rollout/r7`, or all of a kind as `build/`.
+    pub subject: Option<String>,
+    /// Pages only: `audit` returns only people's actions, events about tokens and secrets, denials,
+    /// joins of servers, and losses of events. `changes` leaves out routine steps.
+    #[param(inline)]
+    pub only: Option<Only>,
+    /// Pages only: returns only actions of the person with this name.
+    pub by: Option<String>,
+    /// Pages only: returns only events that name this pipeline, or one of its releases.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Pages only: returns only events from this time on, in milliseconds since 1970.
+    pub since: Option<u64>,
+    /// Pages only: returns only events up to this time, in milliseconds since 1970.
+    pub until: Option<u64>,
+    /// Pages only: `newest` begins with the last event and goes back in time. Default: `oldest`.
+    #[param(inline)]
+    pub order: Option<Order>,
+    /// Pages only: `next` of the previous page. Cannot be combined with `after`.
+    pub cursor: Option<String>,
+    /// Pages only: number of items, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
+}
+
+/// Order of a page.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Order {
+    Oldest,
+    Newest,
+}
+
+/// Part of the event log.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Only {
+    Audit,
+    Changes,
+}
+
+/// A message of the WebSocket stream that is not an event.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StreamNotice<'a> {
+    /// The position after which a client resumes the stream.
+    Cursor(EventSeq),
+    /// The reason why the stream ends.
+    Problem(&'a ProblemView),
 }

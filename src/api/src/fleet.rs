@@ -1,6 +1,6 @@
 //! The API's views of environments, deployments, targets and runners.
 
-use crate::detachment::DetachmentView;
+use crate::{detachment::DetachmentView, open::Open};
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
@@ -148,7 +148,8 @@ pub struct PastView {
     /// Id of the rollout.
     pub rollout: String,
     /// Final state of the rollout.
-    pub end: RolloutState,
+    #[schema(value_type = RolloutState)]
+    pub end: Open<RolloutState>,
     /// Time at which the rollout ended.
     pub at: u64,
 }
@@ -191,7 +192,7 @@ impl DeploymentView {
         let past = |past: swell_model::rollout::PastRollout| PastView {
             release: past.release.to_string(),
             rollout: past.rollout.to_string(),
-            end: past.end,
+            end: Open::Known(past.end),
             at: past.at.0,
         };
         let quarantined = |kept: swell_model::rollout::Quarantined| QuarantinedView {
@@ -246,7 +247,8 @@ pub struct TargetView {
     /// Address at which gateways reach the target's instances.
     pub address: String,
     /// `connected`, `disconnected`, or `lost` once the agent has been disconnected for a minute.
-    pub state: TargetState,
+    #[schema(value_type = TargetState)]
+    pub state: Open<TargetState>,
     /// Time at which the target was declared lost. Null unless it is lost.
     pub lost_at: Option<u64>,
     /// Releases that the target runs, by pipeline.
@@ -279,7 +281,8 @@ pub struct ObservationView {
     /// Release that the target should run.
     pub release: Option<String>,
     /// Progress toward the release.
-    pub progress: Progress,
+    #[schema(value_type = Progress)]
+    pub progress: Open<Progress>,
     /// Whether every service has a healthy instance.
     pub serving: bool,
     /// Instances whose processes run on the target.
@@ -301,7 +304,8 @@ pub struct InstanceView {
     pub ports: BTreeMap<String, u16>,
     /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while the instance is kept running
     /// beside a newer release.
-    pub state: InstanceState,
+    #[schema(value_type = InstanceState)]
+    pub state: Open<InstanceState>,
     /// Number of restarts.
     pub restarts: u32,
 }
@@ -343,7 +347,7 @@ impl TargetView {
             zone: target.info.zone,
             labels: target.info.labels,
             address: target.info.address.to_string(),
-            state,
+            state: Open::Known(state),
             cordoned: target.cordoned,
             drained: target.is_drained,
             agent_version: target.info.agent_version,
@@ -365,7 +369,7 @@ impl From<Observation> for ObservationView {
                 .into_iter()
                 .map(|(name, port)| (name.to_string(), port))
                 .collect(),
-            state: instance.state,
+            state: Open::Known(instance.state),
             restarts: instance.restarts,
         });
 
@@ -373,7 +377,7 @@ impl From<Observation> for ObservationView {
             pipeline: report.pipeline.to_string(),
             environment: report.environment.to_string(),
             release: report.release.map(|release| release.to_string()),
-            progress: report.progress,
+            progress: Open::Known(report.progress),
             serving: report.serving,
             instances: instances.collect(),
             failure: report.failure.map(Into::into),
@@ -389,7 +393,8 @@ pub struct RunnerView {
     pub name: String,
     /// `ready`, `unavailable`, `draining` or `drained`. A runner is `unavailable` while it is
     /// disconnected or accepts no work.
-    pub state: RunnerState,
+    #[schema(value_type = RunnerState)]
+    pub state: Open<RunnerState>,
     /// Labels by which pipelines select the runner.
     pub labels: BTreeMap<String, String>,
     /// Whether the runner has a scale hook.
@@ -413,7 +418,7 @@ impl RunnerView {
     /// The runner with the builds that run there.
     pub fn new(runner: Runner, builds: Vec<String>, is_available: bool) -> Self {
         Self {
-            state: runner.state(builds.len(), is_available),
+            state: Open::Known(runner.state(builds.len(), is_available)),
             labels: runner.labels,
             pooled: runner.is_pooled,
             launcher: runner.is_launcher,
@@ -435,7 +440,8 @@ pub struct GatewayView {
     /// Whether the gateway has a session with a server.
     pub connected: bool,
     /// Whether rollouts wait for the gateway.
-    pub state: GatewayState,
+    #[schema(value_type = GatewayState)]
+    pub state: Open<GatewayState>,
     /// Time at which the gateway was found disconnected. Null for the first few seconds.
     pub disconnected_at: Option<u64>,
     /// The services that the gateway routes to, in a phrase.
@@ -475,7 +481,7 @@ impl GatewayView {
         Self {
             name: gateway.name,
             connected,
-            state,
+            state: Open::Known(state),
             disconnected_at,
             serves: names.join(", ") + &more,
         }

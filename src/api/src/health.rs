@@ -11,6 +11,7 @@ use super::{
     services::ServiceHealthView,
     targets::{TargetSet, name_of},
 };
+use crate::open::Open;
 use swell_model::{
     failing_requests::Advice,
     fleet::{
@@ -31,7 +32,8 @@ use swell_model::{
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HealthView {
     /// The overall health, in one word.
-    pub state: HealthState,
+    #[schema(value_type = HealthState)]
+    pub state: Open<HealthState>,
     /// The overall health, in a phrase.
     pub summary: String,
     /// What to do about missing instances, missing gateways or failing requests.
@@ -127,7 +129,7 @@ impl HealthView {
             healthy: of.healthy,
         });
         Ok(Self {
-            state: health.state(),
+            state: Open::Known(health.state()),
             summary,
             hint: hint(deployment, &health, &services, advice.as_ref()),
             services,
@@ -212,7 +214,8 @@ pub struct RunningView {
     /// Id of the release that the target runs or tries to.
     pub release: String,
     /// Health of the release on this target.
-    pub health: TargetHealth,
+    #[schema(value_type = TargetHealth)]
+    pub health: Open<TargetHealth>,
     /// Whether the target only holds the release, because no service is placed on it.
     #[serde(default)]
     pub idle: bool,
@@ -226,7 +229,7 @@ impl RunningView {
         Some(Self {
             environment: observed.environment.to_string(),
             release: observed.releases.get(target)?.as_ref()?.to_string(),
-            health: TargetHealth::of(observed, target, is_connected),
+            health: Open::Known(TargetHealth::of(observed, target, is_connected)),
             idle: observed.settled.contains(target)
                 && observed.instances.values().all(|tallies| tallies.get(target).is_none()),
             restarts: observed.restarts.get(&target).copied().unwrap_or(0),
@@ -241,7 +244,8 @@ pub struct RestartView {
     pub number: u64,
     /// `restarting` while it runs. Afterward `restarted`, `failed`, or `superseded` if a rollout
     /// replaced it.
-    pub state: RestartState,
+    #[schema(value_type = RestartState)]
+    pub state: Open<RestartState>,
     /// The restart's progress and what it waits for, in a phrase.
     pub summary: String,
     /// Number of targets to restart.
@@ -279,7 +283,7 @@ impl RestartView {
 
         Ok(Self {
             number,
-            state,
+            state: Open::Known(state),
             summary: format!("{restarted} of {total} targets restarted{rest}"),
             total,
             restarted,

@@ -2,7 +2,7 @@
 //! afterward.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::{services::change_sentence, targets::TargetSet};
 use swell_model::lifecycle::Consequence;
@@ -143,4 +143,30 @@ pub struct LeftoversView {
     pub unreachable: TargetSet,
     /// Whether records are still being deleted or moved. Until then, the name cannot be reused.
     pub cleaning_up: bool,
+}
+
+/// Query of a change that supports a dry run.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DryRun {
+    /// Returns the response or error that the change would produce, without changing anything.
+    pub dry_run: Option<bool>,
+}
+
+/// The new name of a resource.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rename {
+    /// New name of the resource.
+    pub to: String,
+}
+
+/// Kind of resource that may have unfinished cleanup.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LeftoverKind {
+    Pipeline,
+    Repository,
+    Target,
 }

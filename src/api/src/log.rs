@@ -1,9 +1,12 @@
 //! The API's views of the logs of builds and services.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use swell_model::interfaces::LogChunk;
+use swell_model::{
+    ids::{EnvironmentName, ServiceName, TargetName},
+    interfaces::LogChunk,
+};
 
 /// A piece of a log: lines that were written together.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -109,4 +112,78 @@ pub enum ServiceLogEntry {
         /// The notice, as a sentence.
         text: String,
     },
+}
+
+/// Lines of a log to return.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ExcerptQuery {
+    /// Number of the attempt. Default: the last.
+    pub attempt: Option<u32>,
+    /// Text to find, ignoring case. By default, returns lines that look like errors, and the end of
+    /// the log.
+    #[param(max_length = 200)]
+    pub search: Option<String>,
+    /// Lines before and after each match. Default: 5 around errors, none in a search.
+    #[param(maximum = 50)]
+    pub context: Option<u32>,
+}
+
+/// Lines of a log to return.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct LinesQuery {
+    /// Number of the attempt. Default: the last.
+    pub attempt: Option<u32>,
+    /// Number of the first line. Default: 1.
+    #[param(minimum = 1)]
+    pub from: Option<u64>,
+    /// Number of lines. Default: 200.
+    #[param(minimum = 1, maximum = 1000)]
+    pub count: Option<usize>,
+}
+
+/// Part of a log to return.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct LogQuery {
+    /// Number of the attempt. Default: the last.
+    pub attempt: Option<u32>,
+    /// Waits for more output until the attempt ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
+    /// Byte offset in the raw log at which to start. To resume, pass `end` of the last line
+    /// received.
+    #[serde(default)]
+    pub start: u64,
+    /// Starts this many lines before the current end of the log.
+    #[param(maximum = 10000)]
+    pub tail: Option<u32>,
+}
+
+/// Part of the services' output to return.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ServiceLogQuery {
+    /// Environment to read in. Default: the only one that the pipeline runs in.
+    #[param(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Returns only the output of this service.
+    #[param(value_type = Option<String>)]
+    pub service: Option<ServiceName>,
+    /// Returns only the output on this target. Default: up to 50 targets, the unhealthy ones first.
+    #[param(value_type = Option<String>)]
+    pub target: Option<TargetName>,
+    /// Number of past lines to return for each target. Default: 100, or 10,000 with `since_ms`.
+    #[param(maximum = 10000)]
+    pub tail: Option<u32>,
+    /// Leaves out lines that are older than this, in milliseconds.
+    pub since_ms: Option<u64>,
+    /// Keeps the stream open for new output. Empty lines are sent while there is no output.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
 }

@@ -3,9 +3,9 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use swell_model::{digest::Digest, fleet::map::FleetMap};
+use swell_model::{digest::Digest, fleet::map::FleetMap, ids::PipelineName};
 
 /// The zone of every target.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -97,6 +97,19 @@ fn encoded(targets: &RoaringBitmap) -> String {
         bytes.push(distance as u8);
     }
     STANDARD.encode(bytes)
+}
+
+/// Options of the fleet map.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct MapQuery {
+    /// Shows the health and the release of this pipeline. Default: the worst health of all
+    /// pipelines.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Tags of the chunks that the client has, separated by dots. These chunks are left out.
+    pub known: Option<String>,
 }
 
 #[cfg(test)]

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use swell_model::server::{
-    Server, ServerState,
-    health::{ServerProblem, Survey},
-    majority::failure_tolerance,
+use crate::open::Open;
+use swell_model::{
+    ids::ServerName,
+    server::{
+        Server, ServerState,
+        health::{ServerProblem, Survey},
+        majority::failure_tolerance,
+    },
 };
 
 /// Servers of the cluster, as seen by the server that answered.
@@ -33,7 +37,8 @@ pub struct MemberView {
     /// Name of the server.
     pub name: String,
     /// Role of the server in elections.
-    pub state: ServerState,
+    #[schema(value_type = ServerState)]
+    pub state: Open<ServerState>,
     /// Address at which clients reach the server.
     pub api_address: String,
     /// Address at which other servers reach this server.
@@ -100,7 +105,7 @@ fn member(
     MemberView {
         id,
         name: info.name.to_string(),
-        state: server.state,
+        state: Open::Known(server.state),
         api_address: info.api_address,
         peer_address: info.peer_address,
         version: info.version,
@@ -183,4 +188,46 @@ fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+/// Conditions of a server's removal.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct ServerRemovalQuery {
+    /// Removes the server even if the remaining ones would have no majority, or would lack content
+    /// or events that only it has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
+/// Progress of a server's removal.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ServerRemovalView {
+    /// Whether the server is already removed. If not, the leader continues the removal.
+    pub removed: bool,
+}
+
+/// Request to transfer leadership.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TransferRequest {
+    /// Name or id of the new leader. Default: any other healthy voter.
+    #[schema(value_type = Option<String>)]
+    pub to: Option<ServerName>,
+}
+
+/// Result of a transfer of leadership.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TransferView {
+    /// Id of the server that leads now.
+    pub leader: u64,
+}
+
+/// Feature level of the cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FeatureLevel {
+    /// Feature level that the binaries of all servers support.
+    pub level: u32,
 }

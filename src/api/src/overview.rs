@@ -1,7 +1,7 @@
 //! The API's overview: the conditions, the work in progress, and a page of pipelines.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::{
     build::BuildView,
@@ -9,6 +9,7 @@ use super::{
     fleet::{DeploymentView, EnvironmentView},
     rollout::RolloutView,
 };
+use swell_model::ids::PipelineName;
 
 /// The current state of all pipelines that match a filter.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -52,4 +53,29 @@ pub struct OverviewPipelineView {
     pub last_build: Option<BuildView>,
     /// The pipeline's deployments, by environment. Each has only the newest entry of its history.
     pub deployments: Vec<DeploymentView>,
+}
+
+/// Filters of the overview.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct OverviewQuery {
+    /// Returns only entries of this pipeline.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Returns only entries of pipelines whose names contain this text.
+    pub search: Option<String>,
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
+    /// Number of pipelines, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
+}
+
+impl OverviewQuery {
+    /// Whether the query selects the pipeline `name`.
+    pub fn matches(&self, name: &str) -> bool {
+        self.pipeline.as_ref().is_none_or(|wanted| wanted.as_str() == name)
+            && self.search.as_ref().is_none_or(|text| name.contains(text.as_str()))
+    }
 }

@@ -1,15 +1,20 @@
 //! The API's views of pipelines and hosted repositories.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::scheduling::SchedulingView;
 use super::skipped_push::SkippedPushView;
 use super::source_access::GitLoginView;
+use crate::{open::Open, scheduling::EditScheduling};
 use swell_model::{
-    pipeline::{Pipeline, Source},
+    ids::{PipelineName, RepositoryName, SecretName},
+    pipeline::{GitLogin, Pipeline, Source},
     repository::{Ref, Repository},
     trigger::Trigger,
+    units::Millis,
 };
 
 /// Repository that a pipeline's commits come from.
@@ -28,7 +33,8 @@ pub struct PipelineView {
     /// Name of the pipeline.
     pub name: String,
     /// Repository that the pipeline's commits come from.
-    pub source: SourceView,
+    #[schema(value_type = SourceView)]
+    pub source: Open<SourceView>,
     /// Deploy keys and tokens for the source repository and its submodules.
     pub logins: Vec<GitLoginView>,
     /// Hosted repositories that the pipeline may use as submodules.
@@ -67,10 +73,10 @@ impl From<Pipeline> for PipelineView {
             scheduling: SchedulingView::of(&pipeline),
             newest_release: pipeline.newest_release().map(|id| id.to_string()),
             name: pipeline.name.to_string(),
-            source: match pipeline.source {
+            source: Open::Known(match pipeline.source {
                 Source::Hosted(name) => SourceView::Hosted(name.to_string()),
                 Source::Remote(url) => SourceView::Remote(url),
-            },
+            }),
             logins: pipeline.access.logins.into_iter().map(Into::into).collect(),
             submodule_repos: pipeline
                 .access
@@ -186,4 +192,130 @@ impl From<Trigger> for TriggerView {
             status_failure: trigger.status_failure,
         }
     }
+}
+
+/// New settings of a pipeline. Omitted fields stay unchanged.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditPipeline {
+    /// Repository that the pipeline's commits come from. Requires an admin.
+    #[schema(value_type = Option<SourceView>)]
+    pub source: Option<Source>,
+    /// Login to add. It replaces any login with the same address. Requires an admin.
+    #[schema(value_type = Option<GitLoginView>)]
+    pub login: Option<GitLogin>,
+    /// Address whose login is removed. Requires an admin.
+    pub logout: Option<String>,
+    /// Hosted repositories that the pipeline may use as submodules. Requires an admin.
+    #[schema(value_type = Option<Vec<String>>)]
+    pub submodule_repos: Option<BTreeSet<RepositoryName>>,
+    /// Path of the pipeline file in the repository. Requires an admin.
+    pub file: Option<String>,
+    /// Number of its builds that may run at once.
+    pub concurrency: Option<u32>,
+    /// Whether a newer push replaces a queued build of the same ref.
+    pub supersede: Option<bool>,
+    /// Scheduling of the pipeline's builds: their order, runners and times.
+    pub scheduling: Option<EditScheduling>,
+    /// Number of newest releases whose artifacts are kept.
+    pub retention_releases: Option<u32>,
+    /// Age up to which artifacts are kept, such as `30d`.
+    #[schema(value_type = Option<String>)]
+    pub retention_age: Option<Millis>,
+    /// Time after their end at which builds, rollouts and releases are archived. A shorter time
+    /// applies only to those that end from now on.
+    #[schema(value_type = Option<String>)]
+    pub retention_history: Option<Millis>,
+}
+
+/// New settings of a hosted repository.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditRepository {
+    /// Name of the branch that a clone checks out.
+    pub default_branch: String,
+}
+
+/// A pipeline to create.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreatePipeline {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pub name: PipelineName,
+    /// Repository that its commits come from.
+    #[schema(value_type = SourceView)]
+    pub source: Source,
+    /// Path of the pipeline file in the repository. Default: `swell.toml`.
+    #[serde(default = "file")]
+    pub file: String,
+    /// Number of its builds that may run at once. Default: 1.
+    #[serde(default = "concurrency")]
+    pub concurrency: u32,
+    /// Whether a newer push replaces a queued build of the same ref. Default: true.
+    #[serde(default = "supersede")]
+    pub supersede: bool,
+    /// Number of newest releases whose artifacts are kept. Default: 10.
+    pub retention_releases: Option<u32>,
+    /// Age up to which artifacts are kept, such as `30d`.
+    #[schema(value_type = Option<String>)]
+    pub retention_age: Option<Millis>,
+    /// Time after their end at which builds, rollouts and releases are archived, and build logs are
+    /// deleted. Archived records can still be read. Default: `30d`.
+    #[schema(value_type = Option<String>)]
+    pub retention_history: Option<Millis>,
+}
+
+fn file() -> String {
+    "swell.toml".to_owned()
+}
+
+fn concurrency() -> u32 {
+    1
+}
+
+fn supersede() -> bool {
+    true
+}
+
+/// Branches whose protection changes.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BranchPattern {
+    /// Name of a branch, such as `main`, or a prefix followed by `*`, such as `release/*`.
+    #[schema(min_length = 1, max_length = 239)]
+    pub branch: String,
+}
+
+/// A hosted repository to create.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateRepository {
+    /// Name of the repository.
+    #[schema(value_type = String)]
+    pub name: RepositoryName,
+    /// Default branch. Default: `main`.
+    #[serde(default = "main_branch")]
+    pub default_branch: String,
+}
+
+fn main_branch() -> String {
+    "main".to_owned()
+}
+
+/// All settings of a trigger. Without any settings, a pipeline follows its repository only if that
+/// repository is on a registered forge.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetTrigger {
+    /// Interval at which the repository is polled, from `5s` to `1d`. Default: `10m`.
+    #[schema(value_type = Option<String>)]
+    pub poll: Option<Millis>,
+    /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
+    #[schema(value_type = Option<String>)]
+    pub hook_secret: Option<SecretName>,
+    /// Whether pull requests from forks are built. Such builds get no secrets, write no caches, and
+    /// make no release. Only an admin can turn this on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forks: bool,
 }

@@ -1,7 +1,7 @@
 //! The API's view of a deployment at a past time.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use swell_model::{
     ids::{EnvironmentName, PipelineName},
@@ -66,4 +66,21 @@ impl PlacementView {
         let environment = environment.to_string();
         Self { pipeline, environment, release, rollout: rollout.to_string(), changing, summary }
     }
+}
+
+/// The time and the pipelines to query.
+#[derive(Debug, Clone, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct PlacementQuery {
+    /// The time, in milliseconds since 1970.
+    pub at: u64,
+    /// Returns only the placements of this pipeline.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
+    /// Number of pipelines, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
 }

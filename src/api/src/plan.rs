@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{judgment, plan_traffic, targets::TargetSet, traffic::StepView};
+use crate::open::Open;
 use swell_model::{
     distribution::spread_time,
     fleet::Environment,
@@ -51,7 +52,8 @@ pub struct PlanView {
     /// Release that the environment runs now.
     pub stable: Option<String>,
     /// Whether this is a deploy or a rollback.
-    pub purpose: Purpose,
+    #[schema(value_type = Purpose)]
+    pub purpose: Open<Purpose>,
     /// Digest of the plan, for `if_plan`.
     pub digest: String,
     /// Why the rollout could not start now. Null if nothing blocks it.
@@ -103,7 +105,8 @@ pub struct PlannedWaveView {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SettingsView {
     /// Strategy that applies. A rollback uses `rolling`, with one wave.
-    pub strategy: Strategy,
+    #[schema(value_type = Strategy)]
+    pub strategy: Open<Strategy>,
     /// Whether an instance stops before its successor starts.
     pub in_place: bool,
     /// Whether a wave is changed in batches of `max_unavailable`.
@@ -193,19 +196,19 @@ impl PlanView {
             subject: None,
             git_ref: release.git_ref.clone(),
             stable: planned.stable.as_ref().map(ToString::to_string),
-            purpose,
+            purpose: Open::Known(purpose),
             digest: planned.digest(&release.id).to_string(),
             blocked: planned.blocked.as_ref().map(super::reason::block),
             total: plan.total,
             connected,
             waves,
             settings: SettingsView {
-                strategy: match (purpose, deploy.strategy) {
+                strategy: Open::Known(match (purpose, deploy.strategy) {
                     // The environment's policy can turn any strategy into a canary.
                     _ if settings.canary => Strategy::Canary,
                     (Purpose::Deploy, Strategy::BlueGreen) => Strategy::BlueGreen,
                     _ => Strategy::Rolling,
-                },
+                }),
                 in_place: settings.in_place,
                 batched: timing.batched,
                 bake_ms: settings.bake.0,

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use swell_model::{
     flag::FlagSet,
+    ids::EnvironmentName,
     protection::{FreezeWindow, Protection, Statement},
+    units::BasisPoints,
 };
 
 /// Requirements that a release must meet to enter an environment.
@@ -138,4 +140,65 @@ impl FlagView {
 pub struct FlagsView {
     /// The flags, sorted by environment and name.
     pub items: Vec<FlagView>,
+}
+
+/// Filter of a pipeline's flags.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct FlagFilter {
+    /// Returns only the flags in this environment.
+    #[param(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+}
+
+/// The operation to perform on a flag.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FlagOperation {
+    /// Creates or changes the flag. A new flag without `variants` is off.
+    #[default]
+    Set,
+    Remove,
+    /// Undoes the flag's last change.
+    Undo,
+}
+
+/// A change of a flag.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeFlag {
+    /// Environment of the flag. Default: the only one that the pipeline runs in.
+    #[schema(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Kind of change. Default: `set`.
+    pub operation: Option<FlagOperation>,
+    /// Share of each variant. The shares must add up to 100%. `{"on": "10%", "off": "90%"}` makes a
+    /// boolean flag. If empty, the shares stay unchanged.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub variants: BTreeMap<String, BasisPoints>,
+    /// Users who always get a fixed variant, each with that variant.
+    #[serde(default)]
+    pub users: BTreeMap<String, String>,
+    /// Users to remove from the flag's `users`.
+    #[serde(default)]
+    pub unlist: BTreeSet<String>,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
+}
+
+/// A freeze window: a period in which no deploy starts.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddWindow {
+    /// Name of the window, such as `weekend`. An existing window with this name is replaced.
+    pub name: String,
+    /// Start of the window: a local date and time such as `2027-12-24T12:00`, or a cron expression
+    /// such as `0 18 * * FRI`.
+    pub from: String,
+    /// End of the window, in the same format as `from`.
+    pub until: String,
+    /// IANA name of the time zone, such as `Europe/Berlin`. Default: `UTC`.
+    pub time_zone: Option<String>,
 }

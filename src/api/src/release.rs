@@ -1,12 +1,16 @@
 //! The API's views of artifacts and releases.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
+use crate::open::Open;
 use swell_model::{
-    image::StoredImage,
+    digest::Digest,
+    ids::{PipelineName, ReleaseId, TargetName},
+    image::{ImageName, StoredImage},
     pipeline_file::PipelineFile,
     release::{Artifact, Release},
+    repository::CommitId,
 };
 
 /// Output of a build.
@@ -69,7 +73,7 @@ pub struct ReleaseView {
     /// Pipeline file, in the form of `swell.toml`; omitted in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
-    pub file: Option<PipelineFile>,
+    pub file: Option<Open<PipelineFile>>,
 }
 
 impl ReleaseView {
@@ -91,7 +95,7 @@ impl ReleaseView {
 
     /// The release with its pipeline file.
     pub fn full(release: Release) -> Self {
-        Self { file: Some(release.file.clone()), ..Self::brief(&release) }
+        Self { file: Some(Open::Known(release.file.clone())), ..Self::brief(&release) }
     }
 }
 
@@ -147,4 +151,108 @@ pub struct CommitsView {
     pub more: bool,
     /// Why the commits between two releases cannot be listed. Null if they can.
     pub unavailable: Option<String>,
+}
+
+/// Origin of an imported artifact.
+#[derive(Debug, Clone, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ImportQuery {
+    /// Commit that the artifact was built from.
+    #[param(value_type = String)]
+    pub commit: CommitId,
+    /// Full name of the commit's ref, such as `refs/heads/main`. The release is deployed if `auto`
+    /// in the pipeline file names this branch.
+    #[serde(rename = "ref", default = "head")]
+    pub git_ref: String,
+    /// Size in bytes of the pipeline file at the start of the body. The archive follows it.
+    pub file_bytes: usize,
+}
+
+fn head() -> String {
+    "HEAD".to_owned()
+}
+
+/// Filters of a list of artifacts.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ArtifactFilter {
+    /// Returns only artifacts of this pipeline.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Returns only artifacts whose digest begins with this prefix of at most 63 hexadecimal
+    /// digits.
+    pub prefix: Option<String>,
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
+    /// Number of items, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
+}
+
+/// The target on whose behalf a regional cache downloads. Other clients omit these parameters.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct Reader {
+    /// For regional caches only: the name of the target that requested the artifact from the cache.
+    #[param(value_type = Option<String>)]
+    pub target: Option<TargetName>,
+    /// For regional caches only: the hash of the key with which this target authenticated to the
+    /// cache.
+    #[param(value_type = Option<String>)]
+    pub peer_key: Option<Digest>,
+}
+
+/// A stored blob.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BlobView {
+    /// Digest, for `/v1/blobs/{digest}`.
+    pub digest: String,
+    /// Size in bytes.
+    pub size_bytes: u64,
+}
+
+/// Commits to describe: either `ids`, or `from` and `to`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct CommitQuery {
+    /// Up to 50 full ids, separated by commas. Commits that cannot be read are left out.
+    pub ids: Option<String>,
+    /// Release at which the range begins. Its commits are left out.
+    #[param(value_type = Option<String>)]
+    pub from: Option<ReleaseId>,
+    /// Release at which the range ends. Up to 100 of its commits that `from` lacks are listed.
+    #[param(value_type = Option<String>)]
+    pub to: Option<ReleaseId>,
+}
+
+/// Selects an image, and sets its name in the cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ImageQuery {
+    /// Name to use for `image` in pipeline files. Default: the image's name in the archive or the
+    /// registry.
+    #[param(value_type = Option<String>)]
+    pub image: Option<ImageName>,
+    /// CPU architecture, such as `arm64`. Default: the server's architecture.
+    pub architecture: Option<String>,
+}
+
+/// Filters of a list of releases.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ReleaseFilter {
+    /// Returns only releases of this pipeline.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
+    /// Number of items, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
 }

@@ -19,6 +19,7 @@ use super::{
     wait::RolloutWait,
 };
 use super::{protection::StatementView, task::TaskView};
+use crate::open::Open;
 use swell_model::{
     condition::notices::needs_repair,
     fleet::Environment,
@@ -57,9 +58,11 @@ pub struct RolloutView {
     /// The environment's stable release when the rollout started. A failed rollout returns to it.
     pub stable: Option<String>,
     /// Whether this is a deploy or a rollback.
-    pub purpose: Purpose,
+    #[schema(value_type = Purpose)]
+    pub purpose: Open<Purpose>,
     /// State of the rollout.
-    pub state: RolloutState,
+    #[schema(value_type = RolloutState)]
+    pub state: Open<RolloutState>,
     /// Whether the state is final.
     pub ended: bool,
     /// What the rollout is waiting for. While it is `blocked`, this is a clause that says what
@@ -95,7 +98,8 @@ pub struct RolloutView {
     /// Main gate of the current step. Null after the last step.
     pub gate: Option<GateView>,
     /// Gates of the current step that have not passed yet.
-    pub checks: Vec<GateKind>,
+    #[schema(value_type = Vec<GateKind>)]
+    pub checks: Vec<Open<GateKind>>,
     /// Sentence that says what was not judged, and why; null if nothing was left out.
     pub not_judged: Option<String>,
     /// Traffic split and metrics. Null unless the deployment's current split belongs to this
@@ -159,7 +163,8 @@ pub struct SlowTargetView {
     /// Name of the target.
     pub target: String,
     /// The target's progress toward the release. Null until it has reported on that release.
-    pub progress: Option<Progress>,
+    #[schema(value_type = Option<Progress>)]
+    pub progress: Option<Open<Progress>>,
     /// Time of that report.
     pub since: Option<u64>,
     /// The problem that delays the target, such as the error of its last probe.
@@ -250,7 +255,8 @@ impl Counts {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct GateView {
     /// Kind of the gate.
-    pub gate: GateKind,
+    #[schema(value_type = GateKind)]
+    pub gate: Open<GateKind>,
     /// Time spent at this gate, as last recorded. While a bake or deadline runs, the value is
     /// recorded whenever it has grown by both 5 s and 10%.
     pub elapsed_ms: u64,
@@ -266,7 +272,8 @@ pub struct WaveView {
     /// Region of the targets, if the rollout changes one region at a time.
     pub region: Option<String>,
     /// Progress of the wave.
-    pub state: WaveStatus,
+    #[schema(value_type = WaveStatus)]
+    pub state: Open<WaveStatus>,
     /// Targets of the wave.
     pub targets: TargetSet,
     /// Targets by state.
@@ -285,13 +292,16 @@ pub struct VerdictView {
     /// Number of the step within the wave, from 1.
     pub step: u32,
     /// Kind of the gate.
-    pub gate: GateKind,
+    #[schema(value_type = GateKind)]
+    pub gate: Open<GateKind>,
     /// Outcome of the gate.
-    pub verdict: Verdict,
+    #[schema(value_type = Verdict)]
+    pub verdict: Open<Verdict>,
     /// Evidence for the verdict, as text.
     pub evidence: String,
     /// The numbers and names behind `evidence`.
-    pub details: EvidenceView,
+    #[schema(value_type = EvidenceView)]
+    pub details: Open<EvidenceView>,
     /// Traffic metrics of both releases, if the verdict is based on users' requests.
     pub traffic: Option<TrafficEvidenceView>,
     /// Principal that recorded the verdict.
@@ -443,8 +453,8 @@ impl RolloutView {
             environment: rollout.environment.to_string(),
             release: rollout.release.to_string(),
             stable: rollout.stable.as_ref().map(ToString::to_string),
-            purpose: rollout.purpose,
-            state: rollout.state,
+            purpose: Open::Known(rollout.purpose),
+            state: Open::Known(rollout.state),
             ended: rollout.state.is_end(),
             wait_code: wait.as_ref().map(|wait| wait.code.to_owned()),
             needs_person,
@@ -463,12 +473,18 @@ impl RolloutView {
             wave: rollout.wave + 1,
             wave_count: rollout.plan.waves.len() as u32,
             step: rollout.step + 1,
-            checks: rollout.pending.iter().filter(|_| at_gate).copied().map(Into::into).collect(),
+            checks: rollout
+                .pending
+                .iter()
+                .filter(|_| at_gate)
+                .copied()
+                .map(|gate| Open::Known(gate.into()))
+                .collect(),
             not_judged: judgment::not_judged(rollout),
             traffic: None,
             traffic_returned: false,
             gate: at_gate.then(|| GateView {
-                gate: rollout.gate.into(),
+                gate: Open::Known(rollout.gate.into()),
                 elapsed_ms: rollout.elapsed.0,
                 limit_ms: limit.0,
             }),
@@ -549,7 +565,7 @@ fn wave<T: ReadTables>(
     Ok(WaveView {
         number: number + 1,
         region: planned.region.clone(),
-        state: rollout.wave_status(number),
+        state: Open::Known(rollout.wave_status(number)),
         targets: TargetSet::of(tables, &planned.targets, WAVE_NAMED_MAX)?,
         counts,
         failed: TargetSet::of(tables, &failed, WAVE_NAMED_MAX)?,
@@ -577,7 +593,7 @@ fn slowest<T: ReadTables>(
     let view = |(target, last): (u32, Option<Observation>)| {
         Ok(SlowTargetView {
             target: name_of(tables, target)?,
-            progress: last.as_ref().map(|last| last.report.progress),
+            progress: last.as_ref().map(|last| last.report.progress).map(Open::Known),
             since: last.as_ref().map(|last| last.at.0),
             problem: last.and_then(|last| last.report.failure).map(|failure| failure.reason),
         })
@@ -589,10 +605,10 @@ fn verdict(kept: &VerdictRecord, compared: &Compared) -> VerdictView {
     VerdictView {
         wave: kept.wave + 1,
         step: kept.step + 1,
-        gate: kept.gate.into(),
-        verdict: kept.verdict,
+        gate: Open::Known(kept.gate.into()),
+        verdict: Open::Known(kept.verdict),
         evidence: reason::evidence(&kept.evidence, compared),
-        details: EvidenceView::of(&kept.evidence),
+        details: Open::Known(EvidenceView::of(&kept.evidence)),
         traffic: match &kept.evidence {
             Evidence::Traffic(traffic) => Some(TrafficEvidenceView::of(traffic, compared)),
             _ => None,

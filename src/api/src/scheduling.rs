@@ -66,7 +66,7 @@ impl SchedulingView {
 
 /// Changes to the priority, runners and schedule of a pipeline's builds. Omitted fields stay
 /// unchanged.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditScheduling {
     /// Branches that are built before all others. A trailing `*` matches any suffix. Requires an

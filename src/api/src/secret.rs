@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use serde_json::{Map, Value};
+use utoipa::{IntoParams, ToSchema};
 
 use swell_model::{
     event::{DataKey, Event, EventKind},
-    ids::PipelineName,
+    ids::{EnvironmentName, PipelineName, SecretName},
     rollout::RolloutHead,
     secret::{
         Entry, Scope, Secret, Version,
@@ -187,4 +188,74 @@ pub fn secret_sentence(event: &Event) -> Option<String> {
         _ => return None,
     };
     Some(sentence + &event.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default())
+}
+
+/// A new version of a secret, a new scope, or both. Give at most one of `value`, `value_base64` and
+/// `vault`.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetSecret {
+    /// Name of the secret.
+    #[schema(value_type = String)]
+    pub name: SecretName,
+    /// Environment whose services get this value instead of the general one.
+    #[schema(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Value as text, at most 64 KiB.
+    pub value: Option<String>,
+    /// Binary value in base64, at most 64 KiB when decoded.
+    pub value_base64: Option<String>,
+    /// Location in Vault, such as `secret/data/shop#password`. The secret refers to the version
+    /// that is current there now.
+    pub vault: Option<String>,
+    /// Replaces the whole scope. By default the scope stays unchanged.
+    // Parsed as a map first, because serde would also accept a list for a struct.
+    #[schema(value_type = Option<SecretScope>)]
+    pub scope: Option<Map<String, Value>>,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
+}
+
+/// Version to reveal.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevealSecret {
+    /// Environment whose current version is revealed.
+    #[schema(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Number of the version. Default: the current one.
+    pub version: Option<u32>,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
+}
+
+/// Value of a secret.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+pub struct RevealedSecretView {
+    /// Number of the version.
+    pub version: u32,
+    /// Bytes of the value, in base64.
+    pub value_base64: String,
+}
+
+/// Version to revoke.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeSecretVersion {
+    /// Number of the version.
+    pub version: u32,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
+}
+
+/// Extent of a removal.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RemoveSecret {
+    /// Removes only the value of this environment.
+    #[param(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Removes the secret even if running releases use it.
+    pub force: Option<bool>,
 }

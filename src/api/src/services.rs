@@ -1,14 +1,16 @@
 //! The API's view of the instances of a service, and the sentences about their placement.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::targets::TargetSet;
 use swell_model::{
     health::ServiceHealth,
-    ids::{DeploymentId, ServiceName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, PortName, ServiceName, TargetName},
     lifecycle::InstanceChange,
-    placement::{Absence, Shortfall},
+    placement::{Absence, MovedData, Shortfall},
     rollout::{Deployment, SAMPLE_NAMES_MAX},
     tables::{ReadTables, TablesError},
 };
@@ -171,4 +173,66 @@ pub(crate) fn change_sentence(change: &InstanceChange) -> String {
 
 fn instances(number: u64) -> String {
     format!("{number} instance{}", if number == 1 { "" } else { "s" })
+}
+
+/// The instances to list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DiscoveryFilter {
+    /// Returns only instances of this pipeline.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Returns only instances in this environment.
+    #[param(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Name of the port to scrape; instances without it are left out. Default: `metrics`, or else
+    /// the port that gets users' requests.
+    #[param(value_type = Option<String>)]
+    pub port: Option<PortName>,
+}
+
+/// One instance, as a target group of Prometheus.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ScrapeGroupView {
+    /// Address and port of the instance.
+    pub targets: Vec<String>,
+    /// `pipeline`, `environment`, `service`, `release`, `target`, `region` and `zone`.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// New numbers of instances.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ScaleServices {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pub pipeline: PipelineName,
+    /// Number of instances by name of the service, each from 1 to 1000.
+    #[schema(value_type = BTreeMap<String, u32>)]
+    pub instances: BTreeMap<ServiceName, u32>,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
+}
+
+/// An instance with data to bind to another target.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MoveInstance {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pub pipeline: PipelineName,
+    /// Name of the service.
+    #[schema(value_type = String)]
+    pub service: ServiceName,
+    /// The instance's present target. Needed only if several instances could be meant.
+    #[schema(value_type = Option<String>)]
+    pub from: Option<TargetName>,
+    /// The instance's new target.
+    #[schema(value_type = String)]
+    pub to: TargetName,
+    /// What the instance finds on its new target.
+    pub data: MovedData,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
 }

@@ -1,11 +1,14 @@
 //! The API's views of tasks.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
+use crate::open::Open;
 use swell_model::{
+    ids::{EnvironmentName, PipelineName, ServiceName, TargetName},
     rollout::Gate,
-    task::{TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
+    task::{Decision, TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
+    units::Millis,
 };
 use swell_system::cron::next_time;
 
@@ -44,7 +47,8 @@ pub struct TaskView {
     /// Name of the task in the pipeline file. It is `gate-N` for a command gate, and `run` for a
     /// command that a person gave.
     pub name: String,
-    pub kind: TaskKind,
+    #[schema(value_type = TaskKind)]
+    pub kind: Open<TaskKind>,
     pub pipeline: String,
     pub environment: String,
     pub release: String,
@@ -53,7 +57,8 @@ pub struct TaskView {
     /// The scheduled time that this run is for.
     pub due_at: Option<u64>,
     pub command: Vec<String>,
-    pub state: TaskState,
+    #[schema(value_type = TaskState)]
+    pub state: Open<TaskState>,
     /// Whether the run's state is final. A run in the state `unknown` that has not ended waits for
     /// a person.
     pub ended: bool,
@@ -104,13 +109,13 @@ impl From<TaskRun> for TaskView {
 
         Self {
             id: run.id.to_string(),
-            kind,
+            kind: Open::Known(kind),
             pipeline: run.release.pipeline.to_string(),
             environment: run.environment.to_string(),
             release: run.release.to_string(),
             rollout: run.rollout().map(|id| id.to_string()),
             due_at: if let Trigger::Schedule(due) = run.trigger { Some(due.0) } else { None },
-            state: run.state,
+            state: Open::Known(run.state),
             ended: !run.is_open(),
             summary,
             exit_status: if let Some(TaskExit::Status(status)) = run.exit {
@@ -175,4 +180,97 @@ pub struct TaskOutputView {
     pub next: u64,
     /// Whether no more output follows.
     pub ended: bool,
+}
+
+/// Filters of a pipeline's tasks.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct TaskFilter {
+    /// Returns only the tasks in this environment.
+    #[param(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// Number of runs, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    pub limit: Option<usize>,
+}
+
+/// The size of a terminal, in characters.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TerminalSize {
+    pub rows: u16,
+    pub columns: u16,
+}
+
+/// A command or a task to run once, with the stable release.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateTask {
+    #[schema(value_type = String)]
+    pub pipeline: PipelineName,
+    /// Environment to run in. Default: the only one that the pipeline runs in.
+    #[schema(value_type = Option<String>)]
+    pub environment: Option<EnvironmentName>,
+    /// The program and its arguments. Give either this or `task`.
+    #[serde(default)]
+    pub command: Vec<String>,
+    /// Name of a task of the pipeline file.
+    pub task: Option<String>,
+    /// Service whose settings the command gets. Default: the first HTTP service, or else the first
+    /// service.
+    #[schema(value_type = Option<String>)]
+    pub service: Option<ServiceName>,
+    /// Target to run on. Default: any connected target of that service.
+    #[schema(value_type = Option<String>)]
+    pub target: Option<TargetName>,
+    /// Time after which the command is stopped, such as `10m`. Default: the task's timeout, or one
+    /// hour.
+    #[schema(value_type = Option<String>)]
+    pub timeout: Option<Millis>,
+    /// Whether the command reads input that is posted to `/v1/tasks/{id}/input`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub input: bool,
+    /// Gives the command a terminal of this size. Implies `input`.
+    pub terminal: Option<TerminalSize>,
+}
+
+/// A decision about a run whose outcome is unknown.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResolveTask {
+    pub decision: Decision,
+    /// Findings that the decision is based on. Must not be blank.
+    pub why: String,
+}
+
+/// The position in a run's output from which to read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct OutputQuery {
+    /// `next` of the previous response. Default: 0.
+    #[serde(default)]
+    pub offset: u64,
+}
+
+/// Input for a running command.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TaskInput {
+    /// Number of bytes that were sent before these. This ensures that a repeated request does not
+    /// deliver input twice.
+    pub offset: u64,
+    /// Up to 16 KiB, in base64.
+    pub data: String,
+    /// Whether the input ends after these bytes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub last: bool,
+}
+
+/// The amount of input that a command has accepted.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TaskInputView {
+    /// Total number of bytes accepted so far. Send any bytes beyond this offset again.
+    pub next: u64,
 }

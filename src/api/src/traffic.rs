@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::judgment::{Compared, millis};
+use crate::open::Open;
 use swell_analysis::{Assessment, Figures, Finding, Symptom, Weight};
 use swell_model::{
     rollout::{Deployment, Gate, Settings, Split, SplitPhase, TrafficEvidence, plan::Step},
@@ -42,7 +43,8 @@ pub struct SplitView {
     /// The new release's share of the traffic, in percent.
     pub share: f64,
     /// Stage of the split.
-    pub phase: SplitState,
+    #[schema(value_type = SplitState)]
+    pub phase: Open<SplitState>,
     /// The new release's share in each region, in percent. Empty unless the rollout changes one
     /// region at a time.
     pub regions: BTreeMap<String, f64>,
@@ -68,7 +70,7 @@ impl SplitView {
             new_release: split.new.to_string(),
             old_release: split.old.to_string(),
             share: percent(split.weight()),
-            phase,
+            phase: Open::Known(phase),
             regions: regions
                 .map(|(region, shares)| (region.clone(), percent(shares.weight)))
                 .collect(),
@@ -157,7 +159,8 @@ pub struct TrafficEvidenceView {
     /// The new release's share of the measured traffic, in percent.
     pub share: f64,
     /// Finding of the judge.
-    pub finding: FindingView,
+    #[schema(value_type = FindingView)]
+    pub finding: Open<FindingView>,
     /// Requests of the new release.
     pub new: ArmView,
     /// Requests to the old release. At a share of 100, these are from its last minutes before the
@@ -173,7 +176,7 @@ impl TrafficEvidenceView {
             service: evidence.service.to_string(),
             region: evidence.region.clone(),
             share: percent(evidence.weight),
-            finding: evidence.assessment.finding.into(),
+            finding: Open::Known(evidence.assessment.finding.into()),
             new,
             old,
         }
@@ -239,9 +242,11 @@ impl From<Gate> for GateKind {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct StepView {
     /// Main gate of the step.
-    pub gate: GateKind,
+    #[schema(value_type = GateKind)]
+    pub gate: Open<GateKind>,
     /// Gates that run concurrently during the step.
-    pub checks: Vec<GateKind>,
+    #[schema(value_type = Vec<GateKind>)]
+    pub checks: Vec<Open<GateKind>>,
     /// The new release's share of the region's traffic, in percent; null where traffic is not
     /// split.
     pub share: Option<f64>,
@@ -251,8 +256,8 @@ impl StepView {
     /// The steps of a wave of a rollout with these settings.
     pub fn all(steps: &[Step], settings: &Settings) -> Vec<Self> {
         let of = |step: &Step| Self {
-            gate: step.gate.into(),
-            checks: step.checks.iter().copied().map(Into::into).collect(),
+            gate: Open::Known(step.gate.into()),
+            checks: step.checks.iter().copied().map(|gate| Open::Known(gate.into())).collect(),
             share: settings.unsplit.is_none().then(|| percent(step.weight)),
         };
         steps.iter().map(of).collect()

@@ -10,9 +10,8 @@ use hyper::{
     header::{CONTENT_TYPE, IF_MATCH},
     http::request::Parts,
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
-use utoipa::ToSchema;
 
 use crate::{auth::caller::Caller, problem::Problem};
 use swell_model::{command::IDEMPOTENCY_KEY_BYTES_MAX, digest::Digest};
@@ -119,14 +118,6 @@ pub async fn received(request: Request) -> Result<Request, Problem> {
     let bytes = whole_body(Request::from_parts(parts.clone(), body), &()).await?;
     parts.extensions.insert(Received(Digest::of(&bytes)));
     Ok(Request::from_parts(parts, bytes.into()))
-}
-
-/// The reason for an action.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Why {
-    /// Reason, recorded in the event log.
-    pub why: Option<String>,
 }
 
 /// The query parameters.

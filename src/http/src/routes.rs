@@ -43,8 +43,9 @@ use crate::{
         framing,
         request_classes::{RequestClass, RequestSlots},
     },
-    problem::{Problem, ProblemView},
+    problem::Problem,
 };
+use swell_api::problem::ProblemView;
 use swell_model::digest::Digest;
 
 const DOCUMENT_PATH: &str = "/openapi.json";

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::wording::describe;
-use crate::{build::BuildView, reason};
+use crate::{build::BuildView, open::Open, reason};
 use swell_model::{
     build::Build,
     condition::{Condition, ConditionKind, RecordedCondition, find_in_state},
@@ -31,7 +31,8 @@ pub struct ConditionView {
     /// Stays the same while the condition lasts, even if its kind changes.
     pub id: String,
     /// Kind of the condition.
-    pub kind: ConditionKind,
+    #[schema(value_type = ConditionKind)]
+    pub kind: Open<ConditionKind>,
     /// Whether something is broken. False for a notice about a build or a rollout.
     pub failure: bool,
     /// Resource that the condition is about, such as `gateway/edge-1` or `rollout/r7`. For a
@@ -79,7 +80,7 @@ impl ConditionView {
         };
         Self {
             id: condition.id,
-            kind: condition.kind,
+            kind: Open::Known(condition.kind),
             failure: condition.kind.is_failure(),
             subject: condition.subject.to_string(),
             pipeline: condition.pipeline.map(|name| name.to_string()),
@@ -113,7 +114,7 @@ impl ConditionView {
         let subject = Subject::Rollout(*id).to_string();
         Self {
             id: format!("{subject}/notice"),
-            kind,
+            kind: Open::Known(kind),
             failure: false,
             subject,
             pipeline: Some(rollout.pipeline.to_string()),
@@ -133,7 +134,7 @@ impl ConditionView {
         let subject = Subject::Build(build.id).to_string();
         Self {
             id: format!("{subject}/notice"),
-            kind: ConditionKind::BuildFailed,
+            kind: Open::Known(ConditionKind::BuildFailed),
             failure: false,
             subject,
             summary: format!("The last build of {pipeline} on {branch} failed"),

@@ -28,7 +28,8 @@ fn rollout_view_counts_targets_and_says_what_it_waits_for() {
         RolloutView::full(tables, &rollout, waits_for(tables, &rollout).unwrap()).unwrap()
     };
     let view = shown(&world);
-    assert_eq!((view.state, view.total, view.waves.len()), (RolloutState::Deploying, 6, 3));
+    assert_eq!(view.state, RolloutState::Deploying);
+    assert_eq!((view.total, view.waves.len()), (6, 3));
     assert_eq!((view.counts.changing, view.counts.waiting), (1, 5));
     assert_eq!(view.waves[0].state, WaveStatus::Active);
     let name = &view.waves[0].targets.names[0];

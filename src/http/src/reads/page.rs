@@ -1,9 +1,6 @@
 //! Pagination. The cursor is the key of the last item, so adding or removing items between requests
 //! does not shift the pages.
 
-use serde::Deserialize;
-use utoipa::IntoParams;
-
 use crate::problem::Problem;
 pub use swell_api::page::Page;
 use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
@@ -15,18 +12,6 @@ pub const LIMIT_MAX: usize = 500;
 /// Maximum number of records that one request examines, so that a filter with few matches costs no
 /// more than the largest page. Such a page may be short and still have a cursor.
 pub const DECODED_MAX: usize = LIMIT_MAX;
-
-/// Pagination of a list.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct Listing {
-    /// `next` of the previous page.
-    pub cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    pub limit: Option<usize>,
-}
 
 /// The validated page size.
 pub fn limit(asked: Option<usize>) -> Result<usize, Problem> {

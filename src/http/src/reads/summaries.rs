@@ -44,7 +44,9 @@ pub struct AllPipelines {
 impl AllPipelines {
     /// The conditions at `now`, the most severe first.
     pub fn conditions(&self, now: Timestamp) -> impl Iterator<Item = &ConditionView> {
-        self.conditions.iter().filter(move |one| one.kind.is_current(one.since.map(Timestamp), now))
+        self.conditions.iter().filter(move |one| {
+            one.kind.known().is_some_and(|kind| kind.is_current(one.since.map(Timestamp), now))
+        })
     }
 }
 
@@ -121,6 +123,6 @@ fn all_pipelines(view: &View, waits: &Waits, now: Timestamp) -> Result<AllPipeli
             }
         }
     }
-    conditions.sort_by_key(|item| (item.kind, std::cmp::Reverse(item.since)));
+    conditions.sort_by_key(|item| (item.kind.known(), std::cmp::Reverse(item.since)));
     Ok(AllPipelines { names, conditions })
 }

@@ -13,8 +13,6 @@ use axum::{
 };
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::builds::build_id;
 use crate::{
@@ -23,7 +21,7 @@ use crate::{
     input::{At, Guards, Params},
     problem::Problem,
 };
-use swell_api::build::BuildView;
+use swell_api::{build::BuildView, release::ImportQuery};
 use swell_artifacts::{
     blocking_read::read_blocking,
     manifest::{Manifest, Origin},
@@ -40,31 +38,10 @@ use swell_model::{
     pipeline::Pipeline,
     pipeline_file::{FILE_BYTES_MAX, PipelineFile},
     release::Artifact,
-    repository::CommitId,
     tables::{ReadTables as _, key},
     units::{ByteSize, Timestamp},
 };
 use swell_system::clock::unix_ms;
-
-/// Origin of an imported artifact.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ImportQuery {
-    /// Commit that the artifact was built from.
-    #[param(value_type = String)]
-    commit: CommitId,
-    /// Full name of the commit's ref, such as `refs/heads/main`. The release is deployed if `auto`
-    /// in the pipeline file names this branch.
-    #[serde(rename = "ref", default = "head")]
-    git_ref: String,
-    /// Size in bytes of the pipeline file at the start of the body. The archive follows it.
-    file_bytes: usize,
-}
-
-fn head() -> String {
-    "HEAD".to_owned()
-}
 
 /// Imports an artifact built elsewhere and makes a release of it. The body is the pipeline file
 /// followed by the archive: a tar compressed with Zstandard, as `swell artifact push` packs it.

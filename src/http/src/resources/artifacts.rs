@@ -8,8 +8,6 @@ use axum::{
 };
 use http_body_util::BodyExt as _;
 use hyper::{HeaderMap, Method, StatusCode, header::CONTENT_LENGTH};
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use crate::{
     app::{Answer, App, existing},
@@ -18,7 +16,7 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::release::ArtifactView;
+use swell_api::release::{ArtifactFilter, ArtifactView, Reader};
 use swell_artifacts::{
     lanes::is_early,
     serve::{serve_content, serve_sized},
@@ -27,7 +25,6 @@ use swell_artifacts::{
 use swell_model::{
     digest::Digest,
     event::Subject,
-    ids::{PipelineName, TargetName},
     principal::Role,
     release::{Artifact, ArtifactByPipeline},
     tables::{Key, ReadTables, key},
@@ -36,38 +33,6 @@ use swell_model::{
 
 /// Number of hexadecimal digits of a digest.
 const DIGITS: usize = 64;
-
-/// Filters of a list of artifacts.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ArtifactFilter {
-    /// Returns only artifacts of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Returns only artifacts whose digest begins with this prefix of at most 63 hexadecimal
-    /// digits.
-    prefix: Option<String>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
-
-/// The target on whose behalf a regional cache downloads. Other clients omit these parameters.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct Reader {
-    /// For regional caches only: the name of the target that requested the artifact from the cache.
-    #[param(value_type = Option<String>)]
-    target: Option<TargetName>,
-    /// For regional caches only: the hash of the key with which this target authenticated to the
-    /// cache.
-    #[param(value_type = Option<String>)]
-    peer_key: Option<Digest>,
-}
 
 /// Lists artifacts by digest.
 #[utoipa::path(

@@ -9,7 +9,6 @@ use axum::{
 };
 use futures::{StreamExt as _, TryStreamExt as _};
 use hyper::StatusCode;
-use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::{
@@ -19,6 +18,7 @@ use crate::{
     limits::attempt_uploads::OBJECTS_MAX,
     problem::Problem,
 };
+use swell_api::build::UploadQuery;
 use swell_artifacts::{
     manifest::{MANIFEST_BYTES_MAX, Manifest},
     store::{ByteStream, StoreError, UploadId, is_lost, read_small},
@@ -193,15 +193,6 @@ async fn lost_manifest(app: &App, artifact: Digest) -> Result<Option<Digest>, Pr
         app.read_here(|view| Ok(view.get(&key(artifact.hex().as_str()))?))?;
     let Some(Artifact { manifest, .. }) = known else { return Ok(None) };
     Ok(is_lost(&*app.content, manifest).await?.then_some(manifest))
-}
-
-/// The position of an upload's body within its object.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct UploadQuery {
-    /// Number of bytes that were already sent, to any server.
-    #[serde(default)]
-    offset: u64,
 }
 
 /// Returns the byte at which an interrupted upload continues, as a decimal number.

@@ -1,31 +1,16 @@
 //! `/v1/audit/chain`: recomputes the hash chain of events. Each request covers a bounded range.
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use crate::{
     app::App, input::Params, problem::Problem, reads::archive, streams::event_reads::read_events,
 };
-use swell_api::cluster::ChainView;
+use swell_api::cluster::{ChainQuery, ChainView};
 use swell_artifacts::segments::events::Wanted;
 use swell_model::event::{EventSeq, follow_chain};
 
 /// The most events that one request hashes.
 const EVENTS_MAX: usize = 2000;
-
-/// Range of events to verify.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ChainQuery {
-    /// Begins after this event, such as `120.3`. Default: begins with the oldest event.
-    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
-    after: Option<String>,
-    /// Ends with this event at the latest.
-    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
-    up_to: Option<String>,
-}
 
 /// Verifies the hash chain of up to 2,000 events, archived or not.
 #[utoipa::path(

@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep};
 use crate::{
     app::App,
     auth::caller::Caller,
-    input::{Body, Guards, Why},
+    input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::cluster::AuthorityView;
+use swell_api::{cluster::AuthorityView, request::Why};
 use swell_model::identity::{Authority, IdentityAction};
 use swell_security::ServerIdentity;
 

@@ -7,11 +7,9 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use hyper::{StatusCode, header::CONTENT_TYPE};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::{app::App, auth::caller::Caller, input::Body, problem::Problem};
-use swell_api::cluster::BackupStatusView;
+use swell_api::cluster::{BackupStatusView, NewBackup, SealKeyView};
 use swell_backup::{BackupError, Backups, Recipients};
 use swell_model::backup::BackupStatus;
 
@@ -29,15 +27,6 @@ pub async fn status(State(app): State<App>) -> Result<Json<BackupStatusView>, Pr
     }))
 }
 
-/// Request for a backup.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewBackup {
-    /// 1 to 16 public keys in the format of age, each beginning with `age1pq1`. The secret key of
-    /// any of them decrypts the backup.
-    recipients: Vec<String>,
-}
-
 /// Streams an encrypted backup. If the backup fails midway, the connection is aborted.
 #[utoipa::path(
     post, path = "/v1/backup", operation_id = "createBackup", tag = "cluster",
@@ -52,13 +41,6 @@ pub async fn create(
     let stream = backups(&app)?.stream(recipients, by).await.map_err(problem)?;
     Ok(([(CONTENT_TYPE, "application/octet-stream")], axum::body::Body::from_stream(stream))
         .into_response())
-}
-
-/// Key that encrypts the secrets in the cluster's state.
-#[derive(Serialize, ToSchema)]
-pub struct SealKeyView {
-    /// Content of the file `identity/seal.key` in a server's data directory.
-    seal_key: String,
 }
 
 /// Reveals the seal key, and records who asked.

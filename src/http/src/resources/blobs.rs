@@ -8,25 +8,15 @@ use axum::{
     response::Response,
 };
 use hyper::{HeaderMap, Method, StatusCode};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::artifacts::serve;
 use crate::{app::App, input::At, problem::Problem};
+use swell_api::release::BlobView;
 use swell_artifacts::store::{StoreError, read_small, stream_of};
 use swell_model::digest::Digest;
 
 /// The largest blob, in bytes.
 pub const BLOB_BYTES_MAX: usize = 64 << 10;
-
-/// A stored blob.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct BlobView {
-    /// Digest, for `/v1/blobs/{digest}`.
-    digest: String,
-    /// Size in bytes.
-    size_bytes: u64,
-}
 
 /// Stores 1 byte to 64 KiB of output.
 #[utoipa::path(

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
-    input::{At, Body, Guards, Params, Why},
+    input::{At, Body, Guards, Params},
     problem::Problem,
     reads::{
         archive::{self, Part},
@@ -17,7 +15,10 @@ use crate::{
         waits::Waits,
     },
 };
-use swell_api::build::BuildView;
+use swell_api::{
+    build::{BuildFilter, BuildView, CreateBuild},
+    request::Why,
+};
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
@@ -30,29 +31,10 @@ use swell_model::{
     ids::{BuildId, PipelineName},
     pipeline::Pipeline,
     rejection::{RefusedStep, Rejection},
-    repository::CommitId,
     tables::{ReadTables, Scan, key},
 };
 use swell_raft::View;
 use swell_repositories::FoundCommit;
-
-/// Filters of a list of builds.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct BuildFilter {
-    /// Returns only builds of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Returns only builds in this state, such as `queued`. `open` and `ended` select groups of
-    /// states.
-    state: Option<String>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists builds, newest first, without their attempts. The list includes archived builds: an ended
 /// build is archived when its pipeline's history retention has passed. If few builds match a
@@ -183,26 +165,6 @@ pub async fn live_or_archived(app: &App, id: BuildId) -> Result<Build, Problem> 
 pub fn full(view: &View, waits: &Waits, build: Build) -> Result<BuildView, Problem> {
     let wait = waits.of_builds(view, std::slice::from_ref(&build))?.remove(&build.id);
     Ok(BuildView::full(build, wait))
-}
-
-/// A request for a build. Without `commit`, the commit that `ref` points to is built. If both are
-/// omitted, the head of the default branch is built.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateBuild {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Commit to build: its full hash.
-    #[schema(value_type = Option<String>)]
-    commit: Option<CommitId>,
-    /// Branch or tag, by its short or full name.
-    #[serde(rename = "ref")]
-    git_ref: Option<String>,
-    /// Builds the commit even if it already has a build, or if an earlier build had the same
-    /// inputs.
-    #[serde(default)]
-    again: bool,
 }
 
 /// Requests a build of a commit. Returns the existing build if the commit has one for that ref,

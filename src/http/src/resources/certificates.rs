@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 
 use axum::{Json, body::Bytes, extract::State};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::App,
     auth::{authentication::token_of, caller::Caller},
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
-use swell_api::certificate::CertificateView;
+use swell_api::{
+    certificate::{CertificateRequest, CertificateView},
+    page::Listing,
+};
 use swell_model::{
     certificate::{
         Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings,
@@ -24,7 +25,6 @@ use swell_model::{
     cluster::Cluster,
     digest::Digest,
     event::Subject,
-    ids::{EnvironmentName, SecretName},
     rejection::Rejection,
     tables::{Key, ReadTables, Scan, key},
     units::Timestamp,
@@ -32,32 +32,6 @@ use swell_model::{
 use swell_system::clock::unix_ms;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
-
-/// A request for a certificate. Sending it accepts the certificate authority's terms of service.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CertificateRequest {
-    #[schema(value_type = String)]
-    host: HostName,
-    /// The environment whose gateways get the certificate, if they serve the host.
-    #[schema(value_type = String)]
-    environment: EnvironmentName,
-    /// If given, only the gateways with these names get the certificate.
-    #[serde(default)]
-    gateways: BTreeSet<String>,
-    /// The https URL of an ACME directory. Default: that of Let's Encrypt.
-    authority: Option<String>,
-    /// PEM certificates with which the authority's https endpoint is verified. Default: the
-    /// system's trust store.
-    ca: Option<String>,
-    /// Email address for the authority's notices.
-    email: Option<String>,
-    /// The key id of an external account binding.
-    eab_key_id: Option<String>,
-    /// Name of the secret that holds the key of that binding, in base64url.
-    #[schema(value_type = Option<String>)]
-    eab_secret: Option<SecretName>,
-}
 
 /// Lists certificates by host.
 #[utoipa::path(

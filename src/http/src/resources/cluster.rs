@@ -7,7 +7,7 @@ use crate::{
     auth::{authentication::token_of, caller::Caller},
     problem::Problem,
 };
-use swell_api::{cluster::ClusterView, token::WhoamiView};
+use swell_api::{cluster::ClusterView, open::Open, token::WhoamiView};
 use swell_model::{
     build::Runner,
     cluster::Cluster,
@@ -67,5 +67,5 @@ pub async fn whoami(
     let token = token_of(&app, &caller)?;
     let token_id = token.id().to_string();
     let expires_at = token.expires_at.0;
-    Ok(Json(WhoamiView { role: caller.role, name: caller.name, token_id, expires_at }))
+    Ok(Json(WhoamiView { role: Open::Known(caller.role), name: caller.name, token_id, expires_at }))
 }

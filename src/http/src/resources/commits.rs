@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
 use tokio::sync::Semaphore;
-use utoipa::IntoParams;
 
 use super::releases;
 use crate::{
@@ -13,10 +11,10 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::release::{CommitView, CommitsView};
+use swell_api::release::{CommitQuery, CommitView, CommitsView};
 use swell_model::{
     event::Subject,
-    ids::{PipelineName, ReleaseId},
+    ids::PipelineName,
     pipeline::{Pipeline, Source},
     repository::CommitId,
     tables::key,
@@ -35,21 +33,6 @@ const READ_WITHIN: Duration = Duration::from_secs(10);
 /// repositories have separate limits, so that a slow forge does not delay hosted repositories.
 static READING_HOSTED: Semaphore = Semaphore::const_new(8);
 static READING_REMOTE: Semaphore = Semaphore::const_new(8);
-
-/// Commits to describe: either `ids`, or `from` and `to`.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct CommitQuery {
-    /// Up to 50 full ids, separated by commas. Commits that cannot be read are left out.
-    ids: Option<String>,
-    /// Release at which the range begins. Its commits are left out.
-    #[param(value_type = Option<String>)]
-    from: Option<ReleaseId>,
-    /// Release at which the range ends. Up to 100 of its commits that `from` lacks are listed.
-    #[param(value_type = Option<String>)]
-    to: Option<ReleaseId>,
-}
 
 /// Describes commits of a pipeline's repository, either by id or as the commits that one release
 /// has and another lacks.

@@ -8,18 +8,17 @@ use std::{
 
 use axum::{Json, extract::State};
 use roaring::RoaringBitmap;
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{App, existing},
     input::Params,
     problem::Problem,
 };
+use swell_api::services::{DiscoveryFilter, ScrapeGroupView};
 use swell_model::{
     event::Subject,
     fleet::{Environment, Target, lost_of, members, observation::InstanceObserved},
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId},
+    ids::{PortName, ReleaseId},
     pipeline::Pipeline,
     release::{Release, release_key},
     rollout::{DeploymentByPipeline, instances::answering_on},
@@ -29,32 +28,6 @@ use swell_model::{
 /// Maximum number of target reports that one request reads. It is enough for one pipeline on the
 /// largest fleet.
 const REPORTS_MAX: u64 = 50_000;
-
-/// The instances to list.
-#[derive(Debug, Default, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct DiscoveryFilter {
-    /// Returns only instances of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Returns only instances in this environment.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Name of the port to scrape; instances without it are left out. Default: `metrics`, or else
-    /// the port that gets users' requests.
-    #[param(value_type = Option<String>)]
-    port: Option<PortName>,
-}
-
-/// One instance, as a target group of Prometheus.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ScrapeGroupView {
-    /// Address and port of the instance.
-    targets: Vec<String>,
-    /// `pipeline`, `environment`, `service`, `release`, `target`, `region` and `zone`.
-    labels: BTreeMap<String, String>,
-}
 
 /// Lists the instances that pass their probes, including warm ones, for `http_sd_configs` of
 /// Prometheus. If the deployments have more than 50,000 targets in total, the request fails instead

@@ -1,20 +1,20 @@
 //! `/v1/environments`: sets of targets, the policy for changing them, and what runs there.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::str::FromStr;
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
 use swell_api::{
     fleet::{DeploymentView, EnvironmentView},
+    fleet_requests::{CreateEnvironment, DeploymentFilter, FreezeEnvironment},
+    page::Listing,
     targets::NAMED_MAX,
 };
 use swell_model::{
@@ -24,7 +24,6 @@ use swell_model::{
     ids::{EnvironmentName, IdError, PipelineName, ReleaseId},
     rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{Key, ReadTables, key},
-    units::{Amount, Millis},
 };
 use swell_raft::View;
 
@@ -124,21 +123,6 @@ pub async fn deployments(
     .await
 }
 
-/// Filters of a list of deployments.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct DeploymentFilter {
-    /// Returns only deployments of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
-
 /// The cursor in the list of all deployments: `ENVIRONMENT/PIPELINE`.
 struct Position(EnvironmentName, PipelineName);
 
@@ -195,29 +179,6 @@ pub async fn all_deployments(
     .await
 }
 
-/// An environment to create.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateEnvironment {
-    /// Name of the environment.
-    #[schema(value_type = String)]
-    name: EnvironmentName,
-    /// Labels that a target must have to belong to the environment. An empty selector matches every
-    /// target.
-    #[serde(default)]
-    selector: BTreeMap<String, String>,
-    /// Minimum duration of every bake, such as `5m`.
-    #[schema(value_type = Option<String>)]
-    min_bake: Option<Millis>,
-    /// Maximum size of the first wave: a number of targets such as `3`, or a share such as `10%`.
-    #[schema(value_type = Option<String>)]
-    max_first_wave: Option<Amount>,
-    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
-    /// Also turns shadow mode off.
-    #[serde(default)]
-    pause_inconclusive: bool,
-}
-
 /// Creates an environment.
 #[utoipa::path(
     post, path = "/v1/environments", operation_id = "createEnvironment", tag = "environments",
@@ -245,14 +206,6 @@ pub async fn create(
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
     Ok(with_names(&app, name).await?.after(&outcome).created(location))
-}
-
-/// Freeze of an environment.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FreezeEnvironment {
-    /// Reason, shown to everyone who tries to deploy. Must not be blank.
-    why: String,
 }
 
 /// Forbids deploys to an environment. Rollbacks stay possible.

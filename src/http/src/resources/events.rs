@@ -18,32 +18,32 @@ use hyper::{
     HeaderMap,
     header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE},
 };
-use serde::Deserialize;
 use serde_json::json;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::App,
     auth::browser,
     input::Params,
     limits::{quotas::Share, request_classes::Slot},
-    problem::{Problem, ProblemView},
+    problem::Problem,
     reads::{
         archive,
         page::{self, Page},
     },
     streams::{
-        event_pages::{Only, Selection, newest_first, oldest_first},
+        event_pages::{Selection, newest_first, oldest_first},
         event_stream::{EventStream, StreamItem, SubjectFilter},
         shared_event_tail::json_of,
     },
 };
-use swell_api::event::EventView;
+use swell_api::{
+    event::{EventQuery, EventView, Order, StreamNotice},
+    problem::ProblemView,
+};
 use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{
     archive::ArchiveKind,
     event::{EventSeq, Subject},
-    ids::PipelineName,
     units::{Millis, Timestamp},
 };
 use swell_projections::event_tail::EncodedEvent;
@@ -54,49 +54,6 @@ const ABOUT_MAX: usize = 200;
 const ABOUT_AFTER_END: Millis = Millis(3_600_000);
 /// How long a WebSocket client may take to accept a frame.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Filters and position of an event list or stream.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct EventQuery {
-    /// Returns only events after this one, such as `120.3`. `0.0` starts with the oldest event. By
-    /// default a stream starts with the next event (or after `Last-Event-ID`), and a page starts
-    /// with the oldest.
-    after: Option<String>,
-    /// Returns only events about these subjects, separated by commas. Name one subject as
-    /// `rollout/r7`, or all of a kind as `build/`.
-    subject: Option<String>,
-    /// Pages only: `audit` returns only people's actions, events about tokens and secrets, denials,
-    /// joins of servers, and losses of events. `changes` leaves out routine steps.
-    #[param(inline)]
-    only: Option<Only>,
-    /// Pages only: returns only actions of the person with this name.
-    by: Option<String>,
-    /// Pages only: returns only events that name this pipeline, or one of its releases.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Pages only: returns only events from this time on, in milliseconds since 1970.
-    since: Option<u64>,
-    /// Pages only: returns only events up to this time, in milliseconds since 1970.
-    until: Option<u64>,
-    /// Pages only: `newest` begins with the last event and goes back in time. Default: `oldest`.
-    #[param(inline)]
-    order: Option<Order>,
-    /// Pages only: `next` of the previous page. Cannot be combined with `after`.
-    cursor: Option<String>,
-    /// Pages only: number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
-
-/// Order of a page.
-#[derive(Debug, Clone, Copy, PartialEq, Deserialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-enum Order {
-    Oldest,
-    Newest,
-}
 
 /// Lists or follows events. The response is a stream of server-sent events for
 /// `Accept: text/event-stream`, a WebSocket for an upgrade request, and otherwise a page. Streams
@@ -226,8 +183,8 @@ fn websocket_frame(item: StreamItem) -> String {
         StreamItem::Event(EncodedEvent { encoded, .. }) => {
             format!("{{\"event\":{}}}", String::from_utf8_lossy(json_of(&encoded)))
         }
-        StreamItem::Cursor(seq) => json!({ "cursor": seq }).to_string(),
-        StreamItem::End(problem) => json!({ "problem": problem }).to_string(),
+        StreamItem::Cursor(seq) => json!(StreamNotice::Cursor(seq)).to_string(),
+        StreamItem::End(problem) => json!(StreamNotice::Problem(&problem)).to_string(),
     }
 }
 

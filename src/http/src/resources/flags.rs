@@ -1,10 +1,6 @@
 //! `/v1/pipelines/{name}/flags`: feature flags.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use axum::extract::State;
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use super::rollbacks::chosen_deployment;
 use crate::{
@@ -13,7 +9,7 @@ use crate::{
     input::{At, Body, Guards, Params},
     problem::Problem,
 };
-use swell_api::protection::{FlagView, FlagsView};
+use swell_api::protection::{ChangeFlag, FlagFilter, FlagOperation, FlagView, FlagsView};
 use swell_model::{
     event::Subject,
     flag::{FlagAction, FlagEdit, FlagSet},
@@ -21,18 +17,7 @@ use swell_model::{
     ids::{EnvironmentName, FlagName, PipelineName},
     pipeline::Pipeline,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
-    units::BasisPoints,
 };
-
-/// Filter of a pipeline's flags.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct FlagFilter {
-    /// Returns only the flags in this environment.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-}
 
 /// Lists the feature flags of a pipeline.
 #[utoipa::path(
@@ -73,42 +58,6 @@ async fn shown(
         Ok(Answer::read(view, FlagsView { items }, None))
     })
     .await
-}
-
-/// The operation to perform on a flag.
-#[derive(Debug, Default, Clone, Copy, Deserialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum FlagOperation {
-    /// Creates or changes the flag. A new flag without `variants` is off.
-    #[default]
-    Set,
-    Remove,
-    /// Undoes the flag's last change.
-    Undo,
-}
-
-/// A change of a flag.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ChangeFlag {
-    /// Environment of the flag. Default: the only one that the pipeline runs in.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Kind of change. Default: `set`.
-    operation: Option<FlagOperation>,
-    /// Share of each variant. The shares must add up to 100%. `{"on": "10%", "off": "90%"}` makes a
-    /// boolean flag. If empty, the shares stay unchanged.
-    #[serde(default)]
-    #[schema(value_type = BTreeMap<String, String>)]
-    variants: BTreeMap<String, BasisPoints>,
-    /// Users who always get a fixed variant, each with that variant.
-    #[serde(default)]
-    users: BTreeMap<String, String>,
-    /// Users to remove from the flag's `users`.
-    #[serde(default)]
-    unlist: BTreeSet<String>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
 }
 
 /// Sets or removes a flag, or undoes its last change, and returns the environment's flags. In a

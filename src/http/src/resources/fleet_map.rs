@@ -4,16 +4,14 @@
 use std::{collections::HashSet, sync::Arc};
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use crate::{
     app::{App, existing},
     input::Params,
     problem::Problem,
 };
-use swell_api::map::{FleetLayoutView, FleetMapView};
-use swell_model::{event::Subject, ids::PipelineName, pipeline::Pipeline, tables::key};
+use swell_api::map::{FleetLayoutView, FleetMapView, MapQuery};
+use swell_model::{event::Subject, pipeline::Pipeline, tables::key};
 
 /// Shows the zone of every target. Fetch the layout again when `layout` in the fleet map differs
 /// from the `tag` returned here.
@@ -24,19 +22,6 @@ use swell_model::{event::Subject, ids::PipelineName, pipeline::Pipeline, tables:
 pub async fn layout(State(app): State<App>) -> Result<Json<FleetLayoutView>, Problem> {
     let summaries = Arc::clone(&app.summaries);
     app.read(move |view| Ok(Json(summaries.map(view, None)?.0.clone()))).await
-}
-
-/// Options of the fleet map.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct MapQuery {
-    /// Shows the health and the release of this pipeline. Default: the worst health of all
-    /// pipelines.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Tags of the chunks that the client has, separated by dots. These chunks are left out.
-    known: Option<String>,
 }
 
 /// Shows the state of every target, in one byte each. Designed to be polled once a second.

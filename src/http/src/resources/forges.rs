@@ -2,66 +2,23 @@
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App},
     auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
+use swell_api::{forge::ForgeView, page::Listing};
 use swell_model::{
     apply,
-    ids::{ForgeName, SecretName},
+    ids::ForgeName,
     interfaces::SecretSource as _,
     secret::Purpose,
     tables::{Key, key},
-    trigger::{Forge, Provider, TriggerAction},
+    trigger::{Forge, TriggerAction},
 };
-
-/// A forge, or the part of a forge that belongs to one owner. The forge sends its webhooks to
-/// `/hooks/PROVIDER`.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ForgeView {
-    /// Name of the forge.
-    #[schema(value_type = String)]
-    name: ForgeName,
-    /// Software that the forge runs.
-    #[schema(value_type = String)]
-    #[serde(deserialize_with = "provider")]
-    provider: Provider,
-    /// URL of the forge's front page, such as `https://github.com`.
-    url: String,
-    /// Organization, group or project to which this entry is limited.
-    owner: Option<String>,
-    /// Host name in the forge's ssh addresses. Default: the host of `url`.
-    ssh_host: Option<String>,
-    /// URL of the forge's API. Default: the provider's usual one.
-    api_url: Option<String>,
-    /// Name of the secret that signs the forge's webhook deliveries. Without it, deliveries are
-    /// refused.
-    #[schema(value_type = Option<String>)]
-    hook_secret: Option<SecretName>,
-    /// Name of the secret with which commit statuses are sent: a token, or `USER:PASSWORD`.
-    #[schema(value_type = Option<String>)]
-    token_secret: Option<SecretName>,
-}
-
-/// Accepts only a string. serde alone would also accept `{"gitea": null}`.
-fn provider<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Provider, D::Error> {
-    Provider::deserialize(serde::de::value::StringDeserializer::new(String::deserialize(from)?))
-}
-
-impl From<Forge> for ForgeView {
-    fn from(
-        Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }: Forge,
-    ) -> Self {
-        Self { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }
-    }
-}
 
 /// Lists forges by name.
 #[utoipa::path(

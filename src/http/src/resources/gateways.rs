@@ -8,9 +8,9 @@ use crate::{
     auth::caller::Caller,
     input::{At, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
-use swell_api::fleet::GatewayView;
+use swell_api::{fleet::GatewayView, page::Listing};
 use swell_model::{
     command::FleetAction,
     event::Subject,

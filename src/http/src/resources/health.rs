@@ -2,11 +2,9 @@
 
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CONTENT_TYPE};
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use crate::{app::App, input::Params, metrics, problem::Problem};
-use swell_api::cluster::{CheckView, ReadyView};
+use swell_api::cluster::{CheckView, ReadyQuery, ReadyView};
 use swell_artifacts::store::{Level, Usage};
 use swell_model::{
     server::{ServerState, Servers},
@@ -17,14 +15,6 @@ use swell_model::{
 #[utoipa::path(get, path = "/livez", operation_id = "getLiveness", tag = "health", responses((status = OK, body = String)))]
 pub async fn live() -> &'static str {
     "alive\n"
-}
-
-/// Level of detail of the response.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub struct ReadyQuery {
-    /// If set to any value, the response lists each check.
-    verbose: Option<String>,
 }
 
 /// Shows whether this server is ready: it knows a leader, takes part in the cluster, and its

@@ -16,7 +16,6 @@ use axum::{
 };
 use futures::{StreamExt as _, future::join_all};
 use hyper::{HeaderMap, StatusCode, http::request::Parts};
-use serde_json::json;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -29,6 +28,7 @@ use crate::{
     limits::request_classes::RequestClass,
     problem::Problem,
 };
+use swell_api::forge::DeliveryView;
 use swell_model::{
     ids::PipelineName,
     interfaces::{Proposal, ProposeError, SecretSource as _},
@@ -109,8 +109,8 @@ pub async fn deliver(
 
     let pipelines = timeout(LEADER_WITHIN, passing).await.map_err(|_| ProposeError::NoLeader)??;
     let status = if pipelines.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED };
-    Ok((status, Json(json!({ "repository": delivery.repository, "event": delivery.event, "pipelines": pipelines })))
-        .into_response())
+    let view = DeliveryView { repository: delivery.repository, event: delivery.event, pipelines };
+    Ok((status, Json(view)).into_response())
 }
 
 async fn receive(

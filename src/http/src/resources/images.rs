@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::{
     artifact_imports::incoming,
@@ -17,9 +15,12 @@ use crate::{
     auth::caller::Caller,
     input::{At, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
-use swell_api::release::ImageView;
+use swell_api::{
+    page::Listing,
+    release::{ImageQuery, ImageView},
+};
 use swell_artifacts::image::{self as transfer, ImageError};
 use swell_model::{
     build::assignment::{AttemptKey, assigned_build},
@@ -33,23 +34,8 @@ use swell_model::{
     tables::{Key, key},
 };
 
-/// Selects an image, and sets its name in the cluster.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ImageQuery {
-    /// Name to use for `image` in pipeline files. Default: the image's name in the archive or the
-    /// registry.
-    #[param(value_type = Option<String>)]
-    image: Option<ImageName>,
-    /// CPU architecture, such as `arm64`. Default: the server's architecture.
-    architecture: Option<String>,
-}
-
-impl ImageQuery {
-    fn architecture(&self) -> &str {
-        architecture(self.architecture.as_deref().unwrap_or(std::env::consts::ARCH))
-    }
+fn requested_architecture(query: &ImageQuery) -> &str {
+    architecture(query.architecture.as_deref().unwrap_or(std::env::consts::ARCH))
 }
 
 /// Lists images by digest.
@@ -94,7 +80,7 @@ pub async fn import(
         Arc::clone(&app.content),
         incoming(&app, body),
         query.image.clone(),
-        query.architecture(),
+        requested_architecture(&query),
     );
     let (name, image) = imported.await?;
     record(&app, caller, guards, name, image).await
@@ -131,7 +117,8 @@ pub async fn pull(
         None => None,
     };
     let image =
-        transfer::pull(&*app.content, registry, login, &reference, query.architecture()).await?;
+        transfer::pull(&*app.content, registry, login, &reference, requested_architecture(&query))
+            .await?;
     record(&app, caller, guards, query.image.unwrap_or(reference), image).await
 }
 

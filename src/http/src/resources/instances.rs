@@ -1,33 +1,18 @@
 //! The requests that change where instances run: scaling, moving data and relabeling. Each supports
 //! a dry run, and responds with the instances that start and stop.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
-use utoipa::ToSchema;
-
-use super::lifecycle::{Change, DryRun, Impact};
+use super::lifecycle::{Change, Impact};
 use crate::input::{At, Body};
-use swell_api::lifecycle::ImpactView;
+use swell_api::{
+    fleet_requests::RelabelTarget,
+    lifecycle::{DryRun, ImpactView},
+    services::{MoveInstance, ScaleServices},
+};
 use swell_model::{
     command::FleetAction,
-    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TargetName},
-    placement::{DataMove, MovedData, PlacementAction},
+    ids::{DeploymentId, EnvironmentName, TargetName},
+    placement::{DataMove, PlacementAction},
 };
-
-/// New numbers of instances.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ScaleServices {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Number of instances by name of the service, each from 1 to 1000.
-    #[schema(value_type = BTreeMap<String, u32>)]
-    instances: BTreeMap<ServiceName, u32>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
 
 /// Changes the number of instances of services, without a release or a bake. A number holds until
 /// the number in the pipeline file changes.
@@ -44,28 +29,6 @@ pub async fn scale(
     change.make(PlacementAction::Scale { deployment, instances, why }.into()).await
 }
 
-/// An instance with data to bind to another target.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct MoveInstance {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Name of the service.
-    #[schema(value_type = String)]
-    service: ServiceName,
-    /// The instance's present target. Needed only if several instances could be meant.
-    #[schema(value_type = Option<String>)]
-    from: Option<TargetName>,
-    /// The instance's new target.
-    #[schema(value_type = String)]
-    to: TargetName,
-    /// What the instance finds on its new target.
-    data: MovedData,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
-
 /// Binds an instance with data to another target, once it has stopped or its target is removed. No
 /// data is copied or deleted.
 #[utoipa::path(
@@ -80,21 +43,6 @@ pub async fn move_instance(
     let deployment = DeploymentId { pipeline, environment };
     let request = DataMove { deployment, service, from, to, data, why };
     change.make(PlacementAction::Move(request).into()).await
-}
-
-/// Changes to the labels of a target. Labels that are not named stay.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RelabelTarget {
-    /// Labels to add or replace.
-    #[serde(default)]
-    labels: BTreeMap<String, String>,
-    /// Names of labels to remove.
-    #[serde(default)]
-    remove: Vec<String>,
-    /// Changes the labels even if a service goes down, or an instance with data stops.
-    #[serde(default)]
-    allow_outage: bool,
 }
 
 /// Changes the labels of a target. Its agent keeps running, with the same settings and token.

@@ -2,14 +2,9 @@
 //! certified only if the machine proved it in the TLS handshake. No body is read until the join
 //! token is verified.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{Extension, Json, extract::State};
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::{
     authority::signer,
@@ -21,7 +16,7 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::token::TokenView;
+use swell_api::token::{NewJoinToken, TokenView};
 use swell_model::{
     cluster::Cluster,
     identity::{
@@ -38,42 +33,6 @@ use swell_model::{
 use swell_security::{JoinToken, certificate::PublicKey, tokens};
 
 const DEFAULT_LIFETIME: Millis = Millis::from_secs(3600);
-
-/// A join token to create. In regions, zones and label values, `*` matches any value.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewJoinToken {
-    /// Role of the machines that join with it.
-    #[schema(value_type = String, pattern = "^(server|agent|gateway|runner)$")]
-    role: Role,
-    /// Number of machines that may join with it. Default: 1.
-    uses: Option<u32>,
-    /// Time until the token expires, at most two years. Default: an hour.
-    lifetime_ms: Option<u64>,
-    /// Regions that agents may declare. Default: only `default`.
-    #[serde(default)]
-    regions: Vec<String>,
-    /// Zones that agents may declare. Default: only `default`.
-    #[serde(default)]
-    zones: Vec<String>,
-    /// Labels that agents may have, each with its allowed values. For runners, give one value per
-    /// label: a runner gets all of these labels.
-    #[serde(default)]
-    labels: BTreeMap<String, Vec<String>>,
-    /// IP addresses that agents may declare. Each agent must declare one of them. Default: the
-    /// address that the agent connects from.
-    #[serde(default)]
-    addresses: Vec<String>,
-    /// Environments whose routes the gateways receive. They need not exist yet.
-    #[serde(default)]
-    environments: Vec<String>,
-    /// Whether the gateways receive the routes of every environment, instead of those in
-    /// `environments`.
-    #[serde(default)]
-    all_environments: bool,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
 
 /// Creates a token with which machines join the cluster. Use `/v1/tokens` to list, renew or revoke
 /// it.

@@ -1,18 +1,13 @@
 //! Edits, renames and removals of resources, as well as undeploys and drains. Each supports a dry
 //! run, and responds with its effect on dependent resources.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    str::FromStr,
-};
+use std::str::FromStr;
 
 use axum::{
     Json,
     extract::{FromRequestParts, State},
 };
 use hyper::{StatusCode, http::request::Parts};
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App},
@@ -21,10 +16,9 @@ use crate::{
     problem::Problem,
 };
 use swell_api::{
-    lifecycle::{ImpactView, LeftoversView},
-    pipeline::SourceView,
-    scheduling::EditScheduling,
-    source_access::GitLoginView,
+    fleet_requests::{DrainTarget, EditEnvironment, Undeploy},
+    lifecycle::{DryRun, ImpactView, LeftoverKind, LeftoversView, Rename},
+    pipeline::{EditPipeline, EditRepository},
     targets::{NAMED_MAX, TargetSet},
 };
 use swell_model::{
@@ -34,22 +28,12 @@ use swell_model::{
     fleet::EnvironmentEdit,
     ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
     lifecycle::{Leftovers, consequences},
-    pipeline::{GitLogin, PipelineEdit, Source, SourceAccessEdit},
+    pipeline::{PipelineEdit, SourceAccessEdit},
     placement,
     principal::Role,
-    units::{Amount, Millis},
 };
 
 pub(super) type Impact = Result<Answer<ImpactView>, Problem>;
-
-/// Query of a change that supports a dry run.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct DryRun {
-    /// Returns the response or error that the change would produce, without changing anything.
-    dry_run: Option<bool>,
-}
 
 /// The parts that all these requests have in common, apart from the change itself.
 pub struct Change {
@@ -94,41 +78,12 @@ impl Change {
     }
 }
 
-/// The new name of a resource.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Rename {
-    /// New name of the resource.
-    to: String,
-}
-
 fn parsed<N: FromStr<Err = IdError>>(name: &str) -> Result<N, Problem> {
     N::from_str(name).map_err(|error| Problem::invalid(error.to_string(), "correct the name"))
 }
 
 fn forbidden(detail: &str) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin")
-}
-
-/// New settings of an environment. Omitted fields stay unchanged.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct EditEnvironment {
-    /// Labels that a target must have to belong to the environment. An empty selector matches every
-    /// target.
-    selector: Option<BTreeMap<String, String>>,
-    /// Minimum duration of every bake. `0s` removes the limit.
-    #[schema(value_type = Option<String>)]
-    min_bake: Option<Millis>,
-    /// Maximum size of the first wave, such as `3` or `10%`. `100%` removes the limit.
-    #[schema(value_type = Option<String>)]
-    max_first_wave: Option<Amount>,
-    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
-    /// Also turns shadow mode off.
-    pause_inconclusive: Option<bool>,
-    /// Changes the selector even if a service goes down, or an instance with data stops.
-    #[serde(default)]
-    allow_outage: bool,
 }
 
 /// Changes the selector or the policy of an environment. Services start immediately on targets that
@@ -183,17 +138,6 @@ pub async fn remove_environment(change: Change, At(name): At<EnvironmentName>) -
     change.make(EnvironmentAction::Remove { name }.into()).await
 }
 
-/// The pipeline to stop in an environment.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Undeploy {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
-
 /// Stops a pipeline in an environment. Its routes are removed first, and then its instances are
 /// stopped. Declared data stays on the targets.
 #[utoipa::path(
@@ -210,40 +154,6 @@ pub async fn undeploy_pipeline(
             EnvironmentAction::Undeploy { name, pipeline: wanted.pipeline, why: wanted.why }.into(),
         )
         .await
-}
-
-/// New settings of a pipeline. Omitted fields stay unchanged.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct EditPipeline {
-    /// Repository that the pipeline's commits come from. Requires an admin.
-    #[schema(value_type = Option<SourceView>)]
-    source: Option<Source>,
-    /// Login to add. It replaces any login with the same address. Requires an admin.
-    #[schema(value_type = Option<GitLoginView>)]
-    login: Option<GitLogin>,
-    /// Address whose login is removed. Requires an admin.
-    logout: Option<String>,
-    /// Hosted repositories that the pipeline may use as submodules. Requires an admin.
-    #[schema(value_type = Option<Vec<String>>)]
-    submodule_repos: Option<BTreeSet<RepositoryName>>,
-    /// Path of the pipeline file in the repository. Requires an admin.
-    file: Option<String>,
-    /// Number of its builds that may run at once.
-    concurrency: Option<u32>,
-    /// Whether a newer push replaces a queued build of the same ref.
-    supersede: Option<bool>,
-    /// Scheduling of the pipeline's builds: their order, runners and times.
-    scheduling: Option<EditScheduling>,
-    /// Number of newest releases whose artifacts are kept.
-    retention_releases: Option<u32>,
-    /// Age up to which artifacts are kept, such as `30d`.
-    #[schema(value_type = Option<String>)]
-    retention_age: Option<Millis>,
-    /// Time after their end at which builds, rollouts and releases are archived. A shorter time
-    /// applies only to those that end from now on.
-    #[schema(value_type = Option<String>)]
-    retention_history: Option<Millis>,
 }
 
 /// Changes the settings of a pipeline.
@@ -335,14 +245,6 @@ pub async fn remove_pipeline(change: Change, At(name): At<PipelineName>) -> Impa
     change.make(PipelineAction::Remove { name }.into()).await
 }
 
-/// New settings of a hosted repository.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct EditRepository {
-    /// Name of the branch that a clone checks out.
-    default_branch: String,
-}
-
 /// Changes the default branch of a hosted repository.
 #[utoipa::path(
     post, path = "/v1/repositories/{name}/edit", operation_id = "editRepository", tag = "repositories",
@@ -379,18 +281,6 @@ pub async fn rename_repository(
 )]
 pub async fn remove_repository(change: Change, At(name): At<RepositoryName>) -> Impact {
     change.make(RepositoryAction::Remove { name }.into()).await
-}
-
-/// A drain to begin.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct DrainTarget {
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-    /// Drains the target even if a service goes down, or an instance with data stops. If the target
-    /// is draining already, its instances stop without waiting for their replacements.
-    #[serde(default)]
-    allow_outage: bool,
 }
 
 /// Stops the instances of a target, once their replacements serve. The target stays drained until
@@ -431,15 +321,6 @@ pub async fn rename_target(
 )]
 pub async fn remove_target(change: Change, At(name): At<TargetName>) -> Impact {
     change.make(FleetAction::Remove { name }.into()).await
-}
-
-/// Kind of resource that may have unfinished cleanup.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum LeftoverKind {
-    Pipeline,
-    Repository,
-    Target,
 }
 
 /// Shows the work that remains after an undeploy, a drain, a rename or a removal of the named

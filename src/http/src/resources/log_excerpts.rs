@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use axum::{Json, extract::State};
 use futures::{StreamExt as _, stream::BoxStream};
-use serde::Deserialize;
 use tokio::{
     sync::Semaphore,
     task::spawn_blocking,
     time::{Instant, timeout_at},
 };
-use utoipa::IntoParams;
 
 use super::logs;
 use crate::{
@@ -19,7 +17,7 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::log::{ExcerptLineView, ExcerptView};
+use swell_api::log::{ExcerptLineView, ExcerptQuery, ExcerptView};
 use swell_model::{
     build::excerpt::{CONTEXT_LINES_MAX, Excerpt, ExcerptLine, LineFilter, SEARCH_CHARS_MAX},
     ids::BuildId,
@@ -39,22 +37,6 @@ static SEARCHING: Semaphore = Semaphore::const_new(2);
 
 /// Default number of lines shown around an error.
 const ERROR_CONTEXT: u32 = 5;
-
-/// Lines of a log to return.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ExcerptQuery {
-    /// Number of the attempt. Default: the last.
-    attempt: Option<u32>,
-    /// Text to find, ignoring case. By default, returns lines that look like errors, and the end of
-    /// the log.
-    #[param(max_length = 200)]
-    search: Option<String>,
-    /// Lines before and after each match. Default: 5 around errors, none in a search.
-    #[param(maximum = 50)]
-    context: Option<u32>,
-}
 
 /// Searches the log of an attempt, or returns the lines around its errors.
 #[utoipa::path(

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use axum::{Json, extract::State};
 use futures::TryStreamExt as _;
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::logs;
 use crate::{
@@ -15,7 +13,7 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::log::{LogLinesView, NumberedLineView};
+use swell_api::log::{LinesQuery, LogLinesView, NumberedLineView};
 use swell_artifacts::log::{LogLines, read_lines};
 use swell_model::{event::cut, ids::BuildId};
 
@@ -29,21 +27,6 @@ const LINE_BYTES_MAX: usize = 4000;
 /// Maximum length of a phase's name. The limit is needed because a runner can upload anything as a
 /// log.
 const PHASE_BYTES_MAX: usize = 32;
-
-/// Lines of a log to return.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct LinesQuery {
-    /// Number of the attempt. Default: the last.
-    attempt: Option<u32>,
-    /// Number of the first line. Default: 1.
-    #[param(minimum = 1)]
-    from: Option<u64>,
-    /// Number of lines. Default: 200.
-    #[param(minimum = 1, maximum = 1000)]
-    count: Option<usize>,
-}
 
 /// Reads lines of the log of an attempt that has ended, and says where its first error is.
 #[utoipa::path(

@@ -14,8 +14,6 @@ use futures::{
     stream::{self, BoxStream},
 };
 use hyper::{StatusCode, header::CONTENT_TYPE};
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::builds;
 use crate::{
@@ -23,7 +21,7 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::log::LogLine;
+use swell_api::log::{LogLine, LogQuery};
 use swell_artifacts::{
     log::{LogError, line_count, read_log, without_lines},
     store::StoreError,
@@ -39,25 +37,6 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Maximum bytes of trailing lines that are buffered while the log of a running attempt is read to
 /// its end.
 const LIVE_TAIL_BYTES_MAX: usize = 2 << 20;
-
-/// Part of a log to return.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct LogQuery {
-    /// Number of the attempt. Default: the last.
-    attempt: Option<u32>,
-    /// Waits for more output until the attempt ends.
-    #[serde(default)]
-    follow: bool,
-    /// Byte offset in the raw log at which to start. To resume, pass `end` of the last line
-    /// received.
-    #[serde(default)]
-    start: u64,
-    /// Starts this many lines before the current end of the log.
-    #[param(maximum = 10000)]
-    tail: Option<u32>,
-}
 
 /// Streams the log of an attempt, with one JSON object per line. Resume with `start`.
 #[utoipa::path(

@@ -5,8 +5,6 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::App,
@@ -14,7 +12,10 @@ use crate::{
     input::{At, Body, Guards, Params},
     problem::Problem,
 };
-use swell_api::members::{MemberContentView, MembersView};
+use swell_api::members::{
+    FeatureLevel, MemberContentView, MembersView, ServerRemovalQuery, ServerRemovalView,
+    TransferRequest, TransferView,
+};
 use swell_artifacts::store::ServerUsage;
 use swell_backup::count_missing_objects;
 use swell_model::{
@@ -49,24 +50,6 @@ pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> 
         });
     let content = content.collect();
     Ok(Json(MembersView::of(&app.node.survey().await?, content)))
-}
-
-/// Conditions of a server's removal.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-pub struct ServerRemovalQuery {
-    /// Removes the server even if the remaining ones would have no majority, or would lack content
-    /// or events that only it has.
-    #[serde(default)]
-    force: bool,
-}
-
-/// Progress of a server's removal.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ServerRemovalView {
-    /// Whether the server is already removed. If not, the leader continues the removal.
-    removed: bool,
 }
 
 /// Permanently removes a server, whether or not it is running. Its process exits when it learns of
@@ -152,22 +135,6 @@ async fn until_removed(app: &App, server: u64) -> Result<bool, Problem> {
     Ok(true)
 }
 
-/// Request to transfer leadership.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TransferRequest {
-    /// Name or id of the new leader. Default: any other healthy voter.
-    #[schema(value_type = Option<String>)]
-    to: Option<ServerName>,
-}
-
-/// Result of a transfer of leadership.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct TransferView {
-    /// Id of the server that leads now.
-    leader: u64,
-}
-
 /// Hands leadership to a healthy voter.
 #[utoipa::path(
     post, path = "/v1/cluster/leader", operation_id = "transferLeadership", tag = "cluster",
@@ -220,14 +187,6 @@ async fn recorded_successor(app: &App, index: u64) -> Result<Option<u64>, Proble
         Ok(event.and_then(|event| event.data.get(&DataKey::Server)?.parse::<u64>().ok()))
     })
     .await
-}
-
-/// Feature level of the cluster.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FeatureLevel {
-    /// Feature level that the binaries of all servers support.
-    level: u32,
 }
 
 /// Permanently raises the feature level. Binaries that do not support the level can no longer run

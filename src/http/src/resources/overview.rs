@@ -3,15 +3,13 @@
 
 use axum::{Json, extract::State};
 use futures::future::try_join_all;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::rollouts;
 use crate::{app::App, input::Params, problem::Problem, reads::page};
 use swell_api::{
     build::BuildView,
     fleet::{DeploymentView, EnvironmentView},
-    overview::{OverviewPipelineView, OverviewView},
+    overview::{OverviewPipelineView, OverviewQuery, OverviewView},
     rollout::RolloutView,
 };
 use swell_model::{
@@ -32,30 +30,6 @@ const LISTED_MAX: usize = 50;
 /// Maximum number of rollouts whose bakes are shown with measurements. Each requires a query to
 /// every server.
 const MEASURED_MAX: usize = 5;
-
-/// Filters of the overview.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct OverviewQuery {
-    /// Returns only entries of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Returns only entries of pipelines whose names contain this text.
-    search: Option<String>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of pipelines, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
-
-impl OverviewQuery {
-    fn matches(&self, name: &str) -> bool {
-        self.pipeline.as_ref().is_none_or(|wanted| wanted.as_str() == name)
-            && self.search.as_ref().is_none_or(|text| name.contains(text.as_str()))
-    }
-}
 
 /// Shows conditions, work in progress, and a page of pipelines with their deployments.
 #[utoipa::path(

@@ -1,18 +1,17 @@
 //! `/v1/pipelines`: repositories that are built and deployed.
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
 use swell_api::{
-    pipeline::{PipelineView, SourceView},
+    page::Listing,
+    pipeline::{CreatePipeline, PipelineView},
     skipped_push::skipped_pushes,
 };
 use swell_model::{
@@ -20,9 +19,8 @@ use swell_model::{
     command::PipelineAction,
     event::Subject,
     ids::PipelineName,
-    pipeline::{Pipeline, Retention, Source},
+    pipeline::{Pipeline, Retention},
     tables::{Key, ReadTables as _, key},
-    units::Millis,
 };
 
 /// Lists pipelines by name.
@@ -78,48 +76,6 @@ fn shown(app: &App, name: PipelineName) -> Result<Answer<PipelineView>, Problem>
             Some(revision),
         ))
     })
-}
-
-/// A pipeline to create.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreatePipeline {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    name: PipelineName,
-    /// Repository that its commits come from.
-    #[schema(value_type = SourceView)]
-    source: Source,
-    /// Path of the pipeline file in the repository. Default: `swell.toml`.
-    #[serde(default = "file")]
-    file: String,
-    /// Number of its builds that may run at once. Default: 1.
-    #[serde(default = "concurrency")]
-    concurrency: u32,
-    /// Whether a newer push replaces a queued build of the same ref. Default: true.
-    #[serde(default = "supersede")]
-    supersede: bool,
-    /// Number of newest releases whose artifacts are kept. Default: 10.
-    retention_releases: Option<u32>,
-    /// Age up to which artifacts are kept, such as `30d`.
-    #[schema(value_type = Option<String>)]
-    retention_age: Option<Millis>,
-    /// Time after their end at which builds, rollouts and releases are archived, and build logs are
-    /// deleted. Archived records can still be read. Default: `30d`.
-    #[schema(value_type = Option<String>)]
-    retention_history: Option<Millis>,
-}
-
-fn file() -> String {
-    "swell.toml".to_owned()
-}
-
-fn concurrency() -> u32 {
-    1
-}
-
-fn supersede() -> bool {
-    true
 }
 
 /// Creates a pipeline.

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::rollouts;
 use crate::{
@@ -13,7 +11,7 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::placement::PlacementView;
+use swell_api::placement::{PlacementQuery, PlacementView};
 use swell_model::{
     event::Subject,
     ids::{EnvironmentName, PipelineName, RolloutId},
@@ -26,23 +24,6 @@ use swell_model::{
 /// Sizes of the successive reads of one pipeline's rollouts. Most queries are about the last few
 /// days, which the small first read covers.
 const READS: [usize; 11] = [20, 500, 500, 500, 500, 500, 500, 500, 500, 500, 500];
-
-/// The time and the pipelines to query.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct PlacementQuery {
-    /// The time, in milliseconds since 1970.
-    at: u64,
-    /// Returns only the placements of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of pipelines, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists which releases ran at a given time, by pipeline and environment. Reads up to 5,000
 /// rollouts of each pipeline, including archived ones. Omits pipelines that have since been

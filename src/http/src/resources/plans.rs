@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::{commits, releases, rollbacks};
 use crate::{app::App, input::Body, problem::Problem};
-use swell_api::plan::PlanView;
+use swell_api::{plan::PlanView, rollout_requests::CreatePlan};
 use swell_model::{
-    ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline::{Pipeline, Source},
     rollout::{Purpose, planning::planned},
     routing::traffic::RecentTotals,
@@ -20,25 +17,6 @@ use swell_model::{
 /// Timeout for reading the commit's subject. It is short, so that a slow repository cannot delay
 /// the plan of a rollback.
 const SUBJECT_WITHIN: Duration = Duration::from_secs(2);
-
-/// A plan to compute.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreatePlan {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to plan for. May be omitted with `rollback` if the pipeline runs in only one.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Release to plan for. Default: the newest release of the default branch, or the last good
-    /// release if `rollback` is set.
-    #[schema(value_type = Option<String>)]
-    release: Option<ReleaseId>,
-    /// Plans a rollback.
-    #[serde(default)]
-    rollback: bool,
-}
 
 /// Computes the waves, gates and minimum duration of a rollout, and anything that blocks it,
 /// without starting it. Pass the `digest` as `if_plan` to start exactly this plan. The digest is

@@ -2,17 +2,20 @@
 //! overrides.
 
 use axum::extract::State;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::{environments::changed, rollouts::act};
 use crate::{
     app::{Answer, App},
     auth::caller::Caller,
-    input::{At, Body, Guards, Why},
+    input::{At, Body, Guards},
     problem::Problem,
 };
-use swell_api::{fleet::EnvironmentView, protection::ProtectionView, rollout::RolloutView};
+use swell_api::{
+    fleet::EnvironmentView,
+    protection::{AddWindow, ProtectionView},
+    request::Why,
+    rollout::RolloutView,
+};
 use swell_model::{
     ids::{EnvironmentName, PipelineName, RolloutId},
     protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction},
@@ -55,21 +58,6 @@ pub async fn protect(
         )
         .await?;
     changed(&app, &name, &outcome)
-}
-
-/// A freeze window: a period in which no deploy starts.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct AddWindow {
-    /// Name of the window, such as `weekend`. An existing window with this name is replaced.
-    name: String,
-    /// Start of the window: a local date and time such as `2027-12-24T12:00`, or a cron expression
-    /// such as `0 18 * * FRI`.
-    from: String,
-    /// End of the window, in the same format as `from`.
-    until: String,
-    /// IANA name of the time zone, such as `Europe/Berlin`. Default: `UTC`.
-    time_zone: Option<String>,
 }
 
 /// Adds a freeze window. A deploy that becomes due during the window waits until it ends. Rollbacks

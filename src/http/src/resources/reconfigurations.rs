@@ -1,11 +1,9 @@
 //! `/v1/reconfigurations` and `/v1/rotations`: new settings or secret versions without a build.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use axum::extract::State;
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::{releases, rollouts};
 use crate::{
@@ -14,38 +12,18 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::rollout::{RolloutView, RotationView};
+use swell_api::{
+    rollout::{RolloutView, RotationView},
+    rollout_requests::{CreateReconfiguration, CreateRotation},
+};
 use swell_model::{
     command::{EnvironmentAction, RolloutAction},
     event::Subject,
-    ids::{EnvironmentName, PipelineName, SecretName},
     pipeline::Pipeline,
     rollout::{DeployOptions, Deployment, Rollout, deployment_key},
     tables::{ReadTables as _, key},
 };
 use swell_raft::View;
-
-/// Settings to change.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateReconfiguration {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to change.
-    #[schema(value_type = String)]
-    environment: EnvironmentName,
-    /// Text of a pipeline file that replaces the current one. Its build phases must be unchanged.
-    file: Option<String>,
-    /// Variables to set for all services in this environment; `null` removes one.
-    #[serde(default)]
-    variables: BTreeMap<String, Option<String>>,
-    /// Skips every bake. Needs `why`, and an operator in a protected environment.
-    #[serde(default)]
-    now: bool,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
 
 /// Makes a new release from the artifact that an environment runs and the changed run-time
 /// settings, and starts its rollout. The release keeps the secret versions that are running.
@@ -93,23 +71,6 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
     }
     let options = DeployOptions { skips_bakes: now, ..DeployOptions::default() };
     Ok(RolloutAction::Reconfigure { environment, release, file: Box::new(file), why, options })
-}
-
-/// A secret to roll out.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRotation {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to change.
-    #[schema(value_type = String)]
-    environment: EnvironmentName,
-    /// Name of the secret.
-    #[schema(value_type = String)]
-    secret: SecretName,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
 }
 
 /// Rolls out the current version of a secret to one deployment. While a rollout is open there, the

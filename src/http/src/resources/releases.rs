@@ -2,8 +2,6 @@
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use crate::{
     app::{Answer, App, existing},
@@ -14,7 +12,7 @@ use crate::{
         page::{self, Page},
     },
 };
-use swell_api::release::ReleaseView;
+use swell_api::release::{ReleaseFilter, ReleaseView};
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
@@ -28,21 +26,6 @@ use swell_model::{
 };
 use swell_raft::View;
 use swell_system::cron::schedule_mistake;
-
-/// Filters of a list of releases.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ReleaseFilter {
-    /// Returns only releases of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists releases, newest first within each pipeline, without their pipeline files. The list
 /// includes archived releases.

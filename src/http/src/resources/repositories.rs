@@ -1,17 +1,18 @@
 //! `/v1/repositories`: hosted git repositories.
 
 use axum::{Json, extract::State};
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
-use swell_api::pipeline::RepositoryView;
+use swell_api::{
+    page::Listing,
+    pipeline::{BranchPattern, CreateRepository, RepositoryView},
+};
 use swell_model::{
     command::RepositoryAction,
     event::Subject,
@@ -74,15 +75,6 @@ async fn shown(app: &App, name: RepositoryName) -> Result<Answer<RepositoryView>
     .await
 }
 
-/// Branches whose protection changes.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct BranchPattern {
-    /// Name of a branch, such as `main`, or a prefix followed by `*`, such as `release/*`.
-    #[schema(min_length = 1, max_length = 239)]
-    branch: String,
-}
-
 /// Protects branches from force pushes and deletion.
 #[utoipa::path(
     post, path = "/v1/repositories/{name}/protect", operation_id = "protectBranch", tag = "repositories",
@@ -119,22 +111,6 @@ pub async fn unprotect(
     let action = RepositoryAction::Unprotect { repository: name.clone(), branch: wanted.branch };
     let outcome = app.propose(caller, guards, action).await?;
     Ok(shown(&app, name).await?.after(&outcome))
-}
-
-/// A hosted repository to create.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRepository {
-    /// Name of the repository.
-    #[schema(value_type = String)]
-    name: RepositoryName,
-    /// Default branch. Default: `main`.
-    #[serde(default = "main_branch")]
-    default_branch: String,
-}
-
-fn main_branch() -> String {
-    "main".to_owned()
 }
 
 /// Hosts a new repository.

@@ -1,8 +1,6 @@
 //! `/v1/restarts`: replaces the instances of the running release with new ones.
 
 use axum::extract::State;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::rollbacks::chosen_deployment;
 use crate::{
@@ -11,29 +9,8 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::fleet::DeploymentView;
-use swell_model::{
-    command::EnvironmentAction,
-    fleet::connected,
-    ids::{EnvironmentName, PipelineName, TargetName},
-};
-
-/// A restart to begin.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRestart {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to restart it in. Default: the only one that the pipeline runs in.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Restarts only on this target. Default: all targets that are not cordoned.
-    #[schema(value_type = Option<String>)]
-    target: Option<TargetName>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
+use swell_api::{fleet::DeploymentView, rollout_requests::CreateRestart};
+use swell_model::{command::EnvironmentAction, fleet::connected};
 
 /// Starts replacing a pipeline's instances with new ones, in batches of `max_unavailable`. The
 /// deployment's `restart` field shows the progress.

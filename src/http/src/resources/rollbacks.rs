@@ -3,8 +3,6 @@
 
 use axum::extract::State;
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::{releases, rollouts};
 use crate::{
@@ -13,7 +11,7 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::rollout::RolloutView;
+use swell_api::{rollout::RolloutView, rollout_requests::CreateRollback};
 use swell_model::{
     command::RolloutAction,
     event::Subject,
@@ -25,24 +23,6 @@ use swell_model::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
 use swell_raft::View;
-
-/// A rollback to start.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRollback {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to roll back. Default: the only one that the pipeline runs in.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Release to return to. Default: the release of the rollback in progress, or else the last
-    /// good release before the current one.
-    #[schema(value_type = Option<String>)]
-    to: Option<ReleaseId>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
 
 /// Starts a rollback to an earlier release, or returns the rollback that is already in progress. A
 /// rollback skips bakes, ignores freezes, and replaces a running deploy.

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use super::releases;
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
-    input::{At, Body, Guards, Params, Why},
+    input::{At, Body, Guards, Params},
     problem::Problem,
     reads::{
         archive::{self, Part},
@@ -19,7 +17,11 @@ use crate::{
         waits::Waits,
     },
 };
-use swell_api::rollout::RolloutView;
+use swell_api::{
+    request::Why,
+    rollout::RolloutView,
+    rollout_requests::{CreateRollout, Promote, RolloutFilter},
+};
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
@@ -29,7 +31,7 @@ use swell_model::{
     fleet::Environment,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
-    restore::{Consent, MigrationChoice, check_attached},
+    restore::{Consent, check_attached},
     rollout::{
         DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead,
         RolloutState, TrafficEvidence, checks, deployment_key,
@@ -39,27 +41,6 @@ use swell_model::{
     tables::{ReadTables, Scan, TablesError, key},
 };
 use swell_raft::View;
-
-/// Filters of a list of rollouts.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct RolloutFilter {
-    /// Returns only rollouts of this pipeline.
-    #[param(value_type = Option<String>)]
-    pipeline: Option<PipelineName>,
-    /// Returns only rollouts in this environment.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Returns only rollouts in this state, such as `deployed`. `open` and `ended` select groups of
-    /// states.
-    state: Option<String>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists rollouts, newest first, without their waves and failures. The list includes archived
 /// rollouts. If few rollouts match a filter, a page may be short and still have a cursor.
@@ -315,50 +296,6 @@ async fn shown(app: &App, id: RolloutId) -> Result<Answer<RolloutView>, Problem>
     .await
 }
 
-/// A rollout to start.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRollout {
-    /// Name of the pipeline.
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to deploy to.
-    #[schema(value_type = String)]
-    environment: EnvironmentName,
-    /// Release to deploy. Default: the newest of the default branch.
-    #[schema(value_type = Option<String>)]
-    release: Option<ReleaseId>,
-    /// `digest` of a plan. The request fails if the plan has changed since.
-    #[schema(value_type = Option<String>)]
-    if_plan: Option<Digest>,
-    /// Waits until the environment is unfrozen, instead of failing.
-    #[serde(default)]
-    queue: bool,
-    /// Deploys the stable release of this environment. Give either this or `release`.
-    #[schema(value_type = Option<String>)]
-    from: Option<EnvironmentName>,
-    /// Deploys the release although it is quarantined in another environment. Needs `why`.
-    #[serde(default)]
-    force: bool,
-    /// Skips every bake. Needs `why`, and an operator in a protected environment.
-    #[serde(default)]
-    now: bool,
-    /// Says that a person asks for this deploy. Once it has deployed another build, it ends the
-    /// hold on automatic deploys, if the caller may lift holds. Scripts leave this out.
-    #[serde(default)]
-    lift_hold: bool,
-    /// For the first deploy after a restore: whether its migration runs, or has run before.
-    migration: Option<MigrationChoice>,
-    /// For the first deploy after a restore: lets a service start although its data was not found.
-    #[serde(default)]
-    allow_empty_data: bool,
-    /// For the first deploy after a restore: allows a release that is older than the running one.
-    #[serde(default)]
-    allow_older: bool,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
-
 /// Starts a rollout of a release to an environment.
 #[utoipa::path(
     post, path = "/v1/rollouts", operation_id = "createRollout", tag = "rollouts",
@@ -514,20 +451,6 @@ pub async fn abort(
     Body(Why { why }): Body<Why>,
 ) -> Result<Answer<RolloutView>, Problem> {
     act(&app, caller, guards, id, RolloutAction::Abort { rollout: id, why }).await
-}
-
-/// Options of a promotion.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Promote {
-    /// Skips the current bake and all later ones. Needs `why`.
-    #[serde(default)]
-    all: bool,
-    /// Continues even if targets are unhealthy. Takes effect only together with `why`.
-    #[serde(default)]
-    force: bool,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
 }
 
 /// Skips the waiting time of the current gate. Fails while targets are unhealthy, unless `force` is

@@ -1,20 +1,18 @@
 //! `/v1/runners`: the machines that run builds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
-use swell_api::fleet::RunnerView;
+use swell_api::{fleet::RunnerView, fleet_requests::EditRunner, page::Listing};
 use swell_model::{
     build::{LiveAttempt, Runner},
     command::FleetAction,
@@ -87,16 +85,6 @@ async fn shown(app: &App, name: RunnerName) -> Result<Answer<RunnerView>, Proble
         Ok(Answer::read(view, with_builds(view, runner, &available)?, None))
     })
     .await
-}
-
-/// New settings of a runner. Omitted fields stay unchanged.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct EditRunner {
-    /// Replaces all of the runner's labels except `os` and `arch`.
-    labels: Option<BTreeMap<String, String>>,
-    /// Whether the runner gets no further builds. Its current builds continue.
-    drained: Option<bool>,
 }
 
 /// Changes the labels of a runner, drains it, or lets it take builds again.

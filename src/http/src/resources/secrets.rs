@@ -4,21 +4,24 @@
 use axum::{Json, extract::State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App},
     auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    reads::page::{self, Listing, Page},
+    reads::page::{self, Page},
 };
-use swell_api::secret::{SecretScope, SecretView};
+use swell_api::{
+    page::Listing,
+    secret::{
+        RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretScope,
+        SecretView, SetSecret,
+    },
+};
 use swell_integrations::vault::VaultError;
 use swell_model::{
-    ids::{EnvironmentName, SecretName},
+    ids::SecretName,
     secret::{
         NewVersion, Scope, Secret, SecretAction, SecretError, SecretValue, VALUE_BYTES_MAX, access,
     },
@@ -70,32 +73,6 @@ async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Proble
         Ok(Answer::read(view, SecretView::new(secret, Some(usages)), Some(revision)))
     })
     .await
-}
-
-/// A new version of a secret, a new scope, or both. Give at most one of `value`, `value_base64` and
-/// `vault`.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SetSecret {
-    /// Name of the secret.
-    #[schema(value_type = String)]
-    name: SecretName,
-    /// Environment whose services get this value instead of the general one.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Value as text, at most 64 KiB.
-    value: Option<String>,
-    /// Binary value in base64, at most 64 KiB when decoded.
-    value_base64: Option<String>,
-    /// Location in Vault, such as `secret/data/shop#password`. The secret refers to the version
-    /// that is current there now.
-    vault: Option<String>,
-    /// Replaces the whole scope. By default the scope stays unchanged.
-    // Parsed as a map first, because serde would also accept a list for a struct.
-    #[schema(value_type = Option<SecretScope>)]
-    scope: Option<Map<String, Value>>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
 }
 
 /// Creates or changes a secret. Running releases keep the versions that they have.
@@ -173,28 +150,6 @@ async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>
     app.secrets.seal(&wanted.name, &SecretValue(bytes)).map(Some).map_err(Problem::internal)
 }
 
-/// Version to reveal.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RevealSecret {
-    /// Environment whose current version is revealed.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Number of the version. Default: the current one.
-    version: Option<u32>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
-
-/// Value of a secret.
-#[derive(Serialize, ToSchema)]
-pub struct RevealedSecretView {
-    /// Number of the version.
-    version: u32,
-    /// Bytes of the value, in base64.
-    value_base64: String,
-}
-
 /// Reveals a value, after recording who asked.
 #[utoipa::path(
     post, path = "/v1/secrets/{name}/reveal", operation_id = "revealSecret", tag = "secrets",
@@ -227,16 +182,6 @@ pub async fn reveal(
     Ok(Json(RevealedSecretView { version, value_base64: STANDARD.encode(value.0) }))
 }
 
-/// Version to revoke.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RevokeSecretVersion {
-    /// Number of the version.
-    version: u32,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
-
 /// Destroys an earlier version of a secret. Releases that pin it get the current version in later
 /// rollouts, rollbacks and restarts.
 #[utoipa::path(
@@ -254,18 +199,6 @@ pub async fn revoke(
         .propose(caller, guards, SecretAction::Revoke { name: name.clone(), version, why })
         .await?;
     Ok(shown(&app, name).await?.after(&outcome))
-}
-
-/// Extent of a removal.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct RemoveSecret {
-    /// Removes only the value of this environment.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Removes the secret even if running releases use it.
-    force: Option<bool>,
 }
 
 /// Destroys all versions of a secret.

@@ -11,8 +11,6 @@ use axum::{
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::{
     logs::{checked_tail, ndjson},
@@ -25,12 +23,15 @@ use crate::{
     problem::Problem,
     streams::log_merge::MergedLog,
 };
-use swell_api::{log::ServiceLogEntry, targets::name_of};
+use swell_api::{
+    log::{ServiceLogEntry, ServiceLogQuery},
+    targets::name_of,
+};
 use swell_model::{
     event::Subject,
     fleet::{TargetByName, connected, is_member},
     health::{DeploymentHealth, TargetHealth},
-    ids::{EnvironmentName, PipelineName, ServiceName, TargetName},
+    ids::{PipelineName, ServiceName},
     release::{Release, release_key},
     rollout::Deployment,
     service_logs::{LOG_PAGE_BYTES, LOG_TAIL_MAX, LogPage, LogStart},
@@ -46,30 +47,6 @@ const TAIL_DEFAULT: u32 = 100;
 
 /// The largest page as MessagePack, in bytes.
 const PAGE_BYTES_MAX: usize = 4 * LOG_PAGE_BYTES;
-
-/// Part of the services' output to return.
-#[derive(Debug, Clone, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct ServiceLogQuery {
-    /// Environment to read in. Default: the only one that the pipeline runs in.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Returns only the output of this service.
-    #[param(value_type = Option<String>)]
-    service: Option<ServiceName>,
-    /// Returns only the output on this target. Default: up to 50 targets, the unhealthy ones first.
-    #[param(value_type = Option<String>)]
-    target: Option<TargetName>,
-    /// Number of past lines to return for each target. Default: 100, or 10,000 with `since_ms`.
-    #[param(maximum = 10000)]
-    tail: Option<u32>,
-    /// Leaves out lines that are older than this, in milliseconds.
-    since_ms: Option<u64>,
-    /// Keeps the stream open for new output. Empty lines are sent while there is no output.
-    #[serde(default)]
-    follow: bool,
-}
 
 /// Streams the output of a pipeline's services, merged by time, with one JSON object per line.
 #[utoipa::path(

@@ -12,8 +12,6 @@ use hyper::{
     HeaderMap, StatusCode, Uri,
     header::{CACHE_CONTROL, SET_COOKIE},
 };
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::App,
@@ -26,7 +24,10 @@ use crate::{
     input::Body,
     problem::Problem,
 };
-use swell_api::token::{BrowserSessionView, SignInLinkView};
+use swell_api::{
+    open::Open,
+    token::{BrowserSessionView, SignIn, SignInLinkView},
+};
 use swell_model::{
     digest::Digest,
     interfaces::Proposal,
@@ -78,16 +79,6 @@ pub async fn create_link(
         code: pass.seal(app.secrets.seal_key(), PassKind::Link)?,
         expires_at: pass.expires_at.0,
     }))
-}
-
-/// The credential for signing in. Give one of the two fields.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SignIn {
-    /// Token of a viewer, developer or administrator.
-    token: Option<String>,
-    /// Code of a link that was not used yet.
-    code: Option<String>,
 }
 
 /// Signs a browser in. The response body has one half of the session, and the cookie has the other.
@@ -148,8 +139,12 @@ pub async fn create_session(
     let sealed =
         Pass { token: hash, key: key_hash, expires_at }.seal(seal_key, PassKind::Session)?;
     let cookie = browser::cookie(&headers, &uri, &sealed, expires_at.since(now).0 / 1000);
-    let session =
-        BrowserSessionView { key, role: person.role, name: person.name, expires_at: expires_at.0 };
+    let session = BrowserSessionView {
+        key,
+        role: Open::Known(person.role),
+        name: person.name,
+        expires_at: expires_at.0,
+    };
     Ok(([(SET_COOKIE, cookie), (CACHE_CONTROL, "no-store".to_owned())], Json(session))
         .into_response())
 }

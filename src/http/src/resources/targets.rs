@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use axum::{Json, extract::State};
 use roaring::RoaringBitmap;
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
@@ -14,7 +12,10 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::fleet::{ChunkRecords, ObservationView, TargetView};
+use swell_api::{
+    fleet::{ChunkRecords, ObservationView, TargetView},
+    fleet_requests::{CordonTarget, TargetFilter},
+};
 use swell_model::{
     command::FleetAction,
     event::Subject,
@@ -29,31 +30,6 @@ use swell_model::{
     tables::{Key, ReadTables, key},
 };
 use swell_raft::View;
-
-/// Filters of a list of targets.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct TargetFilter {
-    /// Returns only targets of this environment.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Returns only the target with this index in the fleet map.
-    index: Option<u32>,
-    /// Returns only targets whose names begin with this text.
-    prefix: Option<String>,
-    /// Returns only targets in this region.
-    region: Option<String>,
-    /// Returns only targets in zones with this name.
-    zone: Option<String>,
-    /// Returns only targets whose agent is connected (`true`) or not (`false`).
-    connected: Option<bool>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists targets by name, without their agents' reports.
 #[utoipa::path(
@@ -181,15 +157,6 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
         Ok(Answer::read(view, shown, Some(revision)))
     })
     .await
-}
-
-/// Request to cordon a target.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CordonTarget {
-    /// Reason, shown with the target.
-    #[schema(min_length = 1)]
-    why: String,
 }
 
 /// Excludes a target from rollouts, and from the traffic of gateways while other targets serve.

@@ -3,44 +3,34 @@
 use axum::{Json, extract::State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
 
 use super::rollbacks::chosen_deployment;
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
-    input::{At, Body, Guards, Params, Why},
+    input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page,
 };
-use swell_api::task::{ScheduleView, TaskOutputView, TaskView, TasksView};
+use swell_api::{
+    request::Why,
+    task::{
+        CreateTask, OutputQuery, ResolveTask, ScheduleView, TaskFilter, TaskInput, TaskInputView,
+        TaskOutputView, TaskView, TasksView, TerminalSize,
+    },
+};
 use swell_artifacts::store::read_small;
 use swell_model::{
     event::Subject,
-    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TargetName, TaskId},
+    ids::{DeploymentId, PipelineName, TaskId},
     pipeline::Pipeline,
     principal::Role,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
     task::{
-        Decision, Input, TaskAction, TaskHistory, TaskRun, TaskState, Trigger,
+        Input, TaskAction, TaskHistory, TaskRun, TaskState, Trigger,
         messages::{AssignedTask, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, OutputPart, TaskExchange},
     },
-    units::Millis,
 };
-
-/// Filters of a pipeline's tasks.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct TaskFilter {
-    /// Returns only the tasks in this environment.
-    #[param(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// Number of runs, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists the newest runs of a pipeline's tasks, and its schedules. The cluster keeps 20 runs of
 /// each task in each environment.
@@ -95,46 +85,6 @@ fn shown(app: &App, id: TaskId) -> Result<Answer<TaskView>, Problem> {
             None,
         ))
     })
-}
-
-/// The size of a terminal, in characters.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TerminalSize {
-    rows: u16,
-    columns: u16,
-}
-
-/// A command or a task to run once, with the stable release.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateTask {
-    #[schema(value_type = String)]
-    pipeline: PipelineName,
-    /// Environment to run in. Default: the only one that the pipeline runs in.
-    #[schema(value_type = Option<String>)]
-    environment: Option<EnvironmentName>,
-    /// The program and its arguments. Give either this or `task`.
-    #[serde(default)]
-    command: Vec<String>,
-    /// Name of a task of the pipeline file.
-    task: Option<String>,
-    /// Service whose settings the command gets. Default: the first HTTP service, or else the first
-    /// service.
-    #[schema(value_type = Option<String>)]
-    service: Option<ServiceName>,
-    /// Target to run on. Default: any connected target of that service.
-    #[schema(value_type = Option<String>)]
-    target: Option<TargetName>,
-    /// Time after which the command is stopped, such as `10m`. Default: the task's timeout, or one
-    /// hour.
-    #[schema(value_type = Option<String>)]
-    timeout: Option<Millis>,
-    /// Whether the command reads input that is posted to `/v1/tasks/{id}/input`.
-    #[serde(default)]
-    input: bool,
-    /// Gives the command a terminal of this size. Implies `input`.
-    terminal: Option<TerminalSize>,
 }
 
 /// Runs a command or a task on one target. In a protected environment, only operators and admins
@@ -207,15 +157,6 @@ pub async fn cancel(
     Ok(shown(&app, id)?.after(&outcome))
 }
 
-/// A decision about a run whose outcome is unknown.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ResolveTask {
-    decision: Decision,
-    /// Findings that the decision is based on. Must not be blank.
-    why: String,
-}
-
 /// Resolves a run whose outcome is unknown: records how it ended, or lets it run again.
 #[utoipa::path(
     post, path = "/v1/tasks/{id}/resolve", operation_id = "resolveTask", tag = "tasks",
@@ -232,16 +173,6 @@ pub async fn resolve(
 ) -> Result<Answer<TaskView>, Problem> {
     let outcome = app.propose(caller, guards, TaskAction::Resolve { id, decision, why }).await?;
     Ok(shown(&app, id)?.after(&outcome))
-}
-
-/// The position in a run's output from which to read.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct OutputQuery {
-    /// `next` of the previous response. Default: 0.
-    #[serde(default)]
-    offset: u64,
 }
 
 /// Reads a run's output, with secrets masked. The last 512 KiB are kept. While the command runs,
@@ -286,27 +217,6 @@ pub async fn output(
         next: part.end(),
         ended,
     }))
-}
-
-/// Input for a running command.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TaskInput {
-    /// Number of bytes that were sent before these. This ensures that a repeated request does not
-    /// deliver input twice.
-    offset: u64,
-    /// Up to 16 KiB, in base64.
-    data: String,
-    /// Whether the input ends after these bytes.
-    #[serde(default)]
-    last: bool,
-}
-
-/// The amount of input that a command has accepted.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct TaskInputView {
-    /// Total number of bytes accepted so far. Send any bytes beyond this offset again.
-    next: u64,
 }
 
 /// Passes input to a command that the caller started.

@@ -1,24 +1,22 @@
 //! `/v1/tokens`: the tokens of people and machines. A token's secret appears only in the response
 //! that creates it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeSet, net::IpAddr};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
-    input::{At, Body, Guards, Params, Why},
+    input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::token::TokenView;
+use swell_api::{
+    request::Why,
+    token::{NewToken, Renewal, TokenFilter, TokenView},
+};
 use swell_model::{
     command::Outcome,
     event::Subject,
@@ -26,30 +24,10 @@ use swell_model::{
     principal::Role,
     rejection::Rejection,
     tables::{Key, ReadTables, key},
-    token::{Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
+    token::{Grant, TargetGrant, Token, TokenAction, TokenByName, default_lifetime},
     units::Millis,
 };
 use swell_security::tokens;
-
-/// Filters of a list of tokens.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct TokenFilter {
-    /// Returns only tokens of holders with this name.
-    holder: Option<String>,
-    /// Returns only tokens of this role.
-    #[param(value_type = Option<String>, pattern = "^(admin|developer|viewer|agent|gateway|runner)$")]
-    role: Option<Role>,
-    /// Returns only tokens in this state.
-    #[param(value_type = Option<String>, pattern = "^(active|expiring|expired|revoked)$")]
-    state: Option<TokenState>,
-    /// `next` of the previous page.
-    cursor: Option<String>,
-    /// Number of items, 1 to 500. Default: 50.
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-}
 
 /// Lists tokens by the names of their holders. Expired and revoked tokens are kept for at least 30
 /// days.
@@ -101,55 +79,18 @@ impl std::str::FromStr for Cursor {
     }
 }
 
-/// A token to create.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewToken {
-    /// Name of the person, or the name under which the agent, runner or gateway runs.
-    #[schema(pattern = "^[A-Za-z0-9._@+-]{1,64}$")]
-    name: String,
-    /// Role of its holder.
-    #[schema(value_type = String, pattern = "^(admin|developer|viewer|agent|gateway|runner)$")]
-    role: Role,
-    /// Time until the token expires, at most two years. Default: 90 days for people, a year for
-    /// machines.
-    lifetime_ms: Option<u64>,
-    /// Region of an agent. Default: `default`.
-    region: Option<String>,
-    /// Zone of an agent. Default: `default`.
-    zone: Option<String>,
-    /// All labels of an agent.
-    #[serde(default)]
-    labels: BTreeMap<String, String>,
-    /// IP addresses that an agent may declare. Default: only the address that it connects from.
-    #[serde(default)]
-    addresses: Vec<String>,
-    /// Environments whose routes a gateway receives. They need not exist yet.
-    #[serde(default)]
-    environments: Vec<String>,
-    /// Whether a gateway receives the routes of every environment, instead of those in
-    /// `environments`.
-    #[serde(default)]
-    all_environments: bool,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
-}
-
-impl NewToken {
-    fn into_grant(self) -> Result<Grant, Rejection> {
-        let Self { name, role, region, zone, labels, all_environments, .. } = self;
-        let addresses: BTreeSet<IpAddr> = parsed("addresses", &self.addresses)?;
-        let environments = granted_environments(role, &self.environments, all_environments)?;
-        let is_of_target = role == Role::Agent
-            || region.is_some()
-            || zone.is_some()
-            || !labels.is_empty()
-            || !addresses.is_empty();
-        let [region, zone] =
-            [region, zone].map(|given| given.unwrap_or_else(|| "default".to_owned()));
-        let target = is_of_target.then_some(TargetGrant { region, zone, labels, addresses });
-        Ok(Grant { role, name, target, environments })
-    }
+fn requested_grant(new: NewToken) -> Result<Grant, Rejection> {
+    let NewToken { name, role, region, zone, labels, all_environments, .. } = new;
+    let addresses: BTreeSet<IpAddr> = parsed("addresses", &new.addresses)?;
+    let environments = granted_environments(role, &new.environments, all_environments)?;
+    let is_of_target = role == Role::Agent
+        || region.is_some()
+        || zone.is_some()
+        || !labels.is_empty()
+        || !addresses.is_empty();
+    let [region, zone] = [region, zone].map(|given| given.unwrap_or_else(|| "default".to_owned()));
+    let target = is_of_target.then_some(TargetGrant { region, zone, labels, addresses });
+    Ok(Grant { role, name, target, environments })
 }
 
 /// Returns the environments that a gateway's token grants. `None` if it grants all environments, or
@@ -191,7 +132,8 @@ pub async fn create(
     let hash = tokens::hash(&secret);
     let lifetime = new.lifetime_ms.map_or(default_lifetime(new.role), Millis);
     let why = new.why.take();
-    let action = TokenAction::Create { hash, grant: Box::new(new.into_grant()?), lifetime, why };
+    let action =
+        TokenAction::Create { hash, grant: Box::new(requested_grant(new)?), lifetime, why };
     let outcome = app.propose(caller, guards, action).await?;
     created(&app, &outcome, TokenId::of(&hash), secret)
 }
@@ -225,17 +167,6 @@ pub async fn get(
     At(id): At<TokenId>,
 ) -> Result<Answer<TokenView>, Problem> {
     shown(&app, id, None)
-}
-
-/// A new expiry of a token.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Renewal {
-    /// Time from now until the token expires, at most two years. Default: the lifetime with which
-    /// it was created or last renewed.
-    lifetime_ms: Option<u64>,
-    /// Reason, recorded in the event log.
-    why: Option<String>,
 }
 
 /// Changes the expiry of a token, even if it has already expired. The secret stays the same, so its

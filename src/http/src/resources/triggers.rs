@@ -2,8 +2,6 @@
 
 use axum::extract::State;
 use hyper::StatusCode;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App, existing},
@@ -11,16 +9,15 @@ use crate::{
     input::{At, Body, Guards},
     problem::Problem,
 };
-use swell_api::pipeline::TriggerView;
+use swell_api::pipeline::{SetTrigger, TriggerView};
 use swell_model::{
     event::Subject,
-    ids::{PipelineName, SecretName},
+    ids::PipelineName,
     interfaces::SecretSource as _,
     pipeline::{Pipeline, Source},
     secret::Purpose,
     tables::{ReadTables as _, key},
     trigger::{Trigger, TriggerAction, TriggerSettings},
-    units::Millis,
 };
 
 /// Shows the trigger of a pipeline, and its error if it is failing.
@@ -45,23 +42,6 @@ pub async fn get(
             None,
         ))
     })
-}
-
-/// All settings of a trigger. Without any settings, a pipeline follows its repository only if that
-/// repository is on a registered forge.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SetTrigger {
-    /// Interval at which the repository is polled, from `5s` to `1d`. Default: `10m`.
-    #[schema(value_type = Option<String>)]
-    poll: Option<Millis>,
-    /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
-    #[schema(value_type = Option<String>)]
-    hook_secret: Option<SecretName>,
-    /// Whether pull requests from forks are built. Such builds get no secrets, write no caches, and
-    /// make no release. Only an admin can turn this on.
-    #[serde(default)]
-    forks: bool,
 }
 
 /// Replaces the settings of a pipeline's trigger, and then checks the repository for changes.

@@ -122,10 +122,8 @@ fn of_rollout(
         .or(circumstance_hint(view, rollout)?)
         .or_else(|| reason::verdict_hint(rollout));
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
-    let now = shown
-        .health
-        .as_ref()
-        .map(|health| format!("; now {}: {}", health.state.name(), health.summary));
+    let now =
+        shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
 
     Ok(WhyView {
         id: id.to_string(),

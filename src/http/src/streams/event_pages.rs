@@ -1,8 +1,6 @@
 //! Reads pages of the event log, forward or backward, from the event store and the archive.
 
 use axum::Json;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use crate::{
     app::App,
@@ -16,7 +14,7 @@ use crate::{
         event_stream::SubjectFilter,
     },
 };
-use swell_api::event::EventView;
+use swell_api::event::{EventView, Only};
 use swell_artifacts::segments::events::Wanted;
 use swell_model::{
     event::{Event, EventSeq, Subject},
@@ -29,14 +27,6 @@ const READ_EVENTS_MAX: usize = 256;
 /// Maximum number of events that are decoded for one page. If few events match the filter, the page
 /// may be short and still have a cursor.
 const DECODED_MAX: usize = 2000;
-
-/// Part of the event log.
-#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Only {
-    Audit,
-    Changes,
-}
 
 /// The filters that select the events of a page.
 #[derive(Clone, Default)]
