@@ -303,7 +303,8 @@ fn warnings<T: ReadTables>(
             tables,
             &environment,
             release,
-            (purpose, false),
+            purpose,
+            false,
             None,
             time_for(tables, &environment)?,
         ) {

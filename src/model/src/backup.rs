@@ -125,7 +125,9 @@ pub fn next_generation(former: u64, now: Timestamp) -> u64 {
 pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, TablesError> {
     let mut needed = BTreeSet::new();
     tables.for_each(Scan::all(), |uses: ArtifactUse| {
-        needed.extend((uses.needed > 0).then_some(uses.digest))
+        if uses.needed > 0 {
+            needed.insert(uses.digest);
+        }
     })?;
 
     let mut content = BTreeSet::new();
@@ -135,7 +137,9 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
         }
     })?;
     tables.for_each(Scan::all(), |release: Release| {
-        content.extend(release.provenance.filter(|_| needed.contains(&release.artifact)));
+        if needed.contains(&release.artifact) {
+            content.extend(release.provenance);
+        }
     })?;
     tables.for_each(Scan::all(), |stored: StoredImage| {
         content.extend(stored.image.layers.iter().flat_map(|layer| [layer.digest, layer.manifest]))
@@ -152,10 +156,9 @@ pub fn left_out_artifacts<T: ReadTables>(tables: &T) -> Result<Vec<Digest>, Tabl
     let essential = essential_content(tables)?;
     let mut left_out = Vec::new();
     tables.for_each(Scan::all(), |artifact: Artifact| {
-        left_out.extend(
-            (artifact.deleted_at.is_none() && !essential.contains(&artifact.digest))
-                .then_some(artifact.digest),
-        );
+        if artifact.deleted_at.is_none() && !essential.contains(&artifact.digest) {
+            left_out.push(artifact.digest);
+        }
     })?;
     Ok(left_out)
 }

@@ -132,13 +132,15 @@ impl ClusterClock {
 
         // A smaller lead is no disagreement, since the adopted time soon catches up. Even with a
         // correct clock, each command that arrives a little late causes such a lead.
-        self.disagreement = (wall.0 > latest.saturating_add(CLOCK_STEP_MAX.0)).then(|| {
+        self.disagreement = if wall.0 > latest.saturating_add(CLOCK_STEP_MAX.0) {
             let offset = wall.0.saturating_sub(elapsed.0);
             let known = self
                 .disagreement
                 .filter(|known| same_run && known.offset.abs_diff(offset) <= CLOCK_STEP_MAX.0);
-            known.unwrap_or(ClockDisagreement { since: elapsed, offset })
-        });
+            Some(known.unwrap_or(ClockDisagreement { since: elapsed, offset }))
+        } else {
+            None
+        };
     }
 
     /// Whether the leader's wall clock has been ahead of the cluster's time by the same amount for

@@ -30,15 +30,16 @@ pub fn failing_change(
     recent: &RecentTotals,
     now: Timestamp,
 ) -> Option<EnvironmentAction> {
-    let failing = judge(deployment, recent, now).filter(|_| deployment.is_in_use());
+    let failing = if deployment.is_in_use() { judge(deployment, recent, now) } else { None };
 
     let fault = |failing: Option<FailingRequests>| failing.map(|failing| failing.fault);
-    (fault(failing) != fault(deployment.failing)).then(|| {
-        EnvironmentAction::RecordFailingRequests {
-            name: deployment.environment.clone(),
-            pipeline: deployment.pipeline.clone(),
-            failing,
-        }
+    if fault(failing) == fault(deployment.failing) {
+        return None;
+    }
+    Some(EnvironmentAction::RecordFailingRequests {
+        name: deployment.environment.clone(),
+        pipeline: deployment.pipeline.clone(),
+        failing,
     })
 }
 

@@ -251,7 +251,10 @@ impl DeploymentHealth {
         self.restarts += restarts.map(|(_, restarts)| u64::from(*restarts)).sum::<u64>();
         for (release, reached) in observed.releases.iter() {
             let reached = *reached & targets;
-            let Some(release) = release.as_ref().filter(|_| !reached.is_empty()) else { continue };
+            if reached.is_empty() {
+                continue;
+            }
+            let Some(release) = release.as_ref() else { continue };
             let of_release = self.releases.entry(release.clone()).or_default();
             of_release.targets += u64::from(reached.len());
             of_release.healthy += u64::from((reached & reachable & observed.settled).len());

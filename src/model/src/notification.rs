@@ -183,7 +183,8 @@ pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: 
             count: 0,
             events: Vec::new(),
         });
-        (notification.id, notification.at) = (id, at);
+        notification.id = id;
+        notification.at = at;
         notification.count += 1;
         if notification.events.len() < EVENTS_SHOWN_MAX {
             notification.events.push(event.clone());

@@ -137,7 +137,8 @@ impl RolloutReconciler {
         (now, led_for): (Millis, Millis),
     ) -> Result<Step, TablesError> {
         let elapsed = self.clock.elapsed(rollout, now);
-        let seen = Conditions::with_presence(tables, rollout, presence, elapsed)?;
+        let (connected, lost) = presence;
+        let seen = Conditions::with_presence(tables, rollout, connected, lost, elapsed)?;
         let mut decision = next(tables, rollout, &seen)?;
         if let Some(action) = decision.action.take() {
             return Ok(Step::Propose(action));

@@ -183,7 +183,7 @@ async fn known(
         let artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
         let (is_allowed, target) = match (&reader.target, reader.peer_key) {
             (Some(name), Some(key)) => {
-                (may_download_for(view, &grant, (name, key), &artifact)?, name.as_str())
+                (may_download_for(view, &grant, name, key, &artifact)?, name.as_str())
             }
             _ => (may_download(view, &grant, &artifact)?, caller.name.as_str()),
         };

@@ -55,7 +55,7 @@ fn groups<T: ReadTables>(
         chosen(tables, filter, reports_max)?
     {
         for index in targets {
-            let Some((target, instances)) = answering_on(tables, (&pipeline, &environment), index)?
+            let Some((target, instances)) = answering_on(tables, &pipeline, &environment, index)?
             else {
                 continue;
             };

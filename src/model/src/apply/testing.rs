@@ -282,7 +282,7 @@ impl World {
         let state = record.map(|record| desired(&self.tables, &record, self.index).unwrap());
         let assigned_by = state.and_then(|state| {
             let assigned = state.deployments.get(id).map(|desired| &desired.release);
-            state.assigned_by.get(id).copied().filter(|_| assigned == release)
+            if assigned == release { state.assigned_by.get(id).copied() } else { None }
         });
         let release = release.cloned();
         let instances = if serving { self.desired_instances_of(id, target) } else { Vec::new() };

@@ -90,11 +90,12 @@ pub fn decide_entry<T: ReadTables>(
             let is_newest = newest.is_some_and(|newest| newest.build == *id);
             let is_named =
                 is_newest && is_latest(tables, &build.pipeline, &build.git_ref, &build.commit)?;
-            let Some(ended_at) = build.ended_at.filter(|_| build.state.is_end() && !is_named)
-            else {
-                return Ok(EntryDecision::Postpone { until: later });
-            };
-            kept_or_archived(tables, &build.pipeline, ended_at, now, build.revision)
+            match build.ended_at {
+                Some(ended_at) if build.state.is_end() && !is_named => {
+                    kept_or_archived(tables, &build.pipeline, ended_at, now, build.revision)
+                }
+                _ => Ok(EntryDecision::Postpone { until: later }),
+            }
         }
         Archivable::Rollout(id) => {
             let Some(rollout) = tables.get::<RolloutHead>(&key(id.0))? else {
@@ -106,11 +107,12 @@ pub fn decide_entry<T: ReadTables>(
                 deployment.history.iter().any(|past| past.rollout == *id)
                     || deployment.quarantined.iter().any(|kept| kept.rollout == *id)
             });
-            let Some(ended_at) = rollout.ended_at.filter(|_| rollout.state.is_end() && !is_named)
-            else {
-                return Ok(EntryDecision::Postpone { until: later });
-            };
-            kept_or_archived(tables, &rollout.pipeline, ended_at, now, rollout.revision)
+            match rollout.ended_at {
+                Some(ended_at) if rollout.state.is_end() && !is_named => {
+                    kept_or_archived(tables, &rollout.pipeline, ended_at, now, rollout.revision)
+                }
+                _ => Ok(EntryDecision::Postpone { until: later }),
+            }
         }
         Archivable::Release(id) => {
             if tables.get::<ReleaseUse>(&release_key(id))?.is_some() {

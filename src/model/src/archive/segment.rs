@@ -73,7 +73,9 @@ impl NumberRanges {
     /// The ranges of `numbers`.
     pub fn of(numbers: impl IntoIterator<Item = u64>) -> Self {
         let mut ranges = Self::default();
-        numbers.into_iter().for_each(|number| ranges.add(number, number));
+        for number in numbers {
+            ranges.add(number, number);
+        }
         ranges
     }
 
@@ -102,7 +104,9 @@ impl NumberRanges {
 
     /// Adds the numbers of `other`.
     pub fn add_all(&mut self, other: &Self) {
-        other.0.iter().for_each(|(first, last)| self.add(*first, *last));
+        for (first, last) in &other.0 {
+            self.add(*first, *last);
+        }
     }
 
     /// Whether `number` may be in the set.

@@ -171,7 +171,10 @@ fn request_build<T: Tables>(
         request.commit,
         request.git_ref,
     ))?;
-    if let Some(newest) = newest.filter(|_| !has_moved && !request.again) {
+    if let Some(newest) = newest
+        && !has_moved
+        && !request.again
+    {
         let existing = context.build(newest.build)?;
         // A build that is older than the pipeline belongs to a removed pipeline of the same name.
         if existing.state != BuildState::Superseded && existing.created_at >= pipeline.created_at {

@@ -95,7 +95,8 @@ pub fn may_fetch<T: ReadTables>(
 pub fn affected_runners(build: &Build) -> impl Iterator<Item = &RunnerName> {
     let is_progress =
         !build.cancel_requested && build.live_attempt().is_some_and(|live| live.acknowledged);
-    build.attempts.iter().filter(move |_| !is_progress).map(|attempt| &attempt.runner)
+    let attempts: &[_] = if is_progress { &[] } else { &build.attempts };
+    attempts.iter().map(|attempt| &attempt.runner)
 }
 
 #[cfg(test)]

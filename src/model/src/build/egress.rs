@@ -111,7 +111,9 @@ impl EgressLedger {
     pub fn merge(&mut self, other: Self) {
         self.omitted = self.omitted.saturating_add(other.omitted);
         self.is_incomplete |= other.is_incomplete;
-        other.entries.into_iter().for_each(|entry| self.add(entry));
+        for entry in other.entries {
+            self.add(entry);
+        }
     }
 
     pub(super) fn bound(&mut self) {

@@ -228,7 +228,9 @@ pub(crate) fn update<T: Tables>(
     before: Option<&Build>,
     after: Option<&Build>,
 ) -> Result<(), TablesError> {
-    before.map_or(Ok(()), |before| super::cache::state::follow_build(tables, before, after))?;
+    if let Some(before) = before {
+        super::cache::state::follow_build(tables, before, after)?;
+    }
     let listed_before = before.map(BuildByPipeline::of);
     let listed = after.map(BuildByPipeline::of);
     match (&listed_before, &listed) {
@@ -242,11 +244,34 @@ pub(crate) fn update<T: Tables>(
     let state_before = open_state(before);
     let state = open_state(after);
     if state_before != state {
-        state_before
-            .map_or(Ok(()), |state| change_count(tables, state, |count| count.saturating_sub(1)))?;
-        state.map_or(Ok(()), |state| change_count(tables, state, |count| count + 1))?;
+        if let Some(state) = state_before {
+            change_count(tables, state, |count| count.saturating_sub(1))?;
+        }
+        if let Some(state) = state {
+            change_count(tables, state, |count| count + 1)?;
+        }
     }
 
+    update_queue(tables, before, after)?;
+
+    update_live_attempt(tables, before, after)?;
+
+    let is_open = |build: &&Build| !build.state.is_end();
+    let open_of = |build: &Build| OpenBuild { build: build.id, pipeline: build.pipeline.clone() };
+    let open_before = before.filter(is_open).map(open_of);
+    let open = after.filter(is_open).map(open_of);
+    if open_before != open {
+        replace(tables, open_before.as_ref(), open.as_ref())?;
+    }
+
+    update_pipeline_load(tables, before, after)
+}
+
+fn update_queue<T: Tables>(
+    tables: &mut T,
+    before: Option<&Build>,
+    after: Option<&Build>,
+) -> Result<(), TablesError> {
     let queued_before = before.and_then(QueuedBuild::of);
     let queued = after.and_then(QueuedBuild::of);
     if queued_before != queued {
@@ -262,7 +287,14 @@ pub(crate) fn update<T: Tables>(
         }
         replace(tables, queued_before.as_ref(), queued.as_ref())?;
     }
+    Ok(())
+}
 
+fn update_live_attempt<T: Tables>(
+    tables: &mut T,
+    before: Option<&Build>,
+    after: Option<&Build>,
+) -> Result<(), TablesError> {
     let live_before = before.and_then(LiveAttempt::of);
     let live = after.and_then(LiveAttempt::of);
     if live_before != live {
@@ -280,28 +312,26 @@ pub(crate) fn update<T: Tables>(
             })?;
         }
     }
+    Ok(())
+}
 
-    let is_open = |build: &&Build| !build.state.is_end();
-    let open_of = |build: &Build| OpenBuild { build: build.id, pipeline: build.pipeline.clone() };
-    let open_before = before.filter(is_open).map(open_of);
-    let open = after.filter(is_open).map(open_of);
-    if open_before != open {
-        replace(tables, open_before.as_ref(), open.as_ref())?;
-    }
-
+fn update_pipeline_load<T: Tables>(
+    tables: &mut T,
+    before: Option<&Build>,
+    after: Option<&Build>,
+) -> Result<(), TablesError> {
     let Some(pipeline) = before.or(after).map(|build| &build.pipeline) else { return Ok(()) };
-    let of = |is: bool| u32::from(is);
-    let was = (of(open_before.is_some()), of(live_before.is_some()));
-    let is = (of(open.is_some()), of(live.is_some()));
-    if was == is {
+    let open = |build: Option<&Build>| u32::from(build.is_some_and(|build| !build.state.is_end()));
+    let running = |build: Option<&Build>| u32::from(build.and_then(LiveAttempt::of).is_some());
+    if open(before) == open(after) && running(before) == running(after) {
         return Ok(());
     }
 
     let kept = tables.get(&key(pipeline.as_str()))?;
     let mut load =
         kept.unwrap_or_else(|| PipelineLoad { pipeline: pipeline.clone(), open: 0, running: 0 });
-    load.open = load.open + is.0 - was.0;
-    load.running = load.running + is.1 - was.1;
+    load.open = load.open + open(after) - open(before);
+    load.running = load.running + running(after) - running(before);
     if load.open == 0 { tables.delete::<PipelineLoad>(&load.key()) } else { tables.put(&load) }
 }
 
@@ -323,7 +353,10 @@ fn replace<T: Tables, R: Record>(
     if let Some(before) = before {
         tables.delete::<R>(&before.key())?;
     }
-    after.map_or(Ok(()), |after| tables.put(after))
+    match after {
+        Some(after) => tables.put(after),
+        None => Ok(()),
+    }
 }
 
 fn change_runner_load<T: Tables>(

@@ -35,9 +35,8 @@ pub struct NetworkSettings {
 impl NetworkSettings {
     /// The proxy through which `host` is reached.
     pub fn proxy_for(&self, host: &str, port: u16) -> Option<&Proxy> {
-        self.proxy
-            .as_ref()
-            .filter(|_| !self.no_proxy.iter().any(|pattern| pattern.matches(host, port)))
+        let is_direct = self.no_proxy.iter().any(|pattern| pattern.matches(host, port));
+        if is_direct { None } else { self.proxy.as_ref() }
     }
 
     /// Whether a pipeline file may list `destination`. The destination's addresses are checked

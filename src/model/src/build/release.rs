@@ -10,7 +10,7 @@ use crate::{
     command::StoredArtifact,
     event::{DataKey, EventKind, Subject},
     image::pin::pin,
-    pipeline::{SkipReason, apply::record_built_skip},
+    pipeline::{Pipeline, SkipReason, apply::record_built_skip},
     pipeline_file::PipelineFile,
     protection::Authors,
     rejection::RuleError,
@@ -49,7 +49,7 @@ pub(super) fn create_release<T: Tables>(
 
     let mut pipeline = context.pipeline(&build.pipeline)?;
     let manifest = store_artifact(context, &pipeline, &build.commit, stored)?;
-    let file = pin(context, (&pipeline, &build.commit), file, None)?;
+    let file = pin(context, &pipeline, &build.commit, file, None)?;
     pipeline.next_release = Restore::unused_release(context.tables, pipeline.next_release)?;
 
     let id = pipeline.release(pipeline.next_release);
@@ -89,6 +89,17 @@ pub(super) fn create_release<T: Tables>(
         return save(context, build.clone());
     }
 
+    offer_and_deploy(context, build, pipeline, release)
+}
+
+/// Saves the build. If its branch has not moved on, also offers the release as the default of its
+/// pipeline, and creates the automatic rollouts.
+fn offer_and_deploy<T: Tables>(
+    context: &mut Context<'_, T>,
+    build: &Build,
+    pipeline: Pipeline,
+    release: Release,
+) -> Result<Subject, RuleError> {
     record_built_skip(context.tables, &release)?;
     let is_current = match RefState::of(context.tables, build)? {
         RefState::Current => true,
@@ -115,7 +126,9 @@ pub(super) fn create_release<T: Tables>(
     // A team that imports artifacts without naming branches has only one line of releases.
     if build.cause == Cause::Import && build.git_ref == "HEAD" {
         default::offer(context.tables, pipeline, &release)?;
-    } else if let Some(branch) = build.branch().filter(|_| is_current) {
+    } else if let Some(branch) = build.branch()
+        && is_current
+    {
         if default::is_default_branch(context.tables, &pipeline, branch)? {
             default::offer(context.tables, pipeline, &release)?;
         }

@@ -291,7 +291,11 @@ fn place(
                 is_not_avoided: queued.avoided.as_ref() != Some(&capacity.runner.name),
                 has_not_lost_it: !has_lost(&capacity.runner),
                 fits,
-                last_built: capacity.runner.recent.get(&pipeline.name).copied().filter(|_| fits),
+                last_built: if fits {
+                    capacity.runner.recent.get(&pipeline.name).copied()
+                } else {
+                    None
+                },
                 free_cpu_millis: capacity.left.cpu_millis,
             }
         });

@@ -103,8 +103,8 @@ pub(super) fn save<T: Tables>(
     index::update(context.tables, before.as_ref(), Some(&build))?;
     crate::trigger::status::queue(context.tables, before.as_ref(), &build, context.at)?;
     context.tables.put(&build)?;
-    if let Some(ended) =
-        before.as_ref().and_then(Build::live_attempt).filter(|_| build.live_attempt().is_none())
+    if let Some(ended) = before.as_ref().and_then(Build::live_attempt)
+        && build.live_attempt().is_none()
     {
         retire_if_used(context, &ended.runner)?;
     }

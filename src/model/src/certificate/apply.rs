@@ -44,8 +44,9 @@ pub(crate) fn apply<T: Tables>(
             certificate.account = Some((account.clone(), context.at))
         }
         CertificateAction::Issue { issued, .. } => {
-            (certificate.issued, certificate.is_requested, certificate.failure) =
-                (Some(issued.clone()), false, None);
+            certificate.issued = Some(issued.clone());
+            certificate.is_requested = false;
+            certificate.failure = None;
             context.event(subject.clone(), EventKind::CertificateIssued);
         }
         CertificateAction::Fail { error, .. } => {

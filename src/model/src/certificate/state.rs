@@ -170,7 +170,7 @@ impl HostCertificate {
     /// two thirds of the certificate's lifetime. After a failure, it also waits for the retry
     /// delay.
     pub fn due_at(&self) -> Timestamp {
-        let renewal = self.issued.as_ref().filter(|_| !self.is_requested);
+        let renewal = if self.is_requested { None } else { self.issued.as_ref() };
         let renewal = renewal.map(|issued| {
             issued.not_before.plus(Millis(issued.not_after.since(issued.not_before).0 / 3 * 2))
         });
@@ -189,10 +189,12 @@ impl HostCertificate {
 
     /// The step that is due at `now`, if any.
     pub fn step(&self, now: Timestamp) -> Option<OrderStep<'_>> {
-        (self.due_at() <= now).then(|| {
-            self.account
-                .as_ref()
-                .map_or(OrderStep::Register, |(account, _)| OrderStep::Order(account))
+        if self.due_at() > now {
+            return None;
+        }
+        Some(match &self.account {
+            Some((account, _)) => OrderStep::Order(account),
+            None => OrderStep::Register,
         })
     }
 

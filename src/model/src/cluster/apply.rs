@@ -87,40 +87,49 @@ pub(crate) fn apply<T: Tables>(
         ClusterAction::ArchiveEvents { up_to, chain_head, segment, lost_up_to } => {
             archive_events(context, *up_to, *chain_head, segment, *lost_up_to)
         }
-        ClusterAction::ConfirmTime => {
-            let clock = context.cluster.clock;
-            if !clock.is_steadily_ahead() && is_enforced(Check::ClockConfirmation) {
-                return Err(Rejection::ClockUnsteady.into());
-            }
-            context.cluster.clock.confirm(context.wall);
-            let now = context.cluster.clock.now;
-            context
-                .event(Subject::Cluster, EventKind::ClusterTimeConfirmed)
-                .moved(clock.now.0, now.0);
-            Ok(Subject::Cluster)
-        }
+        ClusterAction::ConfirmTime => confirm_time(context),
         ClusterAction::RecordNotified { cursor } => {
             context.tables.put(cursor)?;
             Ok(Subject::Cluster)
         }
         ClusterAction::RecordActorFailure { subject, why } => {
-            let known = context.tables.get::<ActorFailure>(&actor_failure_key(subject))?;
-            match (known, why) {
-                (None, None) => {}
-                (Some(_), None) => {
-                    context.tables.delete::<ActorFailure>(&actor_failure_key(subject))?;
-                    context.event(subject.clone(), EventKind::ActorRecovered);
-                }
-                (known, Some(why)) => {
-                    let since = known.map_or(context.at, |known| known.since);
-                    let why = cut(why, ACTOR_FAILURE_BYTES_MAX);
-                    context.event(subject.clone(), EventKind::ActorFailed).why(&why);
-                    context.tables.put(&ActorFailure { subject: subject.clone(), why, since })?;
-                }
-            }
-            Ok(subject.clone())
+            record_actor_failure(context, subject, why.as_deref())
         }
     }
+}
+
+fn confirm_time<T: Tables>(context: &mut Context<'_, T>) -> Result<Subject, RuleError> {
+    let clock = context.cluster.clock;
+    if !clock.is_steadily_ahead() && is_enforced(Check::ClockConfirmation) {
+        return Err(Rejection::ClockUnsteady.into());
+    }
+    context.cluster.clock.confirm(context.wall);
+    let now = context.cluster.clock.now;
+    context.event(Subject::Cluster, EventKind::ClusterTimeConfirmed).moved(clock.now.0, now.0);
+    Ok(Subject::Cluster)
+}
+
+/// Records why the actor of `subject` fails, or that it has recovered if `why` is None.
+fn record_actor_failure<T: Tables>(
+    context: &mut Context<'_, T>,
+    subject: &Subject,
+    why: Option<&str>,
+) -> Result<Subject, RuleError> {
+    let known = context.tables.get::<ActorFailure>(&actor_failure_key(subject))?;
+    match (known, why) {
+        (None, None) => {}
+        (Some(_), None) => {
+            context.tables.delete::<ActorFailure>(&actor_failure_key(subject))?;
+            context.event(subject.clone(), EventKind::ActorRecovered);
+        }
+        (known, Some(why)) => {
+            let since = known.map_or(context.at, |known| known.since);
+            let why = cut(why, ACTOR_FAILURE_BYTES_MAX);
+            context.event(subject.clone(), EventKind::ActorFailed).why(&why);
+            context.tables.put(&ActorFailure { subject: subject.clone(), why, since })?;
+        }
+    }
+    Ok(subject.clone())
 }
 
 /// Records that the events of `segment` may be removed from the servers' event logs. The chain then

@@ -28,11 +28,10 @@ impl ConditionKind {
 /// The last rollout of `deployment`, if it failed or was rolled back and no other rollout has begun
 /// since. Canceled rollouts are skipped.
 pub fn bad_end(deployment: &Deployment) -> Option<(ConditionKind, &PastRollout)> {
-    let last = deployment
-        .history
-        .iter()
-        .find(|past| past.end != RolloutState::Canceled)
-        .filter(|_| deployment.rollout.is_none())?;
+    if deployment.rollout.is_some() {
+        return None;
+    }
+    let last = deployment.history.iter().find(|past| past.end != RolloutState::Canceled)?;
     match last.end {
         RolloutState::Failed => Some((ConditionKind::NeedsDecision, last)),
         RolloutState::RolledBack => Some((ConditionKind::RolledBack, last)),

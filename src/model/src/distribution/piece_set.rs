@@ -22,7 +22,9 @@ impl PieceSet {
         let is_set = |piece: &u32| {
             bytes.get(*piece as usize / 8).is_some_and(|byte| byte & (1 << (piece % 8)) != 0)
         };
-        (0..total).filter(is_set).for_each(|piece| set.insert(piece));
+        for piece in (0..total).filter(is_set) {
+            set.insert(piece);
+        }
         set
     }
 
@@ -67,7 +69,9 @@ impl PieceSet {
 
     /// Adds all pieces of `other`.
     pub(super) fn extend(&mut self, other: &Self) {
-        self.words.iter_mut().zip(&other.words).for_each(|(own, other)| *own |= other);
+        for (own, other) in self.words.iter_mut().zip(&other.words) {
+            *own |= other;
+        }
     }
 
     /// The pieces that are in this set and not in `other`, in order.

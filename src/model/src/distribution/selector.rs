@@ -51,9 +51,11 @@ const CACHE_RETRY_MS: u64 = 1000;
 const FAILED_PAUSE_MS: u64 = 200;
 const BUSY_PAUSE_MS: u64 = 1000;
 
-/// The maximum backoff. The first value applies if a wave waits for the artifact, and the second to
-/// an early fetch.
-const PAUSE_MAX_MS: (u64, u64) = (8000, 60_000);
+/// The maximum backoff while a wave waits for the artifact.
+const PAUSE_MAX_MS: u64 = 8000;
+
+/// The maximum backoff of an early fetch.
+const EARLY_PAUSE_MAX_MS: u64 = 60_000;
 
 /// A source from which a piece can be requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,11 +172,12 @@ impl Selector {
 
         let known = &mut self.neighbors[place].has;
         let copies = &mut self.copies;
-        has.without(known)
-            .for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_add(1));
-        known
-            .without(has)
-            .for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_sub(1));
+        for piece in has.without(known) {
+            copies[piece as usize] = copies[piece as usize].wrapping_add(1);
+        }
+        for piece in known.without(has) {
+            copies[piece as usize] = copies[piece as usize].wrapping_sub(1);
+        }
         known.clone_from(has);
     }
 
@@ -235,13 +238,15 @@ impl Selector {
         self.typical_ms = (3 * self.typical_ms + (now - since).max(1)).div_ceil(4);
         let useless = self.open.extract_if(.., |(other, _)| other.piece == request.piece);
         let useless: Vec<Request> = useless.map(|(other, _)| other).collect();
-        useless.iter().for_each(|other| self.set_asked(other.source, false));
+        for other in useless.iter() {
+            self.set_asked(other.source, false);
+        }
         useless
     }
 
     fn pause(&mut self, source: Source, outcome: Outcome, now: u64) {
         let jitter = scramble(self.random ^ now) % 1024;
-        let longest = if self.is_early { PAUSE_MAX_MS.1 } else { PAUSE_MAX_MS.0 };
+        let longest = if self.is_early { EARLY_PAUSE_MAX_MS } else { PAUSE_MAX_MS };
         let Some(backoff) = self.backoff(source) else { return };
         // The backoff for a busy neighbor does not double, because a neighbor is busy only briefly.
         let (first, doubles) = match outcome {
@@ -270,7 +275,9 @@ impl Selector {
                 .filter(|neighbor| !neighbor.is_asked && neighbor.backoff.until <= now)
         };
         let mut offered = PieceSet::empty(self.has.total());
-        idle().for_each(|neighbor| offered.extend(&neighbor.has));
+        for neighbor in idle() {
+            offered.extend(&neighbor.has);
+        }
 
         let fresh = self.rarest(offered.without(&self.stored_or_asked(|_, _| true)));
         let piece = fresh.or_else(|| {
@@ -313,7 +320,9 @@ impl Selector {
     fn stored_or_asked(&self, counts: impl Fn(Source, u64) -> bool) -> PieceSet {
         let mut pieces = self.has.clone();
         let open = self.open.iter().filter(|(request, since)| counts(request.source, *since));
-        open.for_each(|(request, _)| pieces.insert(request.piece));
+        for (request, _) in open {
+            pieces.insert(request.piece);
+        }
         pieces
     }
 

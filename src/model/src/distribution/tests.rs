@@ -74,7 +74,8 @@ fn others_fetch_once_the_canary_has_started_and_only_the_canary_asks_upstream() 
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut rollout = world.rollout(id).head;
-    (rollout.settings.canary, rollout.counts.changed) = (true, 500);
+    rollout.settings.canary = true;
+    rollout.counts.changed = 500;
     let later = Participant {
         is_assigned: false,
         is_seed: false,
@@ -99,9 +100,11 @@ fn others_fetch_once_the_canary_has_started_and_only_the_canary_asks_upstream() 
         Some(FetchRole::Direct)
     );
 
-    (rollout.wave, rollout.gate) = (1, Gate::Convergence);
+    rollout.wave = 1;
+    rollout.gate = Gate::Convergence;
     assert_eq!(fetch_role(&rollout, assigned), Some(FetchRole::Member));
-    (rollout.wave, rollout.settings.canary) = (0, false);
+    rollout.wave = 0;
+    rollout.settings.canary = false;
     assert_eq!(
         fetch_role(&rollout, assigned),
         Some(FetchRole::Direct),

@@ -181,7 +181,8 @@ fn rename<T: Tables>(
         return Err(Rejection::AgentConnected(former).into());
     }
 
-    (target.info.name, target.revision) = (to.clone(), context.index);
+    target.info.name = to.clone();
+    target.revision = context.index;
     context.tables.put(&target)?;
     context.tables.delete::<TargetByName>(&key(name.as_str()))?;
     context.tables.put(&TargetByName { name: to.clone(), index: target.index })?;

@@ -57,9 +57,9 @@ impl TargetChunk {
     /// The members of `targets` that the chunk `number` covers.
     pub fn of(targets: &RoaringBitmap, number: u32) -> Self {
         let mut chunk = Self::default();
-        targets.range(range(number)).for_each(|target| {
+        for target in targets.range(range(number)) {
             chunk.insert(target);
-        });
+        }
         chunk
     }
 

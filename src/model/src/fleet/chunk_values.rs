@@ -45,7 +45,9 @@ impl<V: Ord> ChunkValues<V> {
         for (_, others) in &mut self.0 {
             *others = *others - targets;
         }
-        if let Some(value) = value.filter(|_| !targets.is_empty()) {
+        if let Some(value) = value
+            && !targets.is_empty()
+        {
             match self.0.binary_search_by(|(known, _)| known.cmp(&value)) {
                 Ok(place) => self.0[place].1 |= targets,
                 Err(place) => self.0.insert(place, (value, targets)),

@@ -60,7 +60,9 @@ pub(super) fn finish<T: Tables>(
         let retained: RoaringBitmap =
             deployment.retained.iter().flat_map(|(_, retained)| retained & targets).collect();
         if !retained.is_empty() {
-            retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
+            for target in retained.iter() {
+                deployment.stop_retaining(target);
+            }
             context.put_deployment(&mut deployment)?;
         }
         port_leases::free_all(context.tables, &gone_for_good, &deployment.id())?;

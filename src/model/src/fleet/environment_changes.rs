@@ -39,7 +39,9 @@ pub(super) fn set_members<T: Tables>(
 
     let mut releases = Vec::new();
     for deployment in deployments_in(context.tables, &environment.name)? {
-        if let Some(stable) = deployment.stable.as_ref().filter(|_| before != *after) {
+        if let Some(stable) = deployment.stable.as_ref()
+            && before != *after
+        {
             check_not_frozen(environment, context.at)?;
             releases.push((environment.name.clone(), context.release(stable)?));
         }

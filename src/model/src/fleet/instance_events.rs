@@ -93,9 +93,10 @@ impl InstanceEvents {
 
         event.data(DataKey::Environment, &report.environment);
         if let Some(instance) = restarted {
-            let exit = failure
-                .filter(|_| failed_service == service)
-                .and_then(|failure| failure.exit.as_ref());
+            let exit = match failure {
+                Some(failure) if failed_service == service => failure.exit.as_ref(),
+                _ => None,
+            };
             event.data(DataKey::Restarts, instance.restarts).why_given(exit);
         } else if kind == EventKind::InstanceFailed {
             event.why_given(failure.map(|failure| &failure.reason));

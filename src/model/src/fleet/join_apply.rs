@@ -164,7 +164,8 @@ fn known_target<T: Tables>(context: &mut Context<'_, T>, index: u32) -> Result<T
     };
     if known.is_displaced {
         change_lost(context, &RoaringBitmap::new(), &RoaringBitmap::from([index]))?;
-        (known.is_displaced, known.revision) = (false, context.index);
+        known.is_displaced = false;
+        known.revision = context.index;
         context.tables.put(&known)?;
     }
     Ok(known)

@@ -84,10 +84,11 @@ impl FleetMap {
                 for (health, targets) in TargetHealth::split(&observed, running, connected) {
                     *by_health.entry(health).or_default() |= targets;
                 }
-                let releases = observed.releases.iter().filter(|_| pipeline.is_some());
-                reached.extend(releases.filter_map(|(release, targets)| {
-                    Some((release.clone()?, chunk, *targets & all))
-                }));
+                if pipeline.is_some() {
+                    reached.extend(observed.releases.iter().filter_map(|(release, targets)| {
+                        Some((release.clone()?, chunk, *targets & all))
+                    }));
+                }
             };
 
             match pipeline {
@@ -107,7 +108,9 @@ impl FleetMap {
                 .chain([(CellState::Cordoned, attributes.cordoned)]);
             let mut cells = vec![0; CHUNK_TARGETS as usize];
             for (state, targets) in layers {
-                targets.bitmap(0).iter().for_each(|place| cells[place as usize] = state as u8);
+                for place in targets.bitmap(0).iter() {
+                    cells[place as usize] = state as u8;
+                }
             }
             map.chunks.insert(chunk, cells);
         }

@@ -322,10 +322,9 @@ impl Places {
             for leases in
                 tables.scan::<PortLeases>(&Scan::prefix(key(self.chunk)), SCAN_RECORDS_MAX)?
             {
-                leases
-                    .first_ports
-                    .iter()
-                    .for_each(|(first, targets)| taken.add(*first, *targets & self.wanted));
+                for (first, targets) in leases.first_ports.iter() {
+                    taken.add(*first, *targets & self.wanted);
+                }
             }
             self.taken = Some(taken);
         }

@@ -35,7 +35,9 @@ fn scan_targets<T: ReadTables>(
 ) -> Result<RoaringBitmap, TablesError> {
     let mut selected = RoaringBitmap::new();
     tables.for_each(Scan::all(), |target: Target| {
-        selected.extend(target.is_selected_by(selector).then_some(target.index))
+        if target.is_selected_by(selector) {
+            selected.insert(target.index);
+        }
     })?;
     Ok(selected)
 }

@@ -61,28 +61,7 @@ pub(crate) fn apply<T: Tables>(
             let subject =
                 match join.check(context.tables, context.wall, context.cluster.clock.uptime)? {
                     None => return Ok(Subject::Cluster),
-                    Some(Joiner::Machine(grant)) => {
-                        if let (Role::Runner, Ok(name), Credential::Join { terms, .. }) =
-                            (grant.role, grant.name.parse(), &token.credential)
-                        {
-                            let is_once =
-                                matches!(**applicant, Applicant::Runner { once: true, .. });
-                            runner_apply::join(
-                                context,
-                                name,
-                                terms,
-                                is_once.then(|| TokenId::of(key)),
-                            )?;
-                        }
-                        create(
-                            context,
-                            *key,
-                            &grant,
-                            Credential::Key,
-                            certificate_lifetime(grant.role),
-                            None,
-                        )?
-                    }
+                    Some(Joiner::Machine(grant)) => admit_machine(context, &join, &grant)?,
                     Some(Joiner::Server(info)) => {
                         let server = admit(context, info)?;
                         set_server_key(context, server, *key)?
@@ -95,19 +74,37 @@ pub(crate) fn apply<T: Tables>(
             context.tables.put(&token)?;
             Ok(subject)
         }
-        IdentityAction::Renew { token } => {
-            let before = unrevoked(context, *token)?;
-            if before.credential != Credential::Key {
-                return Err(invalid("token", "only certificates renew themselves"));
-            }
-            if before.has_lapsed(context.cluster.clock.uptime) {
-                return Err(IdentityRejection::Lapsed(*token).into());
-            }
-            let lifetime = certificate_lifetime(before.grant.role);
-            extend(context, before, lifetime)?;
-            Ok(Subject::Token(*token))
-        }
+        IdentityAction::Renew { token } => renew(context, *token),
     }
+}
+
+/// Creates the token of a joining machine, and registers the machine if it is a runner.
+fn admit_machine<T: Tables>(
+    context: &mut Context<'_, T>,
+    join: &Join<'_>,
+    grant: &Grant,
+) -> Result<Subject, RuleError> {
+    if grant.role == Role::Runner
+        && let Ok(name) = grant.name.parse()
+        && let Credential::Join { terms, .. } = &join.token.credential
+    {
+        let is_once = matches!(join.applicant, Applicant::Runner { once: true, .. });
+        runner_apply::join(context, name, terms, is_once.then(|| TokenId::of(&join.key)))?;
+    }
+    create(context, join.key, grant, Credential::Key, certificate_lifetime(grant.role), None)
+}
+
+fn renew<T: Tables>(context: &mut Context<'_, T>, token: TokenId) -> Result<Subject, RuleError> {
+    let before = unrevoked(context, token)?;
+    if before.credential != Credential::Key {
+        return Err(invalid("token", "only certificates renew themselves"));
+    }
+    if before.has_lapsed(context.cluster.clock.uptime) {
+        return Err(IdentityRejection::Lapsed(token).into());
+    }
+    let lifetime = certificate_lifetime(before.grant.role);
+    extend(context, before, lifetime)?;
+    Ok(Subject::Token(token))
 }
 
 fn set_authority<T: Tables>(

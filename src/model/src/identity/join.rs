@@ -192,7 +192,7 @@ pub(crate) fn revoked_holder<T: ReadTables>(
             None => {}
         }
     }
-    Ok(revoked.filter(|_| namesakes.len() < NAMESAKES_MAX))
+    Ok(if namesakes.len() < NAMESAKES_MAX { revoked } else { None })
 }
 
 /// Checks that the name is free. It is free once every token with this name and role has been

@@ -44,7 +44,7 @@ impl Claims {
 
     /// The id of the server. None for other roles.
     pub fn server(&self) -> Option<u64> {
-        self.name.parse().ok().filter(|_| self.role == Role::Server)
+        if self.role == Role::Server { self.name.parse().ok() } else { None }
     }
 }
 

@@ -35,7 +35,8 @@ pub(crate) fn missing<'f, T: ReadTables>(
 /// bring in a new image.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
-    (pipeline, commit): (&Pipeline, &CommitId),
+    pipeline: &Pipeline,
+    commit: &CommitId,
     file: &PipelineFile,
     base: Option<&PipelineFile>,
 ) -> Result<PipelineFile, RuleError> {
@@ -46,7 +47,10 @@ pub(crate) fn pin<T: Tables>(
             .find(|earlier| earlier.image == service.image)
             .and_then(|earlier| earlier.pinned.clone());
 
-        let Some(name) = service.image.as_ref().filter(|_| service.pinned.is_none()) else {
+        if service.pinned.is_some() {
+            continue;
+        }
+        let Some(name) = service.image.as_ref() else {
             continue;
         };
         let image = find(context.tables, name.as_str())?

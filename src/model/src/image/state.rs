@@ -190,7 +190,10 @@ pub fn find_stored<T: ReadTables>(
         Ok(digest) => Some(digest),
         Err(_) => tables.get::<ImageByName>(&key(name))?.map(|named| named.digest),
     };
-    digest.map_or(Ok(None), |digest| tables.get(&key(digest.hex().as_str())))
+    match digest {
+        Some(digest) => tables.get(&key(digest.hex().as_str())),
+        None => Ok(None),
+    }
 }
 
 /// Reads the image with this name or digest.

@@ -120,7 +120,8 @@ fn rollout<T: Tables>(
     {
         *id = to.release(id);
     }
-    (head.pipeline, head.revision) = (to.name.clone(), context.index);
+    head.pipeline = to.name.clone();
+    head.revision = context.index;
     context.tables.put(&head)?;
     Ok(context.tables.put(&RolloutByPipeline { pipeline: head.pipeline, ..listed })?)
 }

@@ -72,9 +72,11 @@ impl AffectedFiles {
             }
             PushedFile::Text(text) => {
                 self.dependency_bytes += text.len();
-                (self.dependency_bytes <= DEPENDENCY_BYTES_MAX)
-                    .then(|| PipelineFile::parse(text).ok())
-                    .flatten()
+                if self.dependency_bytes <= DEPENDENCY_BYTES_MAX {
+                    PipelineFile::parse(text).ok()
+                } else {
+                    None
+                }
             }
         };
 
@@ -86,7 +88,8 @@ impl AffectedFiles {
 
         // An invalid file is built anyway, so that the failed build shows the error where people
         // look for it.
-        let (Some(file), Some(changed)) = (parsed, &self.changed) else { return };
+        let Some(file) = parsed else { return };
+        let Some(changed) = &self.changed else { return };
         let filter = file.path_filter();
         let mut steps = filter.steps(changed);
         if !self.wanted.contains_key(path) {

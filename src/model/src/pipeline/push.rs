@@ -189,7 +189,8 @@ mod tests {
         let refs: Vec<Ref> =
             (0..3000).map(|number| branch(&format!("refs/heads/b{number}"), 1)).collect();
         for git_ref in &refs {
-            let (git_ref, commit) = (git_ref.name.clone(), Some(git_ref.commit.clone()));
+            let commit = Some(git_ref.commit.clone());
+            let git_ref = git_ref.name.clone();
             let pipelines = BTreeMap::from([(name("shop"), SkipReason::NoPipelineFile)]);
             world.ok(PipelineAction::SkipPush { git_ref, commit, pipelines });
         }

@@ -128,7 +128,9 @@ impl Pipeline {
         let source = Source::Hosted(repository.clone());
         let mut found = Vec::new();
         tables.for_each(Scan::all(), |pipeline: Self| {
-            found.extend((pipeline.source == source).then_some(pipeline))
+            if pipeline.source == source {
+                found.push(pipeline);
+            }
         })?;
         Ok(found)
     }

@@ -173,7 +173,8 @@ impl PipelineFile {
         let is_meant = |name: &ServiceName| gate.service.as_ref().is_none_or(|named| named == name);
         let mut speaking =
             self.service.iter().filter(|(name, service)| service.speaks_http() && is_meant(name));
-        speaking.next().filter(|_| speaking.next().is_none()).map(|(name, _)| name)
+        let (name, _) = speaking.next()?;
+        speaking.next().is_none().then_some(name)
     }
 
     /// The service whose settings `task` inherits. This is the service that the task names, or else

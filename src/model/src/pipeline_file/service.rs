@@ -115,8 +115,8 @@ impl Service {
     /// health probe's port, or else the service's only port.
     pub fn traffic_port(&self) -> Option<&PortName> {
         let http = self.ports.keys().find(|port| port.as_str() == "http");
-        http.or(self.health.port.as_ref())
-            .or_else(|| self.ports.keys().next().filter(|_| self.ports.len() == 1))
+        let only = if self.ports.len() == 1 { self.ports.keys().next() } else { None };
+        http.or(self.health.port.as_ref()).or(only)
     }
 
     /// Whether the service has an HTTP probe or a port named `http`.
@@ -192,10 +192,11 @@ impl Service {
             ports,
         };
 
-        if let (Some(_), None, Some(port)) =
-            (&service.health.http, &service.health.port, service.ports.keys().next())
+        if service.health.http.is_some()
+            && service.health.port.is_none()
+            && service.ports.len() == 1
         {
-            service.health.port = (service.ports.len() == 1).then(|| port.clone());
+            service.health.port = service.ports.keys().next().cloned();
         }
         section.finish();
         Some(service)

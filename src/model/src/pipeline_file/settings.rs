@@ -61,6 +61,9 @@ impl PipelineFile {
 
         let mut found = Vec::new();
         check::check(&self, &mut found);
-        found.into_iter().next().map_or(Ok(self), |first| Err(Box::new(first)))
+        match found.into_iter().next() {
+            Some(first) => Err(Box::new(first)),
+            None => Ok(self),
+        }
     }
 }

@@ -64,8 +64,10 @@ fn stranded<'s>(
     rollout: &Rollout,
     mut services: impl Iterator<Item = &'s AssignedService>,
 ) -> Option<Consequence> {
-    let wave =
-        rollout.plan.waves.first().filter(|_| rollout.wave == 0 && rollout.state.is_forward())?;
+    if rollout.wave != 0 || !rollout.state.is_forward() {
+        return None;
+    }
+    let wave = rollout.plan.waves.first()?;
     let is_empty = services.all(|service| service.placed.targets().is_disjoint(&wave.targets));
     let pipeline = rollout.pipeline.clone();
     is_empty.then_some(Consequence::RolloutStranded { pipeline, rollout: rollout.id })

@@ -84,7 +84,7 @@ fn source<T: Tables>(
     let oldest_removed = data.order.iter().copied().find(|target| removed.contains(*target));
     let reported = Reported::of(context.tables, &deployment.id(), &owners)?;
     let stopped = &owners - reported.service(&request.service).targets;
-    let only = |targets: &RoaringBitmap| targets.min().filter(|_| targets.len() == 1);
+    let only = |targets: &RoaringBitmap| if targets.len() == 1 { targets.min() } else { None };
 
     let found = oldest_removed.or(removed.min()).or(only(&owners)).or(only(&stopped));
     found.ok_or_else(|| {

@@ -46,9 +46,12 @@ impl OutageCheck {
         let any = connected_of(tables, leaving)?.min();
         let mut checks = Vec::new();
         for deployment in deployments_in(tables, &environment.name)? {
+            if !deployment.is_in_use() {
+                continue;
+            }
             let entries = deployment.placement.services.iter();
             let placed = entries.filter_map(|entry| (entry.placed.targets() & leaving).min());
-            for index in placed.chain(any).filter(|_| deployment.is_in_use()) {
+            for index in placed.chain(any) {
                 let target: Option<Target> = tables.get(&key(index))?;
                 checks
                     .extend(target.map(|target| Self { target, before: vec![deployment.clone()] }));

@@ -147,7 +147,10 @@ fn giving_up<T: ReadTables>(
     targets: &RoaringBitmap,
 ) -> Result<RoaringBitmap, TablesError> {
     let mut giving_up = RoaringBitmap::new();
-    let Some((from, to)) = from.zip(to).filter(|_| !placement.services.is_empty()) else {
+    if placement.services.is_empty() {
+        return Ok(giving_up);
+    }
+    let Some((from, to)) = from.zip(to) else {
         return Ok(giving_up);
     };
 

@@ -51,7 +51,7 @@ pub(crate) fn apply<T: Tables>(
             save(context, environment, EventKind::EnvironmentWindowRemoved, &window)
         }
         ProtectionAction::AdvanceWindow { environment, name, period, next } => {
-            advance_window(context, environment, name, (*period, *next))
+            advance_window(context, environment, name, *period, *next)
         }
         ProtectionAction::Hold { environment, pipeline, why } => {
             request_hold(context, environment, pipeline, why.as_ref())
@@ -196,7 +196,8 @@ fn protect<T: Tables>(
         settings(&environment.policy.protection),
         settings(protection),
     ) {
-        (environment.policy.protection, environment.revision) = (protection.clone(), context.index);
+        environment.policy.protection = protection.clone();
+        environment.revision = context.index;
         context.tables.put(&environment)?;
     }
     Ok(subject)
@@ -243,7 +244,8 @@ fn advance_window<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &EnvironmentName,
     name: &str,
-    (period, next): (Period, Option<Period>),
+    period: Period,
+    next: Option<Period>,
 ) -> Result<Subject, RuleError> {
     let mut environment = context.environment(environment)?;
     let now = context.steady;

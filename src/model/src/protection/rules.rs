@@ -50,7 +50,8 @@ pub fn check_entry<T: ReadTables>(
     tables: &T,
     environment: &Environment,
     release: &Release,
-    (purpose, is_forced): (Purpose, bool),
+    purpose: Purpose,
+    is_forced: bool,
 ) -> Result<Clearance, RuleError> {
     let name = &environment.name;
     let protection = &environment.policy.protection;
@@ -63,10 +64,10 @@ pub fn check_entry<T: ReadTables>(
     let deployments = deployments_of(tables, &id.pipeline)?;
     let here = deployments.iter().find(|deployment| deployment.environment == *name);
     let ran_here = here.is_some_and(|here| here.has_run(id));
-    if let Some(other) = deployments
-        .iter()
-        .find(|other| other.environment != *name && other.is_quarantined(id))
-        .filter(|_| !ran_here && !is_forced)
+    if !ran_here
+        && !is_forced
+        && let Some(other) =
+            deployments.iter().find(|other| other.environment != *name && other.is_quarantined(id))
     {
         return Err(ProtectionRejection::QuarantinedElsewhere {
             release: id.clone(),
@@ -108,7 +109,9 @@ pub fn check_entry<T: ReadTables>(
     let is_exempt = ran_here
         || clearance.is_unchanged
         || same_build.is_some() && release.by.role == Role::Admin;
-    clearance.promotion = protection.promotion.clone().filter(|_| is_exempt);
+    if is_exempt {
+        clearance.promotion.clone_from(&protection.promotion);
+    }
     Ok(clearance)
 }
 
@@ -121,13 +124,14 @@ pub fn check_request<T: ReadTables>(
     tables: &T,
     environment: &Environment,
     release: &Release,
-    request: (Purpose, bool),
+    purpose: Purpose,
+    is_forced: bool,
     by: Option<&Principal>,
     now: Timestamp,
 ) -> Result<Clearance, RuleError> {
-    let mut clearance = check_entry(tables, environment, release, request)?;
+    let mut clearance = check_entry(tables, environment, release, purpose, is_forced)?;
     let protection = &environment.policy.protection;
-    if request.0 == Purpose::Rollback || !protection.is_set() {
+    if purpose == Purpose::Rollback || !protection.is_set() {
         return Ok(clearance);
     }
 
@@ -135,8 +139,9 @@ pub fn check_request<T: ReadTables>(
     // operator or an approver must therefore admit its first deploy.
     let here: Option<Deployment> =
         tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
-    if let Some(by) =
-        by.filter(|_| protection.approvals == 0 && here.is_none_or(|here| here.stable.is_none()))
+    if let Some(by) = by
+        && protection.approvals == 0
+        && here.is_none_or(|here| here.stable.is_none())
     {
         check_operator(environment, by, "deploy a pipeline for the first time")?;
     }
@@ -300,6 +305,7 @@ pub fn policy_block(
     rollout: &RolloutHead,
     now: Timestamp,
 ) -> Option<BlockReason> {
-    let frozen = freeze(environment, now).filter(|_| rollout.clearance.freeze_override.is_none());
+    let frozen =
+        if rollout.clearance.freeze_override.is_none() { freeze(environment, now) } else { None };
     unmet_demand(environment, rollout).or(frozen)
 }

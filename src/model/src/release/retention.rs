@@ -161,20 +161,22 @@ pub fn unnamed_content<T: ReadReports>(
     })?;
 
     tables.for_each(Scan::all(), |release: Release| {
-        release.provenance.into_iter().for_each(&mut name)
+        if let Some(provenance) = release.provenance {
+            name(provenance);
+        }
     })?;
     tables.for_each(Scan::all(), |stored: StoredImage| {
-        stored
-            .image
-            .layers
-            .iter()
-            .flat_map(|layer| [layer.digest, layer.manifest])
-            .for_each(&mut name)
+        for layer in &stored.image.layers {
+            name(layer.digest);
+            name(layer.manifest);
+        }
     })?;
 
     tables.for_each(Scan::all(), |segment: ArchiveSegment| name(segment.summary.digest))?;
     tables.for_each(Scan::all(), |run: TaskRun| {
-        run.output.iter().for_each(|output| name(output.digest))
+        if let Some(output) = &run.output {
+            name(output.digest);
+        }
     })?;
     tables.for_each(Scan::all(), |bundle: Bundle| name(bundle.digest))?;
     tables.for_each(Scan::all(), |build: Build| {
@@ -191,8 +193,10 @@ pub fn unnamed_content<T: ReadReports>(
             .filter_map(|failed| failed.failure.output_blob)
             .for_each(&mut name);
         for record in &evidence.verdicts {
-            if let Evidence::Traffic(traffic) = &record.evidence {
-                traffic.series.into_iter().for_each(&mut name);
+            if let Evidence::Traffic(traffic) = &record.evidence
+                && let Some(series) = traffic.series
+            {
+                name(series);
             }
         }
     })?;

@@ -96,7 +96,7 @@ pub(crate) fn settle<T: Tables>(
     tables: &mut RecordingTables<'_, T>,
     at: Timestamp,
 ) -> Result<(), TablesError> {
-    let mut changes: BTreeMap<ReleaseId, (i64, i64)> = BTreeMap::new();
+    let mut changes: BTreeMap<ReleaseId, UseChange> = BTreeMap::new();
     for (before, after) in tables.take_uses() {
         if before.ended.is_none()
             && let Some((what, pipeline, ended_at)) = &after.ended
@@ -106,20 +106,27 @@ pub(crate) fn settle<T: Tables>(
         }
         for (uses, by) in [(before, -1), (after, 1)] {
             for release in &uses.needed {
-                changes.entry(release.clone()).or_default().0 += by;
+                changes.entry(release.clone()).or_default().needed += by;
             }
             for release in uses.named.union(&uses.needed) {
-                changes.entry(release.clone()).or_default().1 += by;
+                changes.entry(release.clone()).or_default().named += by;
             }
         }
     }
 
-    for (release, (needed, named)) in changes {
-        if (needed, named) != (0, 0) {
+    for (release, UseChange { needed, named }) in changes {
+        if needed != 0 || named != 0 {
             count_release(tables, release, needed, named, at)?;
         }
     }
     Ok(())
+}
+
+/// By how much one command changes the counts of a [`ReleaseUse`].
+#[derive(Default)]
+struct UseChange {
+    needed: i64,
+    named: i64,
 }
 
 fn count_release<T: Tables>(

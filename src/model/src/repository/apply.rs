@@ -84,7 +84,8 @@ pub(crate) fn apply<T: Tables>(
             protection::unprotect(context, repository, branch)
         }
         RepositoryAction::MergeBundles { repository, replaced, bundle } => {
-            merge_bundles(context, repository, *replaced, *bundle)
+            let (digest, size) = *bundle;
+            merge_bundles(context, repository, *replaced, digest, size)
         }
     }
 }
@@ -93,7 +94,8 @@ fn merge_bundles<T: Tables>(
     context: &mut Context<'_, T>,
     repository: &RepositoryName,
     replaced: BundleRange,
-    (digest, size): (Digest, ByteSize),
+    digest: Digest,
+    size: ByteSize,
 ) -> Result<Subject, RuleError> {
     let of_repository = key(repository.as_str());
     let mut scan = Scan::prefix(of_repository.clone());
@@ -166,7 +168,8 @@ fn set_default_branch<T: Tables>(
         settings(&repository.default_branch),
         settings(branch),
     ) {
-        (repository.default_branch, repository.revision) = (branch.to_owned(), context.index);
+        repository.default_branch = branch.to_owned();
+        repository.revision = context.index;
         context.tables.put(&repository)?;
         protection::protect(context, name, branch)?;
         for pipeline in Pipeline::of_repository(context.tables, name)? {

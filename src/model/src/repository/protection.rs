@@ -18,7 +18,10 @@ const PROTECTED_MAX: usize = 100;
 /// Refuses an update that rewrites or deletes a protected branch.
 pub(super) fn check(repository: &Repository, update: &RefUpdate) -> Result<(), Rejection> {
     let loses_commits = update.old.is_some() && (update.new.is_none() || update.is_forced);
-    let Some(branch) = update.name.strip_prefix("refs/heads/").filter(|_| loses_commits) else {
+    if !loses_commits {
+        return Ok(());
+    }
+    let Some(branch) = update.name.strip_prefix("refs/heads/") else {
         return Ok(());
     };
     let Some(pattern) = repository.protected.iter().find(|pattern| covers(pattern, branch)) else {

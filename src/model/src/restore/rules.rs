@@ -36,7 +36,10 @@ pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result
         Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
             let deployment: Option<Deployment> = tables.get(&deployment_key(name, pipeline))?;
             let detached = deployment.filter(Deployment::is_detached);
-            detached.map_or(Ok(()), |detached| check_conflicts(tables, &detached))
+            match detached {
+                Some(detached) => check_conflicts(tables, &detached),
+                None => Ok(()),
+            }
         }
         Action::Pipeline(PipelineAction::Rename { to, .. }) => {
             check_unused(deployments_of(tables, to)?)
@@ -76,7 +79,10 @@ pub fn is_earlier_task<T: ReadTables>(tables: &T, id: TaskId) -> Result<bool, Ta
 
 /// Refuses to rename something to a name under which the fleet runs one of `deployments`.
 fn check_unused(deployments: Vec<Deployment>) -> Result<(), RuleError> {
-    deployments.iter().find(|one| one.is_detached()).map_or(Ok(()), |one| Err(detached(one)))
+    match deployments.iter().find(|one| one.is_detached()) {
+        Some(one) => Err(detached(one)),
+        None => Ok(()),
+    }
 }
 
 /// Refuses to drain a target whose instances nothing could replace.

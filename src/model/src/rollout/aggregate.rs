@@ -210,19 +210,25 @@ impl Rollout {
             .collect();
         for record in plans {
             let place = |chunks: &PlacedChunks, targets: &mut dyn FnMut(usize, RoaringBitmap)| {
-                chunks
-                    .iter()
-                    .for_each(|(at, chunk)| targets(*at as usize, chunk.bitmap(record.chunk)));
+                for (at, chunk) in chunks.iter() {
+                    targets(*at as usize, chunk.bitmap(record.chunk));
+                }
             };
             let Self { plan, before, .. } = &mut self;
             place(&record.waves, &mut |at, targets| {
-                plan.waves.get_mut(at).into_iter().for_each(|wave| wave.targets |= &targets)
+                if let Some(wave) = plan.waves.get_mut(at) {
+                    wave.targets |= &targets;
+                }
             });
             place(&record.zones, &mut |at, targets| {
-                plan.zones.get_mut(at).into_iter().for_each(|zone| *zone |= &targets)
+                if let Some(zone) = plan.zones.get_mut(at) {
+                    *zone |= &targets;
+                }
             });
             place(&record.before, &mut |at, targets| {
-                before.get_mut(at).into_iter().for_each(|(_, all)| *all |= &targets)
+                if let Some((_, all)) = before.get_mut(at) {
+                    *all |= &targets;
+                }
             });
         }
 
@@ -250,7 +256,8 @@ impl Rollout {
             rollout.plan = planned(outline);
         }
         if let Some(evidence) = tables.get::<RolloutEvidence>(&id)? {
-            (rollout.verdicts, rollout.failures) = (evidence.verdicts, evidence.failures);
+            rollout.verdicts = evidence.verdicts;
+            rollout.failures = evidence.failures;
         }
         Ok(rollout)
     }
@@ -368,17 +375,14 @@ fn plan_targets(
         }
     };
 
-    plan.waves
-        .iter()
-        .enumerate()
-        .for_each(|(at, wave)| place(at, &wave.targets, |record| &mut record.waves));
-    plan.zones
-        .iter()
-        .enumerate()
-        .for_each(|(at, zone)| place(at, zone, |record| &mut record.zones));
-    before
-        .iter()
-        .enumerate()
-        .for_each(|(at, (_, targets))| place(at, targets, |record| &mut record.before));
+    for (at, wave) in plan.waves.iter().enumerate() {
+        place(at, &wave.targets, |record| &mut record.waves);
+    }
+    for (at, zone) in plan.zones.iter().enumerate() {
+        place(at, zone, |record| &mut record.zones);
+    }
+    for (at, (_, targets)) in before.iter().enumerate() {
+        place(at, targets, |record| &mut record.before);
+    }
     records
 }

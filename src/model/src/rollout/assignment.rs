@@ -69,7 +69,9 @@ impl DesiredTarget {
         for (deployment, release) in &self.deployments {
             hasher.add(deployment, &release.shared_hash(), release.ports());
         }
-        self.kept.keys().for_each(|deployment| hasher.keep(deployment));
+        for deployment in self.kept.keys() {
+            hasher.keep(deployment);
+        }
         hasher.finish()
     }
 }
@@ -237,7 +239,9 @@ impl DesiredRelease {
     /// as MessagePack.
     pub fn shared_hash(&self) -> Digest {
         let mut shared = self.clone();
-        shared.services.values_mut().for_each(|service| service.ports.clear());
+        for service in shared.services.values_mut() {
+            service.ports.clear();
+        }
         // A struct of plain fields always serializes.
         Digest::of(&rmp_serde::to_vec_named(&shared).unwrap_or_default())
     }
@@ -377,8 +381,11 @@ pub(crate) fn possible_releases(
 ) -> BTreeSet<ReleaseId> {
     let index = target.index;
     let is_retained = deployment.retained.iter().any(|(_, targets)| targets.contains(index));
-    let stable =
-        deployment.stable.clone().filter(|_| !is_retained || deployment.stragglers.contains(index));
+    let stable = if !is_retained || deployment.stragglers.contains(index) {
+        deployment.stable.clone()
+    } else {
+        None
+    };
     let next = rollout
         .filter(|rollout| {
             rollout.state.is_forward()
@@ -421,7 +428,9 @@ pub fn assigned_sets(
     let mut assign = |release: Option<&ReleaseId>, targets: &RoaringBitmap| {
         let targets = &left & targets;
         left -= &targets;
-        if let Some(release) = release.filter(|_| !targets.is_empty()) {
+        if let Some(release) = release
+            && !targets.is_empty()
+        {
             *sets.entry(release.clone()).or_default() |= targets;
         }
     };

@@ -134,7 +134,10 @@ impl Deployment {
                 && Some(&past.release) != from
                 && !self.is_quarantined(&past.release)
         };
-        self.history.iter().find(is_good).map(|past| &past.release).filter(|_| !self.is_detached())
+        if self.is_detached() {
+            return None;
+        }
+        self.history.iter().find(is_good).map(|past| &past.release)
     }
 
     /// Whether the targets may know better than the state what should run, as after a restore.

@@ -24,7 +24,8 @@ const CHECKED_MAX: usize = 20;
 /// When state cannot be read.
 pub fn answering_on<T: ReadTables>(
     tables: &T,
-    (pipeline, environment): (&PipelineName, &EnvironmentName),
+    pipeline: &PipelineName,
+    environment: &EnvironmentName,
     index: u32,
 ) -> Result<Option<(Target, Vec<InstanceObserved>)>, TablesError> {
     let deployment = DeploymentId::new(pipeline, environment);
@@ -61,7 +62,7 @@ pub fn checked<T: ReadTables>(
     let mut addresses = Vec::new();
     for index in if of_wave.is_empty() { &healthy } else { &of_wave }.iter().take(CHECKED_MAX) {
         let Some((target, instances)) =
-            answering_on(tables, (&rollout.pipeline, &rollout.environment), index)?
+            answering_on(tables, &rollout.pipeline, &rollout.environment, index)?
         else {
             continue;
         };

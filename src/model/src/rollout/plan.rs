@@ -274,12 +274,16 @@ impl Plan {
         put(u64::from(self.spread_zone));
         for set in self.waves.iter().map(|wave| &wave.targets).chain(&self.zones) {
             put(set.len());
-            set.iter().for_each(|index| put(u64::from(index)));
+            for index in set.iter() {
+                put(u64::from(index));
+            }
         }
         for wave in &self.waves {
             let region = wave.region.as_deref().unwrap_or_default();
             put(region.len() as u64);
-            region.bytes().for_each(|byte| put(u64::from(byte)));
+            for byte in region.bytes() {
+                put(u64::from(byte));
+            }
             put(u64::from(wave.max_failures));
         }
         Digest::of(&bytes)

@@ -191,8 +191,11 @@ pub fn planned<T: ReadTables>(
     plan.set_steps(&input, &deploy, &settings);
 
     let frozen = freeze(&environment, time_for(tables, &environment)?);
-    let blocked =
-        frozen.or_else(|| other_work(deployment.as_ref())).filter(|_| purpose == Purpose::Deploy);
+    let blocked = if purpose == Purpose::Deploy {
+        frozen.or_else(|| other_work(deployment.as_ref()))
+    } else {
+        None
+    };
     let basis = PlanBasis::of(&environment, deployment.as_ref());
     Ok(PlannedRollout { plan, settings, stable, blocked, connected, basis })
 }
@@ -209,7 +212,9 @@ pub(crate) fn check_release<T: ReadTables>(
     let quarantined = deployment.and_then(|deployment| {
         deployment.quarantined.iter().find(|kept| kept.release == release.id)
     });
-    if let Some(quarantined) = quarantined.filter(|_| is_enforced(Check::Quarantine)) {
+    if let Some(quarantined) = quarantined
+        && is_enforced(Check::Quarantine)
+    {
         let release = release.id.clone();
         let rollout = quarantined.rollout;
         return Err(Rejection::Quarantined {
@@ -301,7 +306,10 @@ pub(crate) fn plan_shape(
         waves = vec![all];
         strategy = Strategy::Rolling;
     } else if let Some(most) = environment.policy.max_first_wave {
-        let first = waves.first().filter(|_| strategy == Strategy::Canary).copied().unwrap_or(all);
+        let first = match waves.first() {
+            Some(first) if strategy == Strategy::Canary => *first,
+            _ => all,
+        };
         if first.rounded_up(total) > most.rounded_up(total) {
             policy_wave = Some(most);
             // The strategy becomes a canary, so that the policy's first wave is judged before the
@@ -407,7 +415,8 @@ pub(crate) fn settings<T: ReadTables>(
 
     let mut analysis = deploy.analysis.unwrap_or_default();
     if environment.policy.pause_inconclusive {
-        (analysis.mode, analysis.inconclusive) = (AnalysisMode::Enforce, Inconclusive::Pause);
+        analysis.mode = AnalysisMode::Enforce;
+        analysis.inconclusive = Inconclusive::Pause;
     }
 
     Ok(Settings {

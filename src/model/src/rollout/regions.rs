@@ -23,9 +23,10 @@ pub(super) fn unhealthy_region<T: ReadTables>(
         && rollout.gate == Gate::Convergence;
     let region =
         rollout.plan.waves.get(rollout.wave as usize).and_then(|wave| wave.region.as_ref());
-    let Some(region) =
-        region.filter(|_| is_checked && rollout.clearance.forced_wave != Some(rollout.wave))
-    else {
+    if !is_checked || rollout.clearance.forced_wave == Some(rollout.wave) {
+        return Ok(None);
+    }
+    let Some(region) = region else {
         return Ok(None);
     };
     let waves = rollout.plan.waves.iter().filter(|wave| wave.region.as_ref() == Some(region));

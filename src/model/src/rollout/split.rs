@@ -196,10 +196,13 @@ pub(crate) fn splittable(
             .collect()
     };
     let both = &of(old) & &of(new);
-    match () {
-        () if !both.is_empty() => Ok(both),
-        () if !of(new).is_empty() => Err(Unsplit::OldRelease),
-        () if new.service.values().any(|service| service.speaks_http()) => Err(Unsplit::InPlace),
-        () => Err(Unsplit::NoHttp),
+    if !both.is_empty() {
+        Ok(both)
+    } else if !of(new).is_empty() {
+        Err(Unsplit::OldRelease)
+    } else if new.service.values().any(|service| service.speaks_http()) {
+        Err(Unsplit::InPlace)
+    } else {
+        Err(Unsplit::NoHttp)
     }
 }

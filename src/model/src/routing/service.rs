@@ -31,10 +31,8 @@ impl FromStr for ServiceKey {
             text: text.to_owned(),
             expected: "a service, written `PIPELINE/ENVIRONMENT/SERVICE`",
         };
-        let mut parts = text.split('/');
-        let (Some(pipeline), Some(environment), Some(service), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
+        let parts: Vec<&str> = text.splitn(4, '/').collect();
+        let [pipeline, environment, service] = parts[..] else {
             return Err(error());
         };
         Ok(Self {

@@ -42,7 +42,9 @@ impl RouteTable {
         services: impl IntoIterator<Item = (ServiceKey, Arc<ServiceRoute>)>,
     ) -> Self {
         let mut table = Self { state_version, ..Self::default() };
-        services.into_iter().for_each(|(key, route)| table.insert(key, route));
+        for (key, route) in services {
+            table.insert(key, route);
+        }
         table
     }
 

@@ -103,7 +103,7 @@ pub struct TrialTraffic {
 
 impl TrialTraffic {
     /// Adds a report of the gateway `id`, if it is about the round `key`.
-    pub fn add(&mut self, key: &TrialKey, (id, name): (&GatewayId, &str), trial: &TrialReport) {
+    pub fn add(&mut self, key: &TrialKey, id: &GatewayId, name: &str, trial: &TrialReport) {
         let ServiceKey { pipeline, environment, service } = &trial.service;
         if (pipeline, environment, trial.rollout) != (&key.pipeline, &key.environment, key.rollout)
         {
@@ -125,10 +125,9 @@ impl TrialTraffic {
 
     /// Adds what the gateways of another server have reported.
     pub fn merge(&mut self, other: Self) {
-        other
-            .reports
-            .into_iter()
-            .for_each(|(group, report)| self.reports.entry(group).or_default().merge(&report));
+        for (group, report) in other.reports {
+            self.reports.entry(group).or_default().merge(&report);
+        }
         self.gateways.extend(other.gateways);
         self.watched = self.watched.max(other.watched);
         self.fuse = self.fuse.take().or(other.fuse);
@@ -155,9 +154,9 @@ impl RecentTotals {
     pub fn merge(&mut self, other: Self) {
         for (deployment, releases) in other.0 {
             let known = self.0.entry(deployment).or_default();
-            releases
-                .into_iter()
-                .for_each(|(release, totals)| known.entry(release).or_default().add(&totals));
+            for (release, totals) in releases {
+                known.entry(release).or_default().add(&totals);
+            }
         }
     }
 
@@ -169,7 +168,9 @@ impl RecentTotals {
     /// The requests of `deployment`.
     pub fn of(&self, deployment: &Deployment) -> Totals {
         let mut sum = Totals::default();
-        self.by_release(deployment).for_each(|(_, totals)| sum.add(totals));
+        for (_, totals) in self.by_release(deployment) {
+            sum.add(totals);
+        }
         sum
     }
 
@@ -177,7 +178,9 @@ impl RecentTotals {
     /// rollback or a fix shows its effect at once.
     pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {
         let mut sum = Totals::default();
-        self.by_serving_release(deployment).for_each(|(_, totals)| sum.add(totals));
+        for (_, totals) in self.by_serving_release(deployment) {
+            sum.add(totals);
+        }
         sum
     }
 

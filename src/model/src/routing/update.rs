@@ -177,7 +177,9 @@ impl RouteTable {
     ) -> BTreeMap<ServiceKey, Option<Arc<ServiceRoute>>> {
         let replace = |(key, route): (ServiceKey, Option<Arc<ServiceRoute>>)| {
             let before = self.remove(&key);
-            route.into_iter().for_each(|route| self.insert(key.clone(), route));
+            if let Some(route) = route {
+                self.insert(key.clone(), route);
+            }
             (key, before)
         };
         changes.into_iter().map(replace).collect()

@@ -184,7 +184,7 @@ impl FormatMasker {
             (code, _) => (code, None),
         };
 
-        let masked_as = masked_as.filter(|_| !self.hidden.covers(len));
+        let masked_as = if self.hidden.covers(len) { None } else { masked_as };
         self.hidden.write(&text[..len], masked_as.is_none(), out);
         if let Some(kind) = masked_as {
             out.extend_from_slice(format!("[masked {kind}]").as_bytes());
@@ -199,7 +199,10 @@ impl FormatMasker {
             let (len, candidates) = pass_plain_text(self.recent as u16, &text[at..]);
             self.recent = self.recent_after(&text[..at + len], len);
             at += len;
-            let Some(code) = code_len(&text[at..], is_last).filter(|_| at < text.len()) else {
+            if at >= text.len() {
+                return at;
+            }
+            let Some(code) = code_len(&text[at..], is_last) else {
                 return at;
             };
             if code > 0 {
@@ -279,7 +282,8 @@ fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
         if candidates != 0 {
             return (at, candidates);
         }
-        (with_next, with_second) = (with_second & second[byte as usize], third[byte as usize]);
+        with_next = with_second & second[byte as usize];
+        with_second = third[byte as usize];
     }
     (text.len(), 0)
 }
@@ -304,7 +308,8 @@ impl Format {
             match (code_len(&text[at..], is_last)?, text.get(at)) {
                 (0, Some(&byte)) if self.allows(byte) => {
                     word.push(byte);
-                    (at, len) = (at + 1, at + 1);
+                    at += 1;
+                    len = at;
                 }
                 (0, None) if !is_last => return None,
                 (0, _) => break,

@@ -66,7 +66,8 @@ impl Hidden {
                 out.extend_from_slice(REPLACEMENT);
             }
             self.at = first.bytes.end.min(end);
-            (first.bytes.start, self.passed_to) = (self.at, self.at);
+            first.bytes.start = self.at;
+            self.passed_to = self.at;
             if first.bytes.is_empty() {
                 self.stretches.pop_front();
             }

@@ -126,7 +126,9 @@ impl ValueMasker {
         if self.patterns.pieces.is_empty() {
             return write(Part::Text(bytes));
         }
-        bytes.chunks(BLOCK_BYTES).for_each(|block| self.push_block(block, false, write));
+        for block in bytes.chunks(BLOCK_BYTES) {
+            self.push_block(block, false, write);
+        }
         if is_last {
             self.push_block(&[], true, write);
         }
@@ -153,7 +155,8 @@ impl ValueMasker {
         loop {
             if self.masked_left == 0 && at >= candidates_end {
                 let candidates = patterns.heads.first_candidates(&text[at..]);
-                (at, candidates_end) = (at + candidates.start, at + candidates.end);
+                candidates_end = at + candidates.end;
+                at += candidates.start;
             }
             if at >= decided {
                 break;
@@ -166,7 +169,8 @@ impl ValueMasker {
                     byte: text[at],
                     needs_replacement: !std::mem::replace(&mut self.is_replaced, true),
                 });
-                (copied, self.masked_left) = (offset + 1, masked - 1);
+                copied = offset + 1;
+                self.masked_left = masked - 1;
             }
             at += 1;
         }

@@ -144,7 +144,11 @@ pub fn for_administrator<T: ReadTables>(
         Some(number) => secret
             .version(number)
             .ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?,
-        None => choose(&secret, environment, |_| false).ok_or_else(|| no_entry(name))?.1,
+        None => {
+            let (_, current) =
+                choose(&secret, environment, |_| false).ok_or_else(|| no_entry(name))?;
+            current
+        }
     };
     Ok(Granted { name: name.clone(), version: version.clone() })
 }
@@ -163,7 +167,10 @@ pub fn for_build<T: ReadTables>(
     build: &Build,
     names: &[SecretName],
 ) -> Result<Vec<Granted>, RuleError> {
-    let Some(attempt) = build.live_attempt().filter(|_| !build.is_of_fork()) else {
+    if build.is_of_fork() {
+        return Ok(Vec::new());
+    }
+    let Some(attempt) = build.live_attempt() else {
         return Ok(Vec::new());
     };
     let wanted = names.iter().map(|name| (name.as_str(), false)).collect();
@@ -259,7 +266,7 @@ pub fn for_target<T: ReadTables>(
     let placed = services
         .filter(|(name, settings)| deployment.placement.count_on(name, settings, index) > 0)
         .map(|(_, settings)| settings);
-    named_in(tables, (&release, &ReleaseSecrets::load(tables, id)?), environment, placed).map(Some)
+    named_in(tables, &release, &ReleaseSecrets::load(tables, id)?, environment, placed).map(Some)
 }
 
 /// Grants the target of `run` the versions of the secrets that the task and its service name.
@@ -281,13 +288,14 @@ pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>
         record.git_ref = None;
     }
     let service = release.file.task_as_service(&run.settings, &run.environment);
-    named_in(tables, (&release, &record), &run.environment, [&service].into_iter())
+    named_in(tables, &release, &record, &run.environment, [&service].into_iter())
 }
 
 /// Grants the versions of those secrets of `release` that `services` name.
 fn named_in<'s, T: ReadTables>(
     tables: &T,
-    (release, record): (&Release, &ReleaseSecrets),
+    release: &Release,
+    record: &ReleaseSecrets,
     environment: &EnvironmentName,
     services: impl Iterator<Item = &'s Service>,
 ) -> Result<Vec<Granted>, RuleError> {

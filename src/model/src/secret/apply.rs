@@ -270,7 +270,9 @@ pub(super) fn remove<T: Tables>(
     let used = usages(context.tables, &secret)?
         .into_iter()
         .find(|usage| only.is_none_or(|only| gets_value_of(&secret, usage, only)));
-    if let Some(usage) = used.filter(|_| !force) {
+    if let Some(usage) = used
+        && !force
+    {
         return Err(SecretRejection::InUse {
             name: name.clone(),
             pipeline: usage.release.pipeline,

@@ -21,7 +21,9 @@ fn select<T: ReadTables>(
 ) -> Result<Vec<Secret>, TablesError> {
     let mut found = Vec::new();
     tables.for_each(Scan::all(), |secret: Secret| {
-        found.extend(is_wanted(&secret).then_some(secret))
+        if is_wanted(&secret) {
+            found.push(secret);
+        }
     })?;
     Ok(found)
 }

@@ -135,7 +135,9 @@ fn found<T: Tables>(
     }
     let others: Vec<u64> =
         servers.members.keys().copied().filter(|other| *other != server).collect();
-    others.into_iter().for_each(|other| forget(context, servers, other));
+    for other in others {
+        forget(context, servers, other);
+    }
     insert(context, servers, server, info, ServerState::Voter)
 }
 

@@ -176,9 +176,13 @@ impl Agent {
         self.session = None;
         self.machines += 1;
         self.id = AgentId(format!("{}-{}", self.number, self.machines));
-        (self.incarnation, self.sequence, self.following) = (1, 0, 0);
+        self.incarnation = 1;
+        self.sequence = 0;
+        self.following = 0;
         self.workloads.clear();
-        self.ports.values_mut().for_each(|port| *port = PortState::Died);
+        for port in self.ports.values_mut() {
+            *port = PortState::Died;
+        }
     }
 
     /// Whether a server would send this assignment: either it differs from the one that the agent
@@ -226,7 +230,8 @@ impl Agent {
         }
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(workload.assigned_by));
         workload.is_unsaid |= by != workload.assigned_by;
-        (workload.assigned_by, workload.beside) = (by, beside);
+        workload.assigned_by = by;
+        workload.beside = beside;
         if workload.assigned != assigned || is_new_attempt {
             workload.assigned = assigned;
             workload.is_unsaid = true;
@@ -292,7 +297,8 @@ impl Agent {
                 if workload.said.as_ref().is_some_and(|(_, said)| *said == report) {
                     continue;
                 }
-                (workload.said, workload.is_routed) = (Some((sequence, report.clone())), false);
+                workload.said = Some((sequence, report.clone()));
+                workload.is_routed = false;
                 reports.push(report);
                 for instance in
                     workload.instances.iter_mut().filter(|instance| instance.role == Role::Leaving)
@@ -321,7 +327,8 @@ impl Agent {
     pub fn welcomed(&mut self, reports_known: bool) {
         let next = if self.workloads.is_empty() { 0 } else { self.sequence + 1 };
         self.returning = (!reports_known).then(|| ReturningAgent::new(next));
-        (self.awaited, self.applied) = (0, 0);
+        self.awaited = 0;
+        self.applied = 0;
         self.workloads
             .values_mut()
             .filter(|workload| !reports_known || !workload.is_routed)
@@ -340,13 +347,15 @@ impl Agent {
         let (returning, target) = self.returning.as_ref().zip(self.target)?;
         let sequence = returning.sufficient(&view.deployments(target))?;
         let missing = returning.missing_reports(&view.tables, target, &self.id).unwrap();
-        (self.awaited, self.returning) = (sequence, None);
-        (!missing.is_empty()).then(|| {
-            (
-                ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence },
-                missing,
-            )
-        })
+        self.awaited = sequence;
+        self.returning = None;
+        if missing.is_empty() {
+            return None;
+        }
+        Some((
+            ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence },
+            missing,
+        ))
     }
 
     /// Whether its target counts as connected.

@@ -218,7 +218,8 @@ impl History {
             self.apply(join(token, key, agent("web-0"))).is_err(),
             "let in under another's name",
         )?;
-        (self.day, self.days_up) = (self.day + 1, self.days_up + 1);
+        self.day += 1;
+        self.days_up += 1;
         if self.happens("jumps of the servers' clocks", 60) {
             self.clock_offset = self.jump();
         }
@@ -238,7 +239,8 @@ impl History {
 
         self.meet_servers()?;
         if self.happens("outages of a month", 365) {
-            (self.day, self.run) = (self.day + 31, self.run + 1);
+            self.day += 31;
+            self.run += 1;
         }
         Ok(())
     }
@@ -259,8 +261,8 @@ impl History {
 
         for (position, server) in self.servers.iter_mut().enumerate() {
             if position == 0 || self.random.chance(3) {
-                (server.state, server.authority) =
-                    (Servers::load(&self.world.tables).unwrap(), self.authority);
+                server.state = Servers::load(&self.world.tables).unwrap();
+                server.authority = self.authority;
             }
         }
 

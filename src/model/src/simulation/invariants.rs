@@ -181,9 +181,9 @@ impl Checks {
                 continue;
             }
 
-            let (Some(from), Some(to)) = (&event.from, &event.to) else {
-                return Err(format!("10: {} says no states", event.seq));
-            };
+            let no_states = || format!("10: {} says no states", event.seq);
+            let from = event.from.as_ref().ok_or_else(no_states)?;
+            let to = event.to.as_ref().ok_or_else(no_states)?;
             if event.principal.name.is_empty() {
                 return Err(format!("10: {} does not say who", event.seq));
             }

@@ -212,11 +212,13 @@ pub fn apply(
                 - history.cordoned();
             let most = changed.plan.max_unavailable;
             let spread = changed.plan.spread_zone;
-            (changed.plan.max_unavailable, changed.plan.spread_zone) = (u32::MAX, false);
+            changed.plan.max_unavailable = u32::MAX;
+            changed.plan.spread_zone = false;
             state::put_rollout(&mut history.world, &changed);
             let applied = history.world.execute(&command);
             let mut changed = history.rollout(id);
-            (changed.plan.max_unavailable, changed.plan.spread_zone) = (most, spread);
+            changed.plan.max_unavailable = most;
+            changed.plan.spread_zone = spread;
             state::put_rollout(&mut history.world, &changed);
             return applied;
         }

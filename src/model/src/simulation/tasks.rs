@@ -42,10 +42,16 @@ struct History {
     /// Commands that a deposed leader or a slow network still delivers.
     late: Vec<(u32, TaskAction)>,
     releases: Vec<ReleaseId>,
-    /// For each build: the number of processes that started, and the number of extra starts that a
-    /// person or a known failure has allowed.
-    starts: BTreeMap<BuildId, (u32, u32)>,
+    starts: BTreeMap<BuildId, Starts>,
     seen: BTreeMap<&'static str, u32>,
+}
+
+/// How often the migration of one build has started.
+#[derive(Default)]
+struct Starts {
+    started: u32,
+    /// The extra starts that a person or a known failure has allowed.
+    allowed: u32,
 }
 
 impl History {
@@ -89,11 +95,9 @@ impl History {
                     TaskExit::Signal(9),
                     TaskExit::Vanished,
                 ];
-                agent
-                    .shims
-                    .values_mut()
-                    .filter(is_running)
-                    .for_each(|exit| *exit = self.random.pick(&exits).cloned());
+                for exit in agent.shims.values_mut().filter(is_running) {
+                    *exit = self.random.pick(&exits).cloned();
+                }
             }
             55..=61 => agent.starting.clear(),
             // The machine comes back with an empty disk.
@@ -104,11 +108,11 @@ impl History {
                 self.world.connect(1, &self.connected.iter().copied().collect());
                 self.world.try_apply(FleetAction::DeclareLost { targets: [target].into() }).ok();
             }
-            67..=70 => self
-                .late
-                .pop()
-                .into_iter()
-                .for_each(|(target, action)| _ = self.send(target, action)),
+            67..=70 => {
+                if let Some((target, action)) = self.late.pop() {
+                    _ = self.send(target, action);
+                }
+            }
             71..=88 => self.lead(),
             89..=99 => self.people(),
             _ => {}
@@ -160,16 +164,14 @@ impl History {
         *self.seen.entry("launched").or_default() += 1;
 
         let build = self.build_of(&run.release);
-        let (started, allowed) = self.starts.entry(build).or_default();
+        let Starts { started, allowed } = self.starts.entry(build).or_default();
         *started += 1;
-        match () {
-            () if run.state == TaskState::Queued => {
-                Err(format!("13: {} runs without being committed as started", run.id))
-            }
-            () if *started > *allowed + 1 && !run.settings.idempotent => {
-                Err(format!("13: the migration of {build} ran twice"))
-            }
-            () => Ok(()),
+        if run.state == TaskState::Queued {
+            Err(format!("13: {} runs without being committed as started", run.id))
+        } else if *started > *allowed + 1 && !run.settings.idempotent {
+            Err(format!("13: the migration of {build} ran twice"))
+        } else {
+            Ok(())
         }
     }
 
@@ -193,7 +195,9 @@ impl History {
                 self.world.ok(TaskAction::Advance { id: run.id });
             }
         }
-        if let Some(id) = self.open_rollout().filter(|_| self.connected.len() == TARGETS as usize) {
+        if let Some(id) = self.open_rollout()
+            && self.connected.len() == TARGETS as usize
+        {
             let outcome = self.world.drive(id);
             *self.seen.entry(outcome).or_default() += 1;
         }
@@ -205,7 +209,9 @@ impl History {
             .runs()
             .into_iter()
             .find(|run| run.is_open() && run.state == TaskState::Unknown);
-        if let Some(run) = unknown.filter(|_| self.random.chance(60)) {
+        if let Some(run) = unknown
+            && self.random.chance(60)
+        {
             let decision = *self
                 .random
                 .pick(&[Decision::Succeeded, Decision::Failed, Decision::Retry])
@@ -215,7 +221,7 @@ impl History {
                 decision,
                 why: "checked".into(),
             });
-            self.starts.entry(self.build_of(&run.release)).or_default().1 +=
+            self.starts.entry(self.build_of(&run.release)).or_default().allowed +=
                 u32::from(resolved.is_ok() && decision == Decision::Retry);
         } else if let Some(rollout) = self.open_rollout() {
             if self.random.chance(15) {
@@ -234,7 +240,8 @@ impl History {
                 .into_iter()
                 .rfind(|run| run.release == release)
                 .is_some_and(|run| run.state == TaskState::Failed);
-            self.starts.entry(self.build_of(&release)).or_default().1 += u32::from(has_failed);
+            self.starts.entry(self.build_of(&release)).or_default().allowed +=
+                u32::from(has_failed);
             self.world.start(&release, Purpose::Deploy).ok();
         }
     }
@@ -267,7 +274,9 @@ fn migration_never_runs_twice_unless_a_person_or_its_file_allows_it() {
     let mut seen = BTreeMap::<_, u32>::new();
     for seed in 0..60 {
         let counts = History::run(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-        counts.into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
+        for (what, count) in counts {
+            *seen.entry(what).or_default() += count;
+        }
     }
     for what in ["launched", "deployed", "rolled-back", "task-unknown"] {
         assert!(seen.get(what).is_some_and(|count| *count >= 10), "{seen:?}");

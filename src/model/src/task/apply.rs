@@ -87,10 +87,10 @@ pub(crate) fn apply<T: Tables>(
             }
             let trigger =
                 Trigger::Manual { input: *input, target: target.map(|target| target.index) };
-            create(context, environment, &release, (name, settings), trigger)?
+            create(context, environment, &release, name, settings, trigger)?
         }
         TaskAction::RunScheduled { environment, pipeline, task, after, due } => {
-            return run_scheduled(context, (environment, pipeline), task, *after, due);
+            return run_scheduled(context, environment, pipeline, task, *after, due);
         }
         TaskAction::Advance { id } => {
             let run = load(context, *id)?;
@@ -112,7 +112,8 @@ pub(crate) fn apply<T: Tables>(
                 TaskExit::Stopped if !run.is_stopping => TaskExit::Signal(15),
                 exit => exit.clone(),
             };
-            (run.last_output, run.output) = (cut(last_output, TEXT_BYTES_MAX), *output);
+            run.last_output = cut(last_output, TEXT_BYTES_MAX);
+            run.output = *output;
             end_attempt(context, run, exit)?
         }
         TaskAction::Cancel { id, why } => {
@@ -217,7 +218,8 @@ fn undefined(
 
 fn run_scheduled<T: Tables>(
     context: &mut Context<'_, T>,
-    (environment, pipeline): (&EnvironmentName, &PipelineName),
+    environment: &EnvironmentName,
+    pipeline: &PipelineName,
     name: &String,
     after: Timestamp,
     due: &Result<Timestamp, String>,
@@ -242,12 +244,13 @@ fn run_scheduled<T: Tables>(
     context.tables.put(&history)?;
 
     let release = stable_release(context, environment, pipeline)?;
-    let task = requested_task(&release, Some(name), &[])?;
+    let (task, settings) = requested_task(&release, Some(name), &[])?;
     let id = create(
         context,
         environment,
         &release,
         task,
+        settings,
         Trigger::Schedule(due.clone().unwrap_or(context.at)),
     )?;
 
@@ -263,7 +266,8 @@ pub(super) fn create<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &EnvironmentName,
     release: &Release,
-    (name, settings): (String, Task),
+    name: String,
+    settings: Task,
     trigger: Trigger,
 ) -> Result<TaskId, RuleError> {
     context.cluster.last_task += 1;
@@ -342,7 +346,8 @@ fn advance<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun) -> Result<
         Some(Step::Assign(index)) => {
             run.target =
                 context.tables.get::<Target>(&key(index))?.map(|target| (index, target.info.name));
-            (run.attempt, run.queued_at) = (run.attempt + 1, context.at);
+            run.attempt += 1;
+            run.queued_at = context.at;
             save(context, run)
         }
         Some(Step::End(exit)) => end_attempt(context, run, exit),
@@ -364,7 +369,9 @@ fn start<T: Tables>(
     if run.state != TaskState::Queued && is_enforced(Check::TaskStartsOnce) {
         return Err(TaskRejection::NotOpen(id, attempt).into());
     }
-    (run.state, run.claim, run.started_at) = (TaskState::Running, Some(claim), Some(context.at));
+    run.state = TaskState::Running;
+    run.claim = Some(claim);
+    run.started_at = Some(context.at);
     run.starts += 1;
     event(context, &run, EventKind::TaskStarted);
     save(context, run)
@@ -474,7 +481,8 @@ fn close<T: Tables>(
     mut run: TaskRun,
     state: TaskState,
 ) -> Result<TaskId, RuleError> {
-    (run.state, run.ended_at) = (state, Some(context.at));
+    run.state = state;
+    run.ended_at = Some(context.at);
     let mut history = TaskHistory::load(context.tables, &run.release.pipeline, &run.environment)?;
     history.open.retain(|id| *id != run.id);
     if run.is_migration() && state == TaskState::Succeeded {

@@ -144,19 +144,18 @@ pub(crate) fn begin_step<T: Tables>(
     for gate in gates {
         let release = context.release(&rollout.release)?;
         let environment = &rollout.environment;
-        let Some(task) = task_of_gate(&release, environment, gate) else { continue };
+        let Some((name, task)) = task_of_gate(&release, environment, gate) else { continue };
         // An aborted rollout of the same build may have left its migration running. This rollout
         // then adopts that run and waits for it to end.
         let mut same = None;
         for run in TaskHistory::load(context.tables, &rollout.pipeline, environment)?
             .open_runs(context.tables)?
         {
-            let is_same = gate == Gate::Before
-                && run.is_migration()
-                && run.settings.command == task.1.command;
-            same = same
-                .or((is_same && context.release(&run.release)?.build == release.build)
-                    .then_some(run));
+            let is_same =
+                gate == Gate::Before && run.is_migration() && run.settings.command == task.command;
+            if is_same && context.release(&run.release)?.build == release.build {
+                same.get_or_insert(run);
+            }
         }
 
         let trigger = Trigger::Rollout { rollout: rollout.id, gate };
@@ -169,7 +168,7 @@ pub(crate) fn begin_step<T: Tables>(
             {
                 continue;
             }
-            None => create(context, environment, &release, task, trigger)?,
+            None => create(context, environment, &release, name, task, trigger)?,
         };
         rollout.tasks.push((gate, id));
     }
@@ -269,10 +268,9 @@ pub(crate) fn relocate<T: Tables>(
         context.tables.delete::<TaskHistory>(&history.key())?;
         if let Some((environment, pipeline)) = place {
             let mut moved = TaskHistory { environment, pipeline, ..history };
-            moved
-                .migrations
-                .iter_mut()
-                .for_each(|done| done.release.pipeline = moved.pipeline.clone());
+            for done in &mut moved.migrations {
+                done.release.pipeline = moved.pipeline.clone();
+            }
             context.tables.put(&moved)?;
         }
     }

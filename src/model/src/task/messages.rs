@@ -47,7 +47,7 @@ impl AssignedTask {
         let is_awaited =
             run.is_open() && run.exit.as_ref().is_none_or(|exit| *exit == TaskExit::TargetLost);
         let assigned = Self { id: run.id, attempt: run.attempt, is_stopping: run.is_stopping };
-        run.target_index().filter(|_| is_awaited).map(|target| (target, assigned))
+        if is_awaited { Some((run.target_index()?, assigned)) } else { None }
     }
 }
 

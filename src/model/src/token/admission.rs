@@ -87,8 +87,8 @@ pub fn admit_gateway(
             .find(|name| !granted.contains(*name)),
     };
 
-    foreign.map_or_else(
-        || Ok(wanted.clone()),
-        |foreign| Err(mismatch("environment", foreign, joined(granted))),
-    )
+    match foreign {
+        Some(foreign) => Err(mismatch("environment", foreign, joined(granted))),
+        None => Ok(wanted.clone()),
+    }
 }

@@ -39,7 +39,9 @@ pub(crate) fn apply<T: Tables>(
     action: &TokenAction,
 ) -> Result<Subject, RuleError> {
     let own = context.origin.and_then(|origin| origin.token);
-    if let Some(own) = own.filter(|_| !matches!(action, TokenAction::RecordDenial { .. })) {
+    if let Some(own) = own
+        && !matches!(action, TokenAction::RecordDenial { .. })
+    {
         // Without this check, a request that was held open across the revocation could still give
         // its sender a new token.
         unrevoked(context, own)?;

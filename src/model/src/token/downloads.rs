@@ -40,8 +40,10 @@ pub fn may_download<T: ReadTables>(
     if grant.role != Role::Agent {
         return Ok(true);
     }
-    target_of(tables, grant)?
-        .map_or(Ok(false), |index| is_deployed_to(tables, index, artifact, |_| Ok(true)))
+    match target_of(tables, grant)? {
+        Some(index) => is_deployed_to(tables, index, artifact, |_| Ok(true)),
+        None => Ok(false),
+    }
 }
 
 /// Whether the holder of `grant` may download an artifact on behalf of the target `reader`, which
@@ -57,7 +59,8 @@ pub fn may_download<T: ReadTables>(
 pub fn may_download_for<T: ReadTables>(
     tables: &T,
     grant: &Grant,
-    (reader, proved_key): (&TargetName, Digest),
+    reader: &TargetName,
+    proved_key: Digest,
     artifact: &Artifact,
 ) -> Result<bool, TablesError> {
     let Some(cache) = grant.target.as_ref().filter(|target| is_cache(&target.labels)) else {
@@ -69,7 +72,10 @@ pub fn may_download_for<T: ReadTables>(
     let Some(Target { info, .. }) = tables.get(&key(index))? else { return Ok(false) };
     let is_needed_in = |environment: &EnvironmentName| {
         let deployment = tables.get(&deployment_key(environment, &artifact.pipeline))?;
-        deployment.map_or(Ok(false), |deployment| needs(tables, &deployment, artifact))
+        match deployment {
+            Some(deployment) => needs(tables, &deployment, artifact),
+            None => Ok(false),
+        }
     };
     Ok(info.region == cache.region
         && info.peer.is_some_and(|peer| peer.key == proved_key)

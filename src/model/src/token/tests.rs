@@ -349,7 +349,7 @@ fn cache_downloads_only_for_connected_targets_of_its_region_that_proved_their_ke
 
     let may = |world: &World, cache: &Grant, proved: Digest| {
         let artifact: Artifact = world.get(key(artifact(1).digest.hex().as_str()));
-        may_download_for(&world.tables, cache, (&name("web-1"), proved), &artifact).unwrap()
+        may_download_for(&world.tables, cache, &name("web-1"), proved, &artifact).unwrap()
     };
     assert!(!may(&world, &cache_in("eu"), own_key), "nothing is deployed");
 

@@ -45,13 +45,19 @@ pub(crate) fn apply<T: Tables>(
             let at = context.at;
             for pipeline in pipelines {
                 update(context, pipeline, |trigger| {
-                    (trigger.requested, trigger.delivered_at) = (index, Some(at));
-                    let Some(named) = pull_request.filter(|_| trigger.settings.forks) else {
+                    trigger.requested = index;
+                    trigger.delivered_at = Some(at);
+                    if !trigger.settings.forks {
+                        return;
+                    }
+                    let Some(named) = pull_request else {
                         return;
                     };
                     let open = &mut trigger.open_pull_requests;
                     open.retain(|number| *number != named.number);
-                    open.extend((named.is_open && named.is_of_fork).then_some(named.number));
+                    if named.is_open && named.is_of_fork {
+                        open.push(named.number);
+                    }
                     open.drain(..open.len().saturating_sub(OPEN_PULL_REQUESTS_MAX));
                 })?;
             }
@@ -59,9 +65,10 @@ pub(crate) fn apply<T: Tables>(
         }
         TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after } => {
             update(context, pipeline, |trigger| {
-                (trigger.default_ref, trigger.poll_failure) = (default_ref.clone(), None);
+                trigger.default_ref = default_ref.clone();
+                trigger.poll_failure = None;
                 trigger.pull_requests_after =
-                    pull_requests_after.filter(|_| trigger.settings.forks);
+                    if trigger.settings.forks { pull_requests_after } else { None };
             })
         }
         TriggerAction::RecordPollFailure { pipeline, why } => {
@@ -224,7 +231,8 @@ fn set<T: Tables>(
     store(context, &pipeline, |trigger| {
         trigger.settings = settings.clone();
         if !settings.forks {
-            (trigger.pull_requests_after, trigger.open_pull_requests) = (None, Vec::new());
+            trigger.pull_requests_after = None;
+            trigger.open_pull_requests = Vec::new();
         }
     })?;
     Ok(subject)
@@ -248,9 +256,8 @@ pub(crate) fn hand_over<T: Tables>(
     name: &PipelineName,
     successor: Option<&PipelineName>,
 ) -> Result<(), TablesError> {
-    let (Some((trigger, statuses)), Some(to)) = (take(tables, name)?, successor) else {
-        return Ok(());
-    };
+    let Some((trigger, statuses)) = take(tables, name)? else { return Ok(()) };
+    let Some(to) = successor else { return Ok(()) };
     put(tables, &Trigger { pipeline: to.clone(), ..trigger }, statuses)
 }
 
@@ -272,7 +279,8 @@ fn store<T: Tables>(
         (forge.url.trim_end_matches('/').len(), forge.owner.as_ref().map(String::len))
     });
     if found.as_ref().is_none_or(|(forge, _)| forge.token_secret.is_none()) {
-        (statuses, trigger.status_failure) = (Vec::new(), None);
+        statuses = Vec::new();
+        trigger.status_failure = None;
     }
 
     trigger.forge = found.map(|(forge, repository)| (forge.name.clone(), repository));

@@ -265,7 +265,7 @@ fn pushed(kind: &str, name: &Value, commit: &Value, is_deleted: bool) -> Option<
         ("tag" | "annotated_tag", name) => format!("refs/tags/{name}"),
         (_, name) => format!("refs/heads/{name}"),
     };
-    let commit = text(commit).parse().ok().filter(|_| !is_deleted);
+    let commit = if is_deleted { None } else { text(commit).parse().ok() };
     is_harmless_ref(&git_ref).then_some(PushedRef { git_ref, commit, is_deleted })
 }
 

@@ -82,13 +82,15 @@ impl Forge {
         let path = if source.transport() == Transport::Ssh {
             let (host, path) = source.host_and_path();
             let (own, _) = root.host_and_path();
-            host.eq_ignore_ascii_case(self.ssh_host.as_deref().unwrap_or(own)).then_some(path)?
+            if !host.eq_ignore_ascii_case(self.ssh_host.as_deref().unwrap_or(own)) {
+                return None;
+            }
+            path
         } else {
-            let path = source
-                .as_str()
-                .strip_prefix(root.as_str())
-                .filter(|_| source.is_below(&root))?
-                .trim_start_matches('/');
+            if !source.is_below(&root) {
+                return None;
+            }
+            let path = source.as_str().strip_prefix(root.as_str())?.trim_start_matches('/');
             if self.provider == Provider::BitbucketDc { path.strip_prefix("scm/")? } else { path }
         };
 

@@ -119,5 +119,5 @@ fn pull_request_number(git_ref: &str) -> Option<u64> {
     let mut patterns = PULL_REQUEST_REFS.iter().filter_map(|pattern| pattern.split_once('*'));
     let number =
         patterns.find_map(|(start, end)| git_ref.strip_prefix(start)?.strip_suffix(end))?;
-    number.parse().ok().filter(|_| is_harmless_ref(git_ref))
+    if is_harmless_ref(git_ref) { number.parse().ok() } else { None }
 }

@@ -43,7 +43,9 @@ pub(super) fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
 
     let mut drained = Vec::new();
     tables.for_each(Scan::all(), |target: Target| {
-        drained.extend(target.is_drained.then_some(target))
+        if target.is_drained {
+            drained.push(target);
+        }
     })?;
 
     for former in all {

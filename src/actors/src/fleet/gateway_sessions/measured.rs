@@ -93,7 +93,7 @@ impl Measured {
         let mut traffic = TrialTraffic::default();
         for gateway in self.0.values() {
             fresh(&gateway.trials, now, TRIAL_FRESH_FOR)
-                .for_each(|trial| traffic.add(key, (&gateway.id, &gateway.name), trial));
+                .for_each(|trial| traffic.add(key, &gateway.id, &gateway.name, trial));
         }
         traffic
     }

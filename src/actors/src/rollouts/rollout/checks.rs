@@ -118,7 +118,7 @@ impl Checks {
                 points.push(SeriesPoint { watched_ms: watched.0, assessment });
             }
         }
-        self.silence.reading(&context.node.view(), &split, (key, traffic), now).map(Some)
+        self.silence.reading(&context.node.view(), &split, key, traffic, now).map(Some)
     }
 
     /// Returns the digest of the series that led to `evidence`. The series is stored in the

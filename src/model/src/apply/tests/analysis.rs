@@ -72,7 +72,8 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
             request * 1000 / load.per_second,
         );
     }
-    (report.watched, report.report) = (Millis::from_secs(seconds), recorder.report());
+    report.watched = Millis::from_secs(seconds);
+    report.report = recorder.report();
     report
 }
 
@@ -80,11 +81,11 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
 fn readings(deploy: &SecondDeploy, report: &TrialReport, seconds: u64) -> Readings {
     let key = TrialKey::of(&deploy.world.deployment()).unwrap();
     let mut traffic = TrialTraffic::default();
-    traffic.add(&key, (&GatewayId("edge".into()), "edge"), report);
+    traffic.add(&key, &GatewayId("edge".into()), "edge", report);
     let mut silence = GatewaySilence::default();
     let mut read = |now| {
         silence
-            .reading(&deploy.world.tables, &deploy.split(), (key.clone(), traffic.clone()), now)
+            .reading(&deploy.world.tables, &deploy.split(), key.clone(), traffic.clone(), now)
             .unwrap()
     };
     read(Millis(0));

@@ -151,7 +151,8 @@ fn events_are_one_chain_in_time_that_never_runs_backwards() {
     let mut at = Timestamp(0);
     for event in &events {
         assert!(event.previous == head && event.at >= at, "{event:?}");
-        (head, at) = (event.chain_hash(), event.at);
+        head = event.chain_hash();
+        at = event.at;
     }
     let cluster: Cluster = world.get(Key::all());
     assert_eq!((cluster.event_head, cluster.event_count), (head, events.len() as u64));

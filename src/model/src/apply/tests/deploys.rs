@@ -31,7 +31,9 @@ fn push(world: &mut World, branch: &str, number: u8) -> BuildId {
 fn request_for(world: &mut World, branch: &str, number: u8, why: Cause) -> BuildId {
     let mut action = request(number);
     let BuildAction::Request { git_ref, cause, again, .. } = &mut action else { unreachable!() };
-    (*git_ref, *again, *cause) = (format!("refs/heads/{branch}"), why == Cause::Manual, why);
+    *git_ref = format!("refs/heads/{branch}");
+    *again = why == Cause::Manual;
+    *cause = why;
     let Subject::Build(id) = world.ok(action).outcome.subject else { unreachable!() };
     id
 }

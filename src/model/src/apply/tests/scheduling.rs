@@ -39,7 +39,8 @@ fn cron(expression: &str) -> PipelineAction {
 fn repeat(world: &mut World, because: Cause) -> Option<BuildId> {
     let mut action = request(1);
     if let BuildAction::Request { cause, again, .. } = &mut action {
-        (*cause, *again) = (because, true);
+        *cause = because;
+        *again = true;
     }
     let Subject::Build(id) = world.try_apply(action).ok()?.outcome.subject else {
         panic!("not a build")

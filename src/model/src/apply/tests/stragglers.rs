@@ -33,7 +33,8 @@ fn catch_up(
     targets: impl IntoIterator<Item = u32>,
     given_up: impl IntoIterator<Item = u32>,
 ) -> EnvironmentAction {
-    let (name, pipeline) = (name("production"), name("shop"));
+    let pipeline = name("shop");
+    let name = name("production");
     EnvironmentAction::CatchUp { name, pipeline, targets: set(targets), given_up: set(given_up) }
 }
 

@@ -76,22 +76,24 @@ fn make_offer<T: Tables>(
     let scopes = Scopes::of(&*context.tables, &build)?;
     let mut offer =
         Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
-    let unchanged = scopes
-        .unchanged(&*context.tables, lookup.inputs)?
-        .filter(|_| !build.reuse.is_forced && !build.is_of_fork());
-    offer.unchanged_since =
-        unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
+    let unchanged = scopes.unchanged(&*context.tables, lookup.inputs)?;
+    if !build.reuse.is_forced && !build.is_of_fork() {
+        offer.unchanged_since =
+            unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
+    }
 
-    for key in lookup.caches.iter().filter(|_| offer.unchanged_since.is_none()) {
-        let found = scopes.cache(&*context.tables, &build, *key)?;
-        let is_exact = found.as_ref().is_some_and(|saved| saved.cache.key == *key);
-        offer.caches.push(found.as_ref().map(|saved| OfferedCache {
-            index: saved.cache.index,
-            is_exact,
-            saved_by: saved.saved_by,
-        }));
-        if let Some(saved) = found {
-            saved.put_as_used(context.tables)?;
+    if offer.unchanged_since.is_none() {
+        for key in &lookup.caches {
+            let found = scopes.cache(&*context.tables, &build, *key)?;
+            let is_exact = found.as_ref().is_some_and(|saved| saved.cache.key == *key);
+            offer.caches.push(found.as_ref().map(|saved| OfferedCache {
+                index: saved.cache.index,
+                is_exact,
+                saved_by: saved.saved_by,
+            }));
+            if let Some(saved) = found {
+                saved.put_as_used(context.tables)?;
+            }
         }
     }
 
@@ -120,7 +122,8 @@ fn save_cache<T: Tables>(
     // A cache with the same key exists if two builds ran concurrently, or if the objects of the
     // first cache were lost.
     let same = family.iter().find(|saved| saved.cache.key == cache.key);
-    if let Some(replaced) = same.or(family.first().filter(|_| family.len() >= FAMILY_MAX)) {
+    let evicted = if family.len() >= FAMILY_MAX { family.first() } else { None };
+    if let Some(replaced) = same.or(evicted) {
         replaced.remove(tables)?;
     }
 
@@ -168,7 +171,8 @@ pub(crate) fn take_unchanged<T: Tables>(
         found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
 
     // This build is not indexed by its inputs, so later builds refer to the build that really ran.
-    (build.reuse.unchanged_since, build.reuse.inputs) = (offered, None);
+    build.reuse.unchanged_since = offered;
+    build.reuse.inputs = None;
     CacheTotals::change(context.tables, |totals| totals.unchanged_builds += 1)?;
     close_attempt(context, &mut build, AttemptEnd::Succeeded, log)?;
     pass_states(context, &mut build, BuildState::ReadyToDeploy)?;

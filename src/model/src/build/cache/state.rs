@@ -70,8 +70,9 @@ impl SavedCache {
             before.remove(tables)?;
         }
         CacheTotals::change(tables, |totals| {
-            (totals.count, totals.bytes, totals.uses) =
-                (totals.count + 1, totals.bytes + self.bytes, totals.uses + 1);
+            totals.count += 1;
+            totals.bytes += self.bytes;
+            totals.uses += 1;
             self.last_use = totals.uses;
         })?;
         tables.put(&self.listed())?;
@@ -195,6 +196,8 @@ pub(crate) fn follow_build(
         return Ok(());
     };
     CacheTotals::change(tables, |totals| {
-        attempt.facts.caches.iter().for_each(|cache| totals.results[cache.result as usize] += 1)
+        for cache in &attempt.facts.caches {
+            totals.results[cache.result as usize] += 1;
+        }
     })
 }

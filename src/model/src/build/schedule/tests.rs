@@ -215,7 +215,8 @@ fn verification_avoids_the_runner_that_lost_it_and_after_two_losses_prefers_even
         (&[4, 4, 0], &["r1", "r1"], "other-runner"),
     ] {
         let mut input = input_after_losses(free, losers);
-        (input.queue[0].avoided, input.queue[0].is_repetition) = (Some(name("r0")), true);
+        input.queue[0].avoided = Some(name("r0"));
+        input.queue[0].is_repetition = true;
         assert_eq!(placement(&input), expected, "{free:?}, lost by {losers:?}");
     }
 }

@@ -67,7 +67,8 @@ pub(crate) fn create<T: Tables>(
         context.tables,
         &environment,
         &release,
-        (request.purpose, request.is_forced),
+        request.purpose,
+        request.is_forced,
         Some(&request.by),
         context.steady,
     )?;
@@ -137,10 +138,18 @@ pub(crate) fn create<T: Tables>(
     rollout.blocked = blocked(&environment, Some(&deployment), &rollout, context.at)
         .or(Some(BlockReason::Planning));
     context.tables.put(&OpenRollout::of(&rollout))?;
-    let subject = Subject::Rollout(id);
+    announce(context, &rollout, request.is_forced);
+    pins::pin(context, &release, &rollout, &deployment, request.kept_secrets)?;
+    take_place(context, &rollout, &mut deployment)?;
+    enqueue(context, rollout, deployment)
+}
+
+/// Reports a new rollout, in the result of the command and as an event.
+fn announce<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout, is_forced: bool) {
+    let subject = Subject::Rollout(rollout.id);
     context.created.push(subject.clone());
 
-    let event = context.event(subject.clone(), EventKind::RolloutCreated);
+    let event = context.event(subject, EventKind::RolloutCreated);
     event
         .data(DataKey::Pipeline, &rollout.pipeline)
         .data(DataKey::Environment, &rollout.environment)
@@ -149,15 +158,22 @@ pub(crate) fn create<T: Tables>(
         .data(DataKey::By, &rollout.by)
         .why_given(rollout.start_reason.why());
 
-    if request.is_forced {
+    if is_forced {
         event.data(DataKey::Forced, true);
     }
-    pins::pin(context, &release, &rollout, &deployment, request.kept_secrets)?;
-    take_place(context, &rollout, &mut deployment)?;
+}
+
+/// Makes a new rollout the next deploy or rollback of its deployment, reports what blocks it, and
+/// saves both.
+fn enqueue<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: Rollout,
+    mut deployment: Deployment,
+) -> Result<Subject, RuleError> {
     match rollout.purpose {
-        Purpose::Deploy => deployment.next = Some(id),
+        Purpose::Deploy => deployment.next = Some(rollout.id),
         Purpose::Rollback => {
-            deployment.rollback = Some(id);
+            deployment.rollback = Some(rollout.id);
             hold::set(context, &mut deployment, rollout.start_reason.why());
             traffic::roll_back(context, &mut deployment, &rollout)?;
         }
@@ -166,7 +182,7 @@ pub(crate) fn create<T: Tables>(
     if let Some(blocked) =
         rollout.blocked.as_ref().filter(|blocked| **blocked != BlockReason::Planning)
     {
-        blocked.describe(context.event(subject, EventKind::RolloutBlocked));
+        blocked.describe(context.event(Subject::Rollout(rollout.id), EventKind::RolloutBlocked));
     }
     if let Some(BlockReason::Approval { missing, .. }) = rollout.blocked {
         named_event(context, &rollout, EventKind::RolloutApprovalRequested)

@@ -111,7 +111,9 @@ pub(crate) fn assign_targets<T: Tables>(
 pub(crate) fn record_elapsed<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
-    (wave, step, targets): (u32, u32, u64),
+    wave: u32,
+    step: u32,
+    targets: u64,
     elapsed: Millis,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open_head(context, id, RefusedStep::Watch)?;
@@ -124,22 +126,36 @@ pub(crate) fn record_elapsed<T: Tables>(
     save_head(context, rollout)
 }
 
+/// A gate, and its place in the plan of a rollout.
+pub(crate) struct GatePosition {
+    pub wave: u32,
+    pub step: u32,
+    pub gate: Gate,
+}
+
+impl GatePosition {
+    /// The main gate of the step that `rollout` is in.
+    fn current(rollout: &Rollout) -> Self {
+        Self { wave: rollout.wave, step: rollout.step, gate: rollout.gate }
+    }
+}
+
 /// Records the verdict of a gate and takes the step that follows from it.
 pub(crate) fn record_verdict<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
-    at: (u32, u32, Gate),
+    position: GatePosition,
     verdict: Verdict,
     evidence: &Evidence,
 ) -> Result<Subject, RuleError> {
     let rollout = open(context, id, RefusedStep::Judge)?;
-    judge(context, rollout, at, verdict, evidence.clone())
+    judge(context, rollout, position, verdict, evidence.clone())
 }
 
 fn judge<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
-    (wave, step, gate): (u32, u32, Gate),
+    GatePosition { wave, step, gate }: GatePosition,
     verdict: Verdict,
     evidence: Evidence,
 ) -> Result<Subject, RuleError> {
@@ -199,6 +215,19 @@ fn judge<T: Tables>(
         at,
     });
 
+    act_on_verdict(context, rollout, gate, verdict, evidence)
+}
+
+/// Continues, pauses or rolls back, after the verdict on a gate of the current step.
+fn act_on_verdict<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+    gate: Gate,
+    verdict: Verdict,
+    evidence: Evidence,
+) -> Result<Subject, RuleError> {
+    let wave = rollout.wave;
+    let leads = gate == rollout.gate;
     match verdict {
         Verdict::Pass | Verdict::Overridden if leads => pass(context, rollout),
         Verdict::Pass | Verdict::Overridden => {
@@ -295,23 +324,7 @@ pub(crate) fn promote<T: Tables>(
     why: Option<String>,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Promote)?;
-    if rollout.state == RolloutState::Blocked
-        && approvals_missing(
-            &context.environment(&rollout.environment)?.policy.protection,
-            &rollout,
-        ) > 0
-    {
-        return Err(ProtectionRejection::NotApproved(id).into());
-    }
-
-    if !rollout.state.is_forward() {
-        return Err(illegal(&rollout, RefusedStep::Promote));
-    }
-    if rollout.gate == Gate::Before {
-        return Err(TaskRejection::MigrationPending(id).into());
-    }
-
-    check_operator(&context.environment(&rollout.environment)?, &context.principal, "skip a gate")?;
+    check_promotable(context, &rollout)?;
     let members = members(context.tables, &rollout.environment)?;
     if rollout.settings.checks_regions
         && let Some((region, _)) =
@@ -366,9 +379,32 @@ pub(crate) fn promote<T: Tables>(
     }
 
     rollout.paused = None;
-    let at = (rollout.wave, rollout.step, rollout.gate);
+    let position = GatePosition::current(&rollout);
     let by = context.principal.clone();
-    judge(context, rollout, at, Verdict::Overridden, Evidence::Promoted { by, why })
+    judge(context, rollout, position, Verdict::Overridden, Evidence::Promoted { by, why })
+}
+
+/// Rejects a promotion that force would not allow either.
+fn check_promotable<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &Rollout,
+) -> Result<(), RuleError> {
+    if rollout.state == RolloutState::Blocked
+        && approvals_missing(&context.environment(&rollout.environment)?.policy.protection, rollout)
+            > 0
+    {
+        return Err(ProtectionRejection::NotApproved(rollout.id).into());
+    }
+
+    if !rollout.state.is_forward() {
+        return Err(illegal(rollout, RefusedStep::Promote));
+    }
+    if rollout.gate == Gate::Before {
+        return Err(TaskRejection::MigrationPending(rollout.id).into());
+    }
+
+    check_operator(&context.environment(&rollout.environment)?, &context.principal, "skip a gate")?;
+    Ok(())
 }
 
 /// Ends a pause. After a suspect or inconclusive verdict, or a failed task, the step is repeated,
@@ -418,7 +454,8 @@ fn pass<T: Tables>(
         return end(context, rollout, RolloutState::Deployed, None);
     }
 
-    (rollout.wave, rollout.step) = (rollout.wave + 1, 0);
+    rollout.wave += 1;
+    rollout.step = 0;
     rollout.sets.late.clear();
     if rollout.state != RolloutState::RollingOut {
         move_to(context, &mut rollout, RolloutState::RollingOut, None)?;
@@ -460,8 +497,8 @@ fn skip_bake<T: Tables>(
     rollout: Rollout,
     Statement { by, why, .. }: Statement,
 ) -> Result<Subject, RuleError> {
-    let step = (rollout.wave, rollout.step, rollout.gate);
-    judge(context, rollout, step, Verdict::Overridden, Evidence::Promoted { by, why })
+    let position = GatePosition::current(&rollout);
+    judge(context, rollout, position, Verdict::Overridden, Evidence::Promoted { by, why })
 }
 
 /// Begins the next round of analysis, because the reports of round `after` are full. Also returns

@@ -89,9 +89,10 @@ pub(crate) fn apply<T: Tables>(
             step,
             targets_assigned: targets,
             elapsed,
-        } => forward::record_elapsed(context, *rollout, (*wave, *step, *targets), *elapsed),
+        } => forward::record_elapsed(context, *rollout, *wave, *step, *targets, *elapsed),
         RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
-            forward::record_verdict(context, *rollout, (*wave, *step, *gate), *verdict, evidence)?;
+            let position = forward::GatePosition { wave: *wave, step: *step, gate: *gate };
+            forward::record_verdict(context, *rollout, position, *verdict, evidence)?;
             create::create_following_rollouts(context, *rollout)
         }
         RolloutAction::BeginRound { rollout, after } => {

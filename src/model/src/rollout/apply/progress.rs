@@ -110,7 +110,9 @@ impl Progress {
                 .filter(|chunk| chunk.is_changed)
                 .map(|chunk| chunk.targets);
             put_head_and_chunks(context.tables, head, &Vec::from_iter(changed))?;
-            if let Some(evidence) = evidence.filter(|_| has_new_failure) {
+            if let Some(evidence) = evidence
+                && has_new_failure
+            {
                 context.tables.put(&evidence)?;
             }
         }
@@ -152,7 +154,9 @@ impl AtWork {
 
         chunk.is_changed |= counted.is_changed;
         self.is_counted |= counted.is_changed;
-        if let Some(failure) = observation.report.failure.clone().filter(|_| counted.is_failed) {
+        if counted.is_failed
+            && let Some(failure) = observation.report.failure.clone()
+        {
             let target = observation.target;
             let reverting = counted.is_reverting;
             self.is_counted |=
@@ -223,10 +227,10 @@ fn is_last_step<T: ReadTables>(
             target => sets.changed.contains(target).then_some(AssignedBy::Change(preempted)),
         });
         let head: Option<RolloutHead> = tables.get(&key(preempted.0))?;
-        let Some(next) = head
-            .and_then(|head| head.preempted_by)
-            .filter(|_| last.is_none() || last == assigned_by)
-        else {
+        if last.is_some() && last != assigned_by {
+            return Ok(false);
+        }
+        let Some(next) = head.and_then(|head| head.preempted_by) else {
             return Ok(false);
         };
         preempted = next;

@@ -141,9 +141,8 @@ fn roll_out_rotation<T: Tables>(
     context.put_deployment(&mut deployment)?;
     let environment = &deployment.environment;
     let unchanged = Subject::Environment(environment.clone());
-    let (Some(rotation), Some(stable)) = (rotation, &deployment.stable) else {
-        return Ok(unchanged);
-    };
+    let Some(rotation) = rotation else { return Ok(unchanged) };
+    let Some(stable) = &deployment.stable else { return Ok(unchanged) };
 
     let mut kept = pins::pinned(context, stable, environment)?;
     let mut is_outdated = false;
@@ -206,7 +205,7 @@ fn copy_release<T: Tables>(
     }
 
     context.tables.put(&pipeline)?;
-    let file = pin(context, (&pipeline, &base.commit), file, Some(&base.file))?;
+    let file = pin(context, &pipeline, &base.commit, file, Some(&base.file))?;
     let release = Release {
         id: id.clone(),
         file,

@@ -68,7 +68,7 @@ pub(crate) fn request<T: Tables>(
             ),
         });
     }
-    begin(context, deployment, (waiting, target), why)
+    begin(context, deployment, waiting, target, why)
 }
 
 /// Begins a round of healing with some of `targets`. Does nothing if the next round may not begin
@@ -95,7 +95,9 @@ pub(crate) fn heal<T: Tables>(
     let event = context.event(subject.clone(), EventKind::EnvironmentRestartRequested);
     event.data(DataKey::Pipeline, pipeline).data(DataKey::Targets, chosen.len());
     event.why("its probes keep failing");
-    if let Some(only) = chosen.first().filter(|_| chosen.len() == 1) {
+    if let Some(only) = chosen.first()
+        && chosen.len() == 1
+    {
         event.data(DataKey::Target, only);
     }
     deployment.healing = Some(Healing { round, targets: chosen, at: context.at });
@@ -106,7 +108,8 @@ pub(crate) fn heal<T: Tables>(
 fn begin<T: Tables>(
     context: &mut Context<'_, T>,
     mut deployment: Deployment,
-    (waiting, target): (RoaringBitmap, Option<&TargetName>),
+    waiting: RoaringBitmap,
+    target: Option<&TargetName>,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(deployment.environment.clone());
@@ -176,7 +179,8 @@ fn take_step<T: Tables>(
             context.event(subject, EventKind::EnvironmentRestartAdvanced)
         }
         RestartStep::End(state) => {
-            (restart.state, restart.waiting) = (state, RoaringBitmap::new());
+            restart.state = state;
+            restart.waiting = RoaringBitmap::new();
             context
                 .event(subject, EventKind::EnvironmentRestartEnded)
                 .moved(RestartState::Restarting.name(), state.name())

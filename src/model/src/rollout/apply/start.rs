@@ -51,27 +51,7 @@ pub(super) fn start<T: Tables>(
     let release = context.release(&rollout.release)?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     let place = Subject::Environment(rollout.environment.clone());
-    match blocked(&environment, Some(&deployment), &rollout, context.at) {
-        Some(BlockReason::Rollout(holder)) => {
-            return Err(Rejection::Held {
-                subject: Subject::Rollout(id),
-                holder: Subject::Rollout(holder),
-            }
-            .into());
-        }
-        Some(BlockReason::Frozen(_)) => return Err(Rejection::Frozen(place).into()),
-        // The plan was made before the restart or freeze window began, or before the environment's
-        // protection became stricter.
-        Some(
-            BlockReason::Restart
-            | BlockReason::Window { .. }
-            | BlockReason::Promotion(_)
-            | BlockReason::Approval { .. },
-        ) => {
-            return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
-        }
-        Some(BlockReason::Planning) | None => {}
-    }
+    check_unblocked(&rollout, blocked(&environment, Some(&deployment), &rollout, context.at))?;
 
     let members = members(context.tables, &environment.name)?;
     if !basis.is_current(context.tables, plan, &environment, &members, &deployment)? {
@@ -80,11 +60,11 @@ pub(super) fn start<T: Tables>(
 
     // Nothing that the plan depends on has changed, so the leader would retry a rejected start
     // forever. The rollout is canceled instead.
-    let entry = (rollout.purpose, rollout.clearance.is_forced);
-    let checked =
-        check_release(context.tables, &environment, &release, Some(&deployment), rollout.purpose);
-    if let Err(error) =
-        checked.and_then(|()| check_entry(context.tables, &environment, &release, entry))
+    let purpose = rollout.purpose;
+    let is_forced = rollout.clearance.is_forced;
+    let checked = check_release(context.tables, &environment, &release, Some(&deployment), purpose);
+    if let Err(error) = checked
+        .and_then(|()| check_entry(context.tables, &environment, &release, purpose, is_forced))
     {
         return match error {
             RuleError::Rejected(rejection) => cancel(context, rollout, rejection),
@@ -148,12 +128,44 @@ pub(super) fn start<T: Tables>(
     deployment.placement = placed;
     context.put_deployment(&mut deployment)?;
     move_to(context, &mut rollout, RolloutState::Deploying, None)?;
+    begin_first_step(context, rollout)
+}
+
+/// Rejects the start of a rollout that waits for anything but its plan.
+fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(), RuleError> {
+    let subject = Subject::Rollout(rollout.id);
+    let rejection = match reason {
+        Some(BlockReason::Planning) | None => return Ok(()),
+        Some(BlockReason::Rollout(holder)) => {
+            Rejection::Held { subject, holder: Subject::Rollout(holder) }
+        }
+        Some(BlockReason::Frozen(_)) => {
+            Rejection::Frozen(Subject::Environment(rollout.environment.clone()))
+        }
+        // The plan was made before the restart or freeze window began, or before the environment's
+        // protection became stricter.
+        Some(
+            BlockReason::Restart
+            | BlockReason::Window { .. }
+            | BlockReason::Promotion(_)
+            | BlockReason::Approval { .. },
+        ) => Rejection::PlanOutdated(subject),
+    };
+    Err(rejection.into())
+}
+
+/// Saves a rollout that has just started, and queues its migration if it has one.
+fn begin_first_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+) -> Result<Subject, RuleError> {
     if rollout.present_step().is_none_or(|step| step.gate != Gate::Before) {
         return save(context, rollout);
     }
 
     // Save the rollout first, because choosing the migration's target reads the stored plan.
     rollout.gate = Gate::Before;
+    let id = rollout.id;
     save(context, rollout)?;
     let mut rollout = context.rollout_head(id)?;
     task::lifecycle::begin_step(context, &mut rollout)?;
@@ -203,7 +215,9 @@ fn assigned_before(rollout: &Rollout, members: &RoaringBitmap) -> PreviousAssign
             &(targets - &rollout.sets.changed) - &rollout.sets.reverted;
     }
     *assigned.entry(Some(rollout.release.clone())).or_default() |= moved;
-    assigned.values_mut().for_each(|targets| *targets &= members);
+    for targets in assigned.values_mut() {
+        *targets &= members;
+    }
     assigned.retain(|release, targets| *release != rollout.stable && !targets.is_empty());
     assigned.into_iter().collect()
 }

@@ -156,17 +156,7 @@ pub(super) fn end<T: Tables>(
     let gave_up =
         end == RolloutState::Failed && was_forward && rollout.purpose == Purpose::Rollback;
     if gave_up {
-        // A target that has left the environment is not retained. If it returns, it gets the stable
-        // release.
-        let members = members(context.tables, &rollout.environment)?;
-        for (release, targets) in &rollout.before {
-            ((targets & &members) - &rollout.sets.changed)
-                .into_iter()
-                .for_each(|index| deployment.retain(index, release.clone()));
-        }
-        for index in &rollout.sets.changed & &members {
-            deployment.retain(index, Some(rollout.release.clone()));
-        }
+        retain_assignments(context, &mut deployment, &rollout)?;
     }
 
     if rollout.started_at.is_some()
@@ -180,33 +170,15 @@ pub(super) fn end<T: Tables>(
     if end == RolloutState::Preempted {
         // The rollback must find these targets on the release that this rollout assigned, not on a
         // release on which they were retained earlier.
-        (&rollout.sets.changed | &rollout.sets.reverted)
-            .iter()
-            .for_each(|index| _ = deployment.stop_retaining(index));
+        for index in &rollout.sets.changed | &rollout.sets.reverted {
+            deployment.stop_retaining(index);
+        }
     } else if was_back {
         settle_reverted(context, &mut deployment, &rollout)?;
     }
 
     if end == RolloutState::Deployed {
-        let members = members(context.tables, &rollout.environment)?;
-        settle_left_out(context, &mut deployment, &rollout, &members)?;
-        free_ports(context, &deployment, &rollout, &members)?;
-        deployment.stable = Some(rollout.release.clone());
-        restore::attach::rollout_deployed(context, &mut deployment)?;
-        // The failures were those of the replaced release. If this one fails too, the leader
-        // records that again.
-        if rollout.purpose == Purpose::Rollback && deployment.failing.take().is_some() {
-            let subject = Subject::Environment(rollout.environment.clone());
-            let event = context.event(subject, EventKind::EnvironmentRequestsRecovered);
-            event.data(DataKey::Pipeline, &deployment.pipeline);
-        }
-        hold::lift_after(context, &mut deployment, &rollout);
-        traffic::complete(context, &mut deployment, &rollout)?;
-        task::lifecycle::adopt_schedules(
-            context,
-            &context.release(&rollout.release)?,
-            &rollout.environment,
-        )?;
+        make_stable(context, &mut deployment, &rollout)?;
     } else if end == RolloutState::Canceled || was_back && end != RolloutState::Preempted {
         // A rollback that turned back may have left the traffic to another rollback, which may have
         // been canceled since.
@@ -233,6 +205,54 @@ pub(super) fn end<T: Tables>(
     context.put_deployment(&mut deployment)?;
     context.tables.delete::<OpenRollout>(&OpenRollout::of(&rollout).key())?;
     save(context, rollout)
+}
+
+/// Keeps each target of `rollout` on the release that it is assigned now.
+fn retain_assignments<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &Rollout,
+) -> Result<(), RuleError> {
+    // A target that has left the environment is not retained. If it returns, it gets the stable
+    // release.
+    let members = members(context.tables, &rollout.environment)?;
+    for (release, targets) in &rollout.before {
+        for index in (targets & &members) - &rollout.sets.changed {
+            deployment.retain(index, release.clone());
+        }
+    }
+    for index in &rollout.sets.changed & &members {
+        deployment.retain(index, Some(rollout.release.clone()));
+    }
+    Ok(())
+}
+
+/// Makes the release of a deployed rollout the stable one.
+fn make_stable<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &Rollout,
+) -> Result<(), RuleError> {
+    let members = members(context.tables, &rollout.environment)?;
+    settle_left_out(context, deployment, rollout, &members)?;
+    free_ports(context, deployment, rollout, &members)?;
+    deployment.stable = Some(rollout.release.clone());
+    restore::attach::rollout_deployed(context, deployment)?;
+    // The failures were those of the replaced release. If this one fails too, the leader
+    // records that again.
+    if rollout.purpose == Purpose::Rollback && deployment.failing.take().is_some() {
+        let subject = Subject::Environment(rollout.environment.clone());
+        let event = context.event(subject, EventKind::EnvironmentRequestsRecovered);
+        event.data(DataKey::Pipeline, &deployment.pipeline);
+    }
+    hold::lift_after(context, deployment, rollout);
+    traffic::complete(context, deployment, rollout)?;
+    task::lifecycle::adopt_schedules(
+        context,
+        &context.release(&rollout.release)?,
+        &rollout.environment,
+    )?;
+    Ok(())
 }
 
 /// Lifts the quarantine of `release`, if there is one.

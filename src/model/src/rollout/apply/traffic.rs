@@ -46,7 +46,10 @@ pub(super) fn start<T: Tables>(
             .filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
     }
 
-    let Some(old) = rollout.stable.as_ref().filter(|_| rollout.settings.unsplit.is_none()) else {
+    if rollout.settings.unsplit.is_some() {
+        return Ok(());
+    }
+    let Some(old) = rollout.stable.as_ref() else {
         return Ok(());
     };
     let settings = &rollout.settings;
@@ -276,7 +279,8 @@ impl Trial {
 
             trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
             weighted += u64::from(shares.weight.0) * targets.len();
-            (all_healthy, all) = (all_healthy + healthy, all + targets.len());
+            all_healthy += healthy;
+            all += targets.len();
         }
 
         let paired = Weight::of(all_healthy, all);

@@ -121,38 +121,7 @@ pub(super) fn conclude(
         is_final.then(|| of_query(Verdict::Inconclusive, QueryResult::Unanswered(error.clone())))
     };
     match reading {
-        GateReading::Http(HttpReading { requests, failed, last_failure }) => {
-            let success = gate.success.unwrap_or(BasisPoints::ALL);
-            let exceeds = |of: u64| {
-                failed * u64::from(BasisPoints::ALL.0)
-                    > of * u64::from(BasisPoints::ALL.0 - success.0)
-            };
-            let expected = (duration.0 * HTTP_REQUESTS_PER_SECOND / 1000)
-                .max(HTTP_REQUESTS_MIN)
-                .max(*requests);
-            let is_complete = is_over
-                && *requests
-                    >= if is_late { HTTP_REQUESTS_MIN } else { http_requests_needed(duration) };
-            let verdict = match () {
-                () if exceeds(if is_complete { *requests } else { expected }) => failure,
-                () if is_complete => Verdict::Pass,
-                () if is_late => Verdict::Inconclusive,
-                () => return None,
-            };
-
-            let path = gate.http.clone().unwrap_or_default();
-            let last_failure = last_failure.clone();
-            Some((
-                verdict,
-                Evidence::Http {
-                    path,
-                    requests: *requests,
-                    failed: *failed,
-                    success,
-                    last_failure,
-                },
-            ))
-        }
+        GateReading::Http(reading) => conclude_http(gate, reading, duration, elapsed, failure),
         GateReading::Query(QueryReading { last: Ok(value), violations, within_bounds }) => {
             let verdict = match *violations {
                 0 if is_over && *within_bounds >= IN_A_ROW || is_late => Verdict::Pass,
@@ -197,6 +166,44 @@ pub(super) fn conclude(
             ))
         }
     }
+}
+
+/// Concludes an HTTP gate. `failure` is the verdict if too many requests have failed.
+fn conclude_http(
+    gate: &Gate,
+    reading: &HttpReading,
+    duration: Millis,
+    elapsed: Millis,
+    failure: Verdict,
+) -> Option<Conclusion> {
+    let HttpReading { requests, failed, last_failure } = reading;
+    let is_over = elapsed >= duration;
+    let is_late = elapsed.0 >= duration.0 + OVERTIME.0;
+
+    let success = gate.success.unwrap_or(BasisPoints::ALL);
+    let exceeds = |of: u64| {
+        failed * u64::from(BasisPoints::ALL.0) > of * u64::from(BasisPoints::ALL.0 - success.0)
+    };
+    let expected =
+        (duration.0 * HTTP_REQUESTS_PER_SECOND / 1000).max(HTTP_REQUESTS_MIN).max(*requests);
+    let is_complete = is_over
+        && *requests >= if is_late { HTTP_REQUESTS_MIN } else { http_requests_needed(duration) };
+    let verdict = if exceeds(if is_complete { *requests } else { expected }) {
+        failure
+    } else if is_complete {
+        Verdict::Pass
+    } else if is_late {
+        Verdict::Inconclusive
+    } else {
+        return None;
+    };
+
+    let path = gate.http.clone().unwrap_or_default();
+    let last_failure = last_failure.clone();
+    Some((
+        verdict,
+        Evidence::Http { path, requests: *requests, failed: *failed, success, last_failure },
+    ))
 }
 
 /// Formats a value with six significant digits. State stores text because it holds no

@@ -50,7 +50,8 @@ impl GatewaySilence {
         &mut self,
         tables: &T,
         split: &Split,
-        (key, traffic): (TrialKey, TrialTraffic),
+        key: TrialKey,
+        traffic: TrialTraffic,
         now: Millis,
     ) -> Result<TrafficReading, TablesError> {
         let pipeline = &key.pipeline;
@@ -143,7 +144,9 @@ pub(super) fn conclude(
     elapsed: Millis,
     reading: &TrafficReading,
 ) -> Option<Conclusion> {
-    if let Some(fuse) = reading.traffic.fuse.as_ref().filter(|_| split.has_fuse) {
+    if let Some(fuse) = reading.traffic.fuse.as_ref()
+        && split.has_fuse
+    {
         return Some((Verdict::Fail, Evidence::Fuse(fuse.clone())));
     }
     if !rollout.pending.contains(&Gate::Analysis) {

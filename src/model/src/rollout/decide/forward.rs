@@ -294,9 +294,12 @@ fn without_ports<T: ReadTables>(
 ) -> Result<RoaringBitmap, TablesError> {
     let release: Option<Release> =
         if targets.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
-    release.map_or(Ok(RoaringBitmap::new()), |release| {
-        port_leases::without_ports(tables, targets, &rollout.environment, &release)
-    })
+    match release {
+        Some(release) => {
+            port_leases::without_ports(tables, targets, &rollout.environment, &release)
+        }
+        None => Ok(RoaringBitmap::new()),
+    }
 }
 
 fn too_many_failures<T: ReadTables>(

@@ -63,7 +63,9 @@ impl ChangedInputs {
     /// does not show which targets those are.
     pub fn of<'c>(changes: impl IntoIterator<Item = &'c Change>, moved: RoaringBitmap) -> Self {
         let mut changed = Self { targets: moved, ..Self::default() };
-        changes.into_iter().for_each(|change| changed.add(change));
+        for change in changes {
+            changed.add(change);
+        }
         changed
     }
 

@@ -60,7 +60,7 @@ impl Conditions {
         elapsed: Millis,
     ) -> Result<Self, TablesError> {
         let lost = lost_of(tables, &members(tables, &rollout.environment)?)?;
-        Self::with_presence(tables, rollout, (connected(tables)?, lost), elapsed)
+        Self::with_presence(tables, rollout, connected(tables)?, lost, elapsed)
     }
 
     /// Builds the conditions for a caller that already knows which targets are connected and which
@@ -71,7 +71,8 @@ impl Conditions {
     pub fn with_presence<T: ReadTables>(
         tables: &T,
         rollout: &Rollout,
-        (connected, lost): (RoaringBitmap, RoaringBitmap),
+        connected: RoaringBitmap,
+        lost: RoaringBitmap,
         elapsed: Millis,
     ) -> Result<Self, TablesError> {
         let blocked =

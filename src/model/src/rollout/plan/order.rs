@@ -108,7 +108,9 @@ pub(crate) fn draw(
     rest.sort_by_key(|candidate| (candidate.zone, candidate.class));
     let ranks = self::ranks(&rest, |candidate| candidate.zone);
     let mut zone_len: BTreeMap<usize, u64> = BTreeMap::new();
-    rest.iter().for_each(|candidate| *zone_len.entry(candidate.zone).or_default() += 1);
+    for candidate in rest.iter() {
+        *zone_len.entry(candidate.zone).or_default() += 1;
+    }
     // A target's relative position within its zone, taken at the midpoint of its slot and scaled to
     // 2^32. Sorting by this position makes all zones advance at the same rate.
     let share = |candidate: &Candidate, rank: u64| {

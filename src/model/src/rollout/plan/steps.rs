@@ -40,7 +40,8 @@ impl Plan {
             for (place, bound) in bounds(input, count).into_iter().enumerate() {
                 let adds_targets = bound > changed;
                 if adds_targets {
-                    (changed, waves_left) = (bound, waves_left.saturating_sub(1));
+                    changed = bound;
+                    waves_left = waves_left.saturating_sub(1);
                     let converge = Step { gate: Gate::Convergence, checks: Vec::new(), weight };
                     let check = Step { gate: Gate::Check, checks: idle_checks.clone(), weight };
                     of_waves.push(
@@ -62,25 +63,31 @@ impl Plan {
                 }
 
                 let is_watched = !checks.is_empty() || bakes && waves_left > 0;
-                if let Some(steps) = of_waves
-                    .last_mut()
-                    .filter(|_| is_watched && (adds_targets || bakes && weight > before))
+                if is_watched
+                    && (adds_targets || bakes && weight > before)
+                    && let Some(steps) = of_waves.last_mut()
                 {
                     steps.push(Step { gate: Gate::Bake, checks: checks.clone(), weight });
                 }
             }
-            waves.iter_mut().zip(of_waves).for_each(|(wave, steps)| wave.steps = steps);
+            for (wave, steps) in waves.iter_mut().zip(of_waves) {
+                wave.steps = steps;
+            }
         }
 
         if settings.unsplit == Some(Unsplit::Rollback) {
             return;
         }
-        if let Some(first) = self.waves.first_mut().filter(|_| deploy.before.is_some()) {
+        if let Some(first) = self.waves.first_mut()
+            && deploy.before.is_some()
+        {
             first
                 .steps
                 .insert(0, Step { gate: Gate::Before, checks: Vec::new(), weight: Weight::ZERO });
         }
-        if let Some(last) = self.waves.last_mut().filter(|_| deploy.after.is_some()) {
+        if let Some(last) = self.waves.last_mut()
+            && deploy.after.is_some()
+        {
             let weight = last.steps.last().map_or(Weight::ZERO, |step| step.weight);
             last.steps.push(Step { gate: Gate::After, checks: Vec::new(), weight });
         }

@@ -23,7 +23,8 @@ impl Workload {
 
     /// Repeats the last report, even if nothing changed.
     pub(super) fn repeat(&mut self) {
-        (self.is_unsaid, self.said) = (true, None);
+        self.is_unsaid = true;
+        self.said = None;
     }
 
     fn is_settled(&self) -> bool {
@@ -67,7 +68,9 @@ impl Workload {
 
     fn dismiss(&mut self, place: usize) {
         let leaving = &mut self.instances[place];
-        (leaving.role, leaving.shown_leaving, leaving.is_confirmed) = (Role::Leaving, None, false);
+        leaving.role = Role::Leaving;
+        leaving.shown_leaving = None;
+        leaving.is_confirmed = false;
         self.is_unsaid = true;
     }
 
@@ -101,7 +104,10 @@ impl Workload {
         random: &mut Random,
         ports: &mut BTreeMap<u16, PortState>,
     ) {
-        let Some(place) = self.position(Role::Warm).filter(|_| !self.takes_warm_back()) else {
+        if self.takes_warm_back() {
+            return;
+        }
+        let Some(place) = self.position(Role::Warm) else {
             return;
         };
         if !self.keeps(&self.instances[place]) {

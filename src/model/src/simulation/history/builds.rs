@@ -25,7 +25,7 @@ impl History {
             let open = state::open_builds(&self.world.tables);
             // In histories that lose runners often, builds run one after another, so that some
             // builds use up all their attempts.
-            let oldest = open.first().filter(|_| self.losses == LOSSES_OFTEN);
+            let oldest = if self.losses == LOSSES_OFTEN { open.first() } else { None };
             if let Some(build) = oldest.or(self.random.pick(&open)).copied().cloned() {
                 self.build(build)?;
             }

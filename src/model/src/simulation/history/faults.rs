@@ -55,9 +55,9 @@ impl History {
                 self.agents[agent].replace();
                 // A new agent of the same name is admitted only when no message of the old one can
                 // arrive any more.
-                self.servers
-                    .iter_mut()
-                    .for_each(|server| server.inbox.retain(|message| message.agent != agent));
+                for server in &mut self.servers {
+                    server.inbox.retain(|message| message.agent != agent);
+                }
                 Ok(())
             }
             _ => self.presence(),
@@ -69,9 +69,10 @@ impl History {
     fn server_fault(&mut self) -> Step {
         let with_messages =
             self.servers.iter().position(|server| server.is_up && !server.inbox.is_empty());
-        let server = with_messages
-            .filter(|_| self.random.chance(40))
-            .unwrap_or_else(|| self.random.below(self.servers.len()));
+        let server = match with_messages {
+            Some(server) if self.random.chance(40) => server,
+            _ => self.random.below(self.servers.len()),
+        };
         if !self.servers[server].is_up {
             self.note("server came back");
             self.servers[server].come_back();
@@ -116,7 +117,9 @@ impl History {
             server.fall_silent(true, now);
         }
 
-        self.gateways.iter_mut().for_each(|gateway| gateway.lose_server(now));
+        for gateway in &mut self.gateways {
+            gateway.lose_server(now);
+        }
         for agent in 0..self.agents.len() {
             self.end_session(agent);
         }
@@ -139,7 +142,9 @@ impl History {
             gateway.away_since = gateway.away_since.map(|_| now);
         }
 
-        self.servers.iter_mut().for_each(|server| server.come_back());
+        for server in &mut self.servers {
+            server.come_back();
+        }
         self.change_leader()?;
         for server in 0..self.servers.len() {
             self.refresh(server);

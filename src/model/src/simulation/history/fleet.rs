@@ -72,9 +72,9 @@ impl History {
         let desired = view.assignments(target);
         if desired.iter().any(|(deployment, desired)| agent.is_news(deployment, desired)) {
             agent.following = view.index;
-            desired
-                .iter()
-                .for_each(|(deployment, desired)| agent.assign(deployment, desired.clone()));
+            for (deployment, desired) in desired.iter() {
+                agent.assign(deployment, desired.clone());
+            }
         }
     }
 
@@ -156,7 +156,9 @@ impl History {
         if applied.is_none() {
             // A rejected batch ends the agents' sessions, after which the agents report everything
             // again.
-            messages.iter().for_each(|message| self.end_session(message.agent));
+            for message in messages.iter() {
+                self.end_session(message.agent);
+            }
             return Ok(());
         }
 

@@ -121,7 +121,10 @@ impl History {
         let mut in_place =
             open.iter().filter(|rollout| rollout.settings.in_place && rollout.stable.is_some());
         let fragile = in_place.clone().find(|rollout| rollout.state == RolloutState::RollingBack);
-        let fragile = fragile.or(in_place.next()).filter(|_| self.random.chance(80));
+        let fragile = match fragile.or(in_place.next()) {
+            Some(fragile) if self.random.chance(80) => Some(fragile),
+            _ => None,
+        };
         let Some(rollout) = fragile.or(self.random.pick(&open)).cloned() else { return Ok(()) };
         self.note("rogue actor");
 

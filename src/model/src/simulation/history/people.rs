@@ -128,7 +128,8 @@ impl History {
         let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
         let former = deployment.and_then(|deployment| deployment.former(stable.as_ref()).cloned());
         let goal = if is_at_work && self.random.chance(50) { stable } else { former };
-        match goal.filter(|_| self.random.chance(90)).or(release) {
+        let chosen = if goal.is_some() && self.random.chance(90) { goal } else { release };
+        match chosen {
             Some(release) => {
                 self.note("rollback asked for");
                 self.start(environment, release, Purpose::Rollback)

@@ -65,13 +65,15 @@ impl History {
             }
 
             // People abort the rollouts that wait for a person's decision.
-            for rollout in open.iter().filter(|_| round % 20 == 19) {
-                let waits = self.waits.get(&rollout.id);
-                if rollout.paused.is_some() || waits.is_some_and(WaitReason::needs_person) {
-                    self.person(RolloutAction::Abort {
-                        rollout: rollout.id,
-                        why: Some("it waits for me".into()),
-                    })?;
+            if round % 20 == 19 {
+                for rollout in &open {
+                    let waits = self.waits.get(&rollout.id);
+                    if rollout.paused.is_some() || waits.is_some_and(WaitReason::needs_person) {
+                        self.person(RolloutAction::Abort {
+                            rollout: rollout.id,
+                            why: Some("it waits for me".into()),
+                        })?;
+                    }
                 }
             }
         }
@@ -138,7 +140,9 @@ impl History {
                 || deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
             // After a failed rollback, targets keep their release until the next deploy.
             let gave_up = since_deployed().any(|past| past.end == RolloutState::Failed);
-            if let Some(retained) = deployment.retained.first().filter(|_| !gave_up) {
+            if let Some(retained) = deployment.retained.first()
+                && !gave_up
+            {
                 return Err(format!(
                     "liveness: nobody is cordoned, and {place} retains {retained:?}"
                 ));

@@ -187,8 +187,10 @@ impl History {
             });
         }
 
-        let Some(id) = state::rollout_of(&command.action).filter(|_| !applied.outcome.replayed)
-        else {
+        if applied.outcome.replayed {
+            return;
+        }
+        let Some(id) = state::rollout_of(&command.action) else {
             return;
         };
         let rollout = self.rollout(id);
@@ -198,8 +200,10 @@ impl History {
 
         let deployment =
             state::deployment(&self.world.tables, &rollout.environment, &rollout.pipeline);
-        let Some(split) = deployment.and_then(|deployment| deployment.split).filter(|_| is_shifted)
-        else {
+        if !is_shifted {
+            return;
+        }
+        let Some(split) = deployment.and_then(|deployment| deployment.split) else {
             return;
         };
         self.note(match &split.phase {
@@ -249,10 +253,13 @@ fn traffic_reading(
 ) -> TrafficReading {
     let region = split.trial().and_then(|trial| trial.round.as_ref()?.region.as_deref());
     let at = split.at_gateway(region.unwrap_or_default());
-    let recorder = at.round.filter(|_| measured != Measured::Nothing).map(|round| {
+    let round = if measured == Measured::Nothing { None } else { at.round };
+    let recorder = round.map(|round| {
         let good = Outcome { failed: false, latency_us: Some(20_000) };
         let mut baseline = Totals::default();
-        (0..USERS).for_each(|_| baseline.record(good));
+        for _ in 0..USERS {
+            baseline.record(good);
+        }
         let mut recorder = Recorder::new(at.shares, round.limits, 0, baseline, 0);
         for number in 0..USERS {
             // One user at the lowest position of the split, and one at the first position above the
@@ -281,7 +288,7 @@ fn traffic_reading(
     };
 
     let mut traffic = TrialTraffic::default();
-    traffic.add(&key, (&GatewayId("edge".into()), "edge"), &report);
+    traffic.add(&key, &GatewayId("edge".into()), "edge", &report);
     let silent =
         (measured == Measured::SilentGateway).then(|| ("mute".to_owned(), GATEWAY_SILENCE_MAX));
     TrafficReading { key, traffic, silent: silent.into_iter().collect() }
@@ -303,6 +310,8 @@ fn gate_reading(gate: &pipeline_file::Gate, measured: Measured) -> GateReading {
     } else {
         Ok(if is_failing { 0.0 } else { 1.0 })
     };
-    (0..3).for_each(|_| reading.record(gate, answer.clone()));
+    for _ in 0..3 {
+        reading.record(gate, answer.clone());
+    }
     GateReading::Query(reading)
 }

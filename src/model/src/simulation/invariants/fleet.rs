@@ -44,7 +44,9 @@ impl Checks {
         if let FleetAction::Remove { .. } = action {
             self.said.retain(|(_, target), _| known.contains(*target));
             self.lost &= &known;
-            self.present.values_mut().for_each(|connected| *connected &= &known);
+            for connected in self.present.values_mut() {
+                *connected &= &known;
+            }
         }
 
         let count = state::cluster(tables).target_count;

@@ -84,9 +84,9 @@ impl Checks {
                     .iter()
                     .map(|id| history.rollout(*id))
                     .find(|open| open.preempted_by == Some(*rollout));
-                preempted.map_or(Ok(()), |preempted| {
-                    stays_as_it_was(history, &preempted, &history.rollout(*rollout))
-                })?;
+                if let Some(preempted) = preempted {
+                    stays_as_it_was(history, &preempted, &history.rollout(*rollout))?;
+                }
                 self.take_over(history, &history.rollout(*rollout));
             }
             Action::Rollout(RolloutAction::AssignTargets { rollout, .. }) => {
@@ -304,7 +304,9 @@ impl Checks {
 
                     let runs = runs(history, rollout, target)
                         .filter(|runs| Some(runs) != rollout.stable.as_ref());
-                    if let Some(runs) = runs.filter(|_| !rollout.sets.left_out.contains(target)) {
+                    if let Some(runs) = runs
+                        && !rollout.sets.left_out.contains(target)
+                    {
                         return Err(format!(
                             "7: {id} is rolled back, but target {target} runs {runs:?}, whatever it said"
                         ));

@@ -40,7 +40,8 @@ impl Checks {
             if steady < CLOCK_CONFIRM_AFTER {
                 return Err(format!("time: a clock was confirmed that jumped {steady} ago"));
             }
-            (self.began, self.runs) = (None, 0);
+            self.began = None;
+            self.runs = 0;
         }
         let adopted = applied.changes.iter().rev().find_map(|change| match change {
             Change::Cluster(cluster) => Some(cluster.clock.now),
