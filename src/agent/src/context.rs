@@ -4,10 +4,12 @@ use std::{path::PathBuf, sync::Arc, time::Instant};
 
 use tokio::sync::watch;
 
-use super::{
-    data_folder::Identity, deliver::Origin, exclusive::Exclusive, flags::Flags, launch::HostInfo,
-    layers::Layers, layout::Layout, options::Timing, ports_in_use::PortsInUse, reports::Reports,
-    tasks::console::Consoles,
+use crate::{
+    config::options::Timing,
+    delivery::{deliver::Origin, flags::Flags},
+    isolation::exclusive::Exclusive,
+    processes::{console::Consoles, launch::HostInfo, ports_in_use::PortsInUse},
+    state::{data_folder::Identity, layers::Layers, layout::Layout, reports::Reports},
 };
 use swell_distribution::Distributor;
 use swell_model::task::messages::AssignedTask;
@@ -15,7 +17,7 @@ use swell_sandbox::runtime::ShimRuntime;
 use swell_session::Servers;
 
 /// The shared state of one agent.
-pub(super) struct Context {
+pub(crate) struct Context {
     pub identity: Identity,
     pub data_dir: PathBuf,
     pub host: HostInfo,

@@ -17,24 +17,31 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::Instrument;
 
-use super::{
-    confinement::Confinement,
+use crate::{
+    config::options::{AgentError, AgentOptions},
     context::Context,
-    data_folder::{self, DataFolder},
+    converge::{
+        failing_probes::healing_of,
+        pipeline::{self, Assignment},
+        recover::load_journal,
+        running,
+    },
     decide::Desired,
-    exclusive::Exclusive,
-    failing_probes::healing_of,
-    flags::Flags,
-    launch::HostInfo,
-    layers::Layers,
-    layout::Layout,
-    ofrep,
-    options::{AgentError, AgentOptions},
-    pipeline::{self, Assignment},
-    ports_in_use::PortsInUse,
-    recover::load_journal,
-    reports::Reports,
-    session::{self, Following},
+    delivery::{flags::Flags, ofrep},
+    isolation::{confinement::Confinement, exclusive::Exclusive},
+    local_status,
+    processes::{launch::HostInfo, ports_in_use::PortsInUse},
+    session::{
+        connection::{self, Following},
+        drain,
+    },
+    state::{
+        data_folder::{self, DataFolder},
+        layers::Layers,
+        layout::Layout,
+        reports::Reports,
+    },
+    tasks,
 };
 use swell_distribution::Distributor;
 use swell_model::{
@@ -133,8 +140,8 @@ impl Agent {
 
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
-                super::tasks::run(Arc::clone(&context)),
-                super::local_status::serve(&context),
+                tasks::run(Arc::clone(&context)),
+                local_status::serve(&context),
                 ofrep::serve(listener, Arc::clone(&context.flags)),
                 context.flags.keep_saved()
             )
@@ -143,7 +150,7 @@ impl Agent {
         let following = watch::Sender::new(self.following());
         // At most one desired state is queued. The session stops reading while the queue is full.
         let (offers, mut offered) = mpsc::channel(1);
-        let session = tokio::spawn(session::keep(
+        let session = tokio::spawn(connection::keep(
             self.context.clone(),
             following.subscribe(),
             offers,
@@ -181,7 +188,7 @@ impl Agent {
         let context = Arc::clone(&self.context);
         let done = stop.child_token();
         let drained = async {
-            let drained = done.run_until_cancelled(super::drain::drain(&context)).await;
+            let drained = done.run_until_cancelled(drain::drain(&context)).await;
             done.cancel();
             Ok(drained
                 .unwrap_or_else(|| Err(AgentError::Drain("the agent was told to stop".to_owned()))))
@@ -211,7 +218,7 @@ impl Agent {
         match &self.desired {
             _ if desired.kept.is_empty() => {}
             Some(before) => desired.inherit(before),
-            None => desired.inherit(&super::running::as_desired(&self.context)),
+            None => desired.inherit(&running::as_desired(&self.context)),
         }
 
         if self.desired.as_ref() == Some(&desired) {

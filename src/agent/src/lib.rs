@@ -2,41 +2,20 @@
 //! no server is reachable. This crate does not depend on Raft, the HTTP handlers, or how desired
 //! state is computed.
 //!
-//! - `options`: options of an agent
+//! The modules form layers. Each imports only from those that are listed after it:
+//!
 //! - `host`: the top level, with one session and a task for each deployment
-//! - `drain`: lets an agent drain its own target
 //! - `local_status`: answers `swell agent --status`
-//! - `context`: the state that the session and the deployments share
-//! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
-//! - `session`, `session_error`: the connection to one server, and failover to another
-//! - `reports`: the newest report on each deployment, and its confirmations
-//! - `journal`: the durable state of one deployment
-//! - `decide`: pure rules that derive the next step from desired, recorded and observed state
-//! - `pipeline`: takes the steps of one deployment, one after the other
-//! - `steps`, `start`, `recover`, `disk`: the effects of each step on the disk and on processes
-//! - `failed_steps`: retries and reports failed steps
-//! - `ballast`: reserved space that is freed when the disk is full
-//! - `deliver`: fetches and unpacks a release
-//! - `layers`: the unpacked layers of images
-//! - `secrets`: fetches the secrets of a release, and stores them sealed
-//! - `launch`: the command, environment and limits of an instance
-//! - `policy`: what the operator allows services to do
-//! - `confinement`: the user, directories and privileges of one instance
-//! - `id_claims`: allocates user ids to deployments, across all agents of a machine
-//! - `data_dirs`: the directories that a service keeps across releases
-//! - `bound_data`: remembers those directories, and refuses to replace them with empty ones
-//! - `layout`, `upgrade`: the paths of each deployment, and those that version 0.1.0 left
-//! - `exclusive`: named users and fixed ports, which two environments cannot share
-//! - `ports_in_use`: the ports of all instances on this target
-//! - `port_conflicts`: finds the other program that holds a port
-//! - `refusal`: the reason why an instance is not started
-//! - `watch`: the task that probes a running instance and waits for its exit
-//! - `probe`: runs one health probe
-//! - `logs`, `log_answers`: read the output of services as lines, and send it to a server on
-//!   request
+//! - `session`: receives desired state from a server, and sends reports
 //! - `tasks`: commands of a release that run once
-//! - `flags`, `ofrep`: feature flags, and the port on which services read them
-//! - `failure_details`: the details that are kept of a failure
+//! - `converge`: takes the steps of each deployment, one after the other
+//! - `context`: the state that the session and the deployments share
+//! - `processes`: launches, probes and observes processes
+//! - `decide`: pure rules that derive the next step from desired, recorded and observed state
+//! - `isolation`: the users and data directories that keep deployments apart
+//! - `delivery`: brings releases, secrets and feature flags to this target
+//! - `state`: the data directory, the journals and the reports
+//! - `config`: the agent's options, and the operator's policy
 //!
 //! The data directory, where `NAME` is `PIPELINE~ENVIRONMENT`:
 //!
@@ -70,54 +49,24 @@
 //! `agent::removed`, `agent::left`, `agent::task_prepared`, `agent::task_committed`,
 //! `agent::task_started`, `agent::task_ended`.
 
-mod ballast;
-mod bound_data;
-mod confinement;
+mod config;
 mod context;
-mod data_dirs;
-mod data_folder;
+mod converge;
 mod decide;
-mod deliver;
-mod disk;
-mod disk_watch;
-mod drain;
-mod exclusive;
-mod failed_steps;
-mod failing_probes;
-mod failure_details;
-mod flags;
+mod delivery;
 mod host;
-mod id_claims;
-mod journal;
-mod launch;
-mod layers;
-mod layout;
+mod isolation;
 mod local_status;
-mod log_answers;
-mod logs;
-mod ofrep;
-mod options;
-mod pipeline;
-mod policy;
-mod port_conflicts;
-mod ports_in_use;
-mod probe;
-mod recover;
-mod refusal;
-mod reports;
-mod running;
-mod secrets;
+mod processes;
 mod session;
-mod session_error;
-mod start;
-mod steps;
+mod state;
 mod tasks;
-mod upgrade;
-mod watch;
 
 pub use self::{
+    config::{
+        options::{AgentError, AgentOptions, Timing},
+        policy::{Policy, PolicyError},
+    },
     decide::UNHEALTHY_AFTER_FAILURES,
     host::Agent,
-    options::{AgentError, AgentOptions, Timing},
-    policy::{Policy, PolicyError},
 };

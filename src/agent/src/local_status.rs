@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::context::Context;
+use crate::context::Context;
 use swell_model::fleet::local_status::{LocalStatus, SOCKET};
 use swell_system::files::short_path;
 
@@ -22,7 +22,7 @@ const WRITE_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Serves until it is dropped. A failure, as on a full disk, does not stop the agent.
-pub(super) async fn serve(context: &Context) {
+pub(crate) async fn serve(context: &Context) {
     while let Err(error) = answer_all(context).await {
         tracing::warn!(%error, "failed to serve the local status, trying again");
         sleep(RETRY_AFTER).await;

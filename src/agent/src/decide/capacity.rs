@@ -7,7 +7,7 @@ use super::{
     step::Step,
     view::{View, count_of, starts_beside},
 };
-use crate::journal::{Instance, Role};
+use crate::state::journal::{Instance, Role};
 use swell_model::{
     fleet::port_leases::free_port,
     ids::{PortName, ServiceName},
@@ -16,7 +16,7 @@ use swell_model::{
 
 /// Consecutive failures after which a step is reported as stuck. From then on, other services no
 /// longer expect the step's instance to exit.
-pub(in super::super) const STUCK_AFTER_FAILED_STEPS: u32 = 3;
+pub(crate) const STUCK_AFTER_FAILED_STEPS: u32 = 3;
 
 /// Whether `instance` must be gone before `service` of `release` starts. That is never so if both
 /// start beside. Otherwise the service waits for:

@@ -9,13 +9,13 @@ use super::{
     step::Step,
     view::{Alarm, Desired, Process, View, starts_beside},
 };
-use crate::{
+use crate::state::{
     journal::{Departure, Instance},
     reports::Confirmed,
 };
 
 /// The confirmation that `instance` must wait for if it starts leaving while `desired` is assigned.
-pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> Departure {
+pub(crate) fn departure_of(instance: &Instance, desired: &Desired) -> Departure {
     // Gateways can route to any instance that has a port.
     let is_routable = !instance.ports.is_empty();
     // An in-place successor must not wait for gateways, because nothing serves here in the
@@ -30,11 +30,7 @@ pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> 
 
 /// Whether a leaving instance may drain. `version` is the first version of the deployment's report
 /// that shows its departure.
-pub(in super::super) fn is_confirmed(
-    departure: Departure,
-    version: u64,
-    confirmed: Confirmed,
-) -> bool {
+pub(crate) fn is_confirmed(departure: Departure, version: u64, confirmed: Confirmed) -> bool {
     match departure {
         Departure::Immediate | Departure::Confirmed => true,
         Departure::Acknowledged => confirmed.acknowledged >= version,
@@ -43,7 +39,7 @@ pub(in super::super) fn is_confirmed(
 }
 
 /// The leaving instances that still wait for confirmation from servers or gateways.
-pub(in super::super) fn unconfirmed<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Instance> {
+pub(crate) fn unconfirmed<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Instance> {
     let observed = view.observed;
     let is_confirmed = |id: &u64| observed.get(id).is_some_and(|observed| observed.confirmed);
     view.leaving()

@@ -7,7 +7,7 @@ use super::{
     step::Step,
     view::{Alarm, View, count_of},
 };
-use crate::journal::{Instance, Role};
+use crate::state::journal::{Instance, Role};
 use swell_model::{
     fleet::observation::InstanceState, ids::ServiceName, rollout::assignment::DesiredRelease,
 };

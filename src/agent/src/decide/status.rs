@@ -6,7 +6,7 @@ use super::{
     step::Fault,
     view::{Alarm, Desired, Process, UNHEALTHY_AFTER_FAILURES, View, starts_beside},
 };
-use crate::journal::{Instance, Role};
+use crate::state::journal::{Instance, Role};
 use swell_model::{
     fleet::observation::{InstanceState, Progress},
     ids::ServiceName,
@@ -59,10 +59,7 @@ pub(super) fn is_ready(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) 
 }
 
 /// The state to report for an instance. `None` for a leaving instance whose process is gone.
-pub(in super::super) fn instance_state(
-    view: &View<'_>,
-    instance: &Instance,
-) -> Option<InstanceState> {
+pub(crate) fn instance_state(view: &View<'_>, instance: &Instance) -> Option<InstanceState> {
     let observed = view.observed(instance);
     let Process::Up { passing_since, failures, passed, stopping, .. } = observed.process else {
         return (instance.role != Role::Leaving).then_some(InstanceState::Unhealthy);
@@ -94,7 +91,7 @@ pub(in super::super) fn instance_state(
 }
 
 /// Whether every service has a serving instance, of any release. Warm instances do not count.
-pub(in super::super) fn is_serving(view: &View<'_>) -> bool {
+pub(crate) fn is_serving(view: &View<'_>) -> bool {
     let serving: BTreeSet<&ServiceName> = (view.journal.instances.iter())
         .filter(|instance| instance_state(view, instance) == Some(InstanceState::Serving))
         .map(|instance| &instance.service)
@@ -143,7 +140,7 @@ fn is_resuming(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool 
 
 /// The deployment's progress toward the desired state, and the time at which it changes without any
 /// other event.
-pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
+pub(crate) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
     let Some(release) = view.desired.release() else {
         // The link to the active release is removed after the last instance.
         let gone = view.journal.instances.is_empty() && view.journal.active.is_none();
@@ -189,7 +186,7 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
 }
 
 /// An instance that has been failing its first probes for a while.
-pub(in super::super) fn slow_starter<'a>(view: &View<'a>) -> Option<&'a Instance> {
+pub(crate) fn slow_starter<'a>(view: &View<'a>) -> Option<&'a Instance> {
     view.assigned().find(|instance| is_slow_to_start(view, instance, &mut Alarm::new(view)))
 }
 
@@ -203,7 +200,7 @@ fn is_slow_to_start(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> 
 }
 
 /// The ids of the instances that healing restarts: they have served, and now run without answering.
-pub(in super::super) fn hung_instances(view: &View<'_>) -> Vec<u64> {
+pub(crate) fn hung_instances(view: &View<'_>) -> Vec<u64> {
     let is_hung = |instance: &&Instance| {
         let may_heal = instance.served && instance.settings.settings.health.restart_after.0 > 0;
         let fault = fault(view, instance, &mut Alarm::new(view));

@@ -9,7 +9,7 @@ use swell_model::{
 
 /// What is wrong with a new instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Fault {
+pub(crate) enum Fault {
     /// The process exited without being asked to.
     Died,
     /// No probe passed within `start_timeout`.
@@ -22,7 +22,7 @@ pub(in super::super) enum Fault {
 
 /// One action for the agent to take. The numbers are instance ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) enum Step {
+pub(crate) enum Step {
     /// Records that the policy refuses the desired release.
     Refuse,
     /// Starts fetching the secrets of the desired release or, if those are present, its files.
@@ -83,7 +83,7 @@ impl Step {
 
 /// A decision of the rules: one step, or a wait.
 #[derive(Debug, PartialEq, Eq)]
-pub(in super::super) enum Next {
+pub(crate) enum Next {
     Do(Step),
     /// Nothing is to be done before this time, in monotonic milliseconds, unless an event arrives.
     Wait(Option<u64>),

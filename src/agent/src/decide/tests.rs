@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::{
-    journal::{Departure, Journal},
-    refusal::Refusal,
-    reports::Confirmed,
+    config::refusal::Refusal,
+    state::{
+        journal::{Departure, Journal},
+        reports::Confirmed,
+    },
 };
 use swell_model::{
     fleet::{

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    journal::{Instance, Journal, Role},
-    refusal::Refusal,
+    config::refusal::Refusal,
+    state::journal::{Instance, Journal, Role},
 };
 use swell_model::{
     digest::Digest,
@@ -19,7 +19,7 @@ pub const UNHEALTHY_AFTER_FAILURES: u32 = 3;
 
 /// The desired state of one deployment on a target.
 #[derive(Debug, Clone, PartialEq)]
-pub(in super::super) enum Desired {
+pub(crate) enum Desired {
     /// No server has sent a desired state yet, so instances keep running.
     Unknown,
     /// No release is assigned: instances are stopped.
@@ -55,7 +55,7 @@ impl Desired {
 
 /// State of an instance's process. Times are monotonic milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Process {
+pub(crate) enum Process {
     /// No process is running.
     Down {
         /// The earliest time for a restart.
@@ -77,7 +77,7 @@ pub(in super::super) enum Process {
 
 /// The state of an instance that is kept only in memory. Times are monotonic milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) struct Observed {
+pub(crate) struct Observed {
     pub process: Process,
     /// Whether the last process exited by its own fault, according to
     /// [`is_own_fault`](super::is_own_fault). False if the process was stopped, killed or never
@@ -121,7 +121,7 @@ impl Observed {
 }
 
 /// All inputs of a decision.
-pub(in super::super) struct View<'a> {
+pub(crate) struct View<'a> {
     /// The time of the decision, in monotonic milliseconds.
     pub now: u64,
     pub desired: &'a Desired,
@@ -229,7 +229,7 @@ impl<'a> View<'a> {
 }
 
 /// Collects the earliest time at which a decision can change without any other event.
-pub(in super::super) struct Alarm {
+pub(crate) struct Alarm {
     now: u64,
     /// The earliest such time, or `None` if nothing is scheduled.
     pub at: Option<u64>,
@@ -249,7 +249,7 @@ impl Alarm {
     }
 }
 
-pub(in super::super) fn starts_beside(settings: &DesiredService) -> bool {
+pub(crate) fn starts_beside(settings: &DesiredService) -> bool {
     settings.settings.start == Start::Beside
 }
 

@@ -9,7 +9,7 @@ use super::{
     step::Step,
     view::{Alarm, Process, View},
 };
-use crate::journal::{Instance, Role};
+use crate::state::journal::{Instance, Role};
 use swell_model::{fleet::observation::InstanceState, rollout::assignment::DesiredRelease};
 
 /// The next step of the instances that are [kept](Instance::is_kept).

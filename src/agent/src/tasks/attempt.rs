@@ -18,18 +18,16 @@ use nix::sys::stat::Mode;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    client::{Refused, call},
-    console::Console,
-};
+use super::client::{Refused, call};
 use crate::{
+    config::refusal::Refusal,
     context::Context,
-    deliver::deliver,
-    journal::{Departure, Instance, Role},
-    launch::Launch,
-    layers,
-    refusal::Refusal,
-    secrets::for_shim,
+    delivery::{deliver::deliver, secrets::for_shim},
+    processes::{console::Console, launch::Launch},
+    state::{
+        journal::{Departure, Instance, Role},
+        layers,
+    },
 };
 use swell_model::{
     ids::TaskId,

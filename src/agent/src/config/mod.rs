@@ -1,0 +1,9 @@
+//! What the operator sets: the agent's options, and the policy that limits services.
+//!
+//! - `options`: options of an agent
+//! - `policy`: what the operator allows services to do
+//! - `refusal`: the reason why an instance is not started
+
+pub(crate) mod options;
+pub(crate) mod policy;
+pub(crate) mod refusal;

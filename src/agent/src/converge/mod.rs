@@ -1,0 +1,19 @@
+//! Converges each deployment on its desired state, by taking the steps that `decide` chooses.
+//!
+//! - `pipeline`: takes the steps of one deployment, one after the other
+//! - `steps`: the effects of each step on the disk and on processes
+//! - `start`: the steps that start instances
+//! - `recover`: resumes a deployment after a restart, and cleans up one that has left
+//! - `disk`: helpers for file system work
+//! - `failed_steps`: retries and reports failed steps
+//! - `failing_probes`: reports slow instances, and stops hung ones
+//! - `running`: derives a desired state from the instances that run
+
+mod disk;
+mod failed_steps;
+pub(crate) mod failing_probes;
+pub(crate) mod pipeline;
+pub(crate) mod recover;
+pub(crate) mod running;
+mod start;
+mod steps;

@@ -1,0 +1,378 @@
+//! Remembers the data directories that each deployment has had on this target, so that a service
+//! never starts on an empty directory in place of its data, or on another environment's. Blocking.
+//!
+//! Nothing is written into the directories, because some programs initialize only an empty one.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::UNIX_EPOCH,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::data_dirs::{self, Owner};
+use crate::{
+    config::refusal::Refusal,
+    state::{data_folder::MAGIC, journal::Instance},
+};
+use swell_model::{ids::DeploymentId, rollout::assignment::DesiredData};
+use swell_system::checksummed_file::{self, Error};
+
+/// Number of bindings that are remembered for a directory. Services that share it have one each.
+const BINDINGS_MAX: usize = 64;
+/// Number of a directory's entries whose owners are looked at.
+const ENTRIES_MAX: usize = 100;
+
+/// Tells a directory from another one at the same path, such as the mount point below a disk. It is
+/// the time of its creation, or else its inode. Numbers of devices change with a reboot.
+type Identity = u64;
+
+/// The use of a directory under one binding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Use {
+    binding: u64,
+    /// None if the directory was missing when the agent was upgraded.
+    identity: Option<Identity>,
+}
+
+/// The uses of each directory of a deployment, oldest first.
+type Uses = BTreeMap<PathBuf, Vec<Use>>;
+
+/// The memory of this target. It outlasts the deployments.
+#[derive(Debug)]
+pub(crate) struct BoundData {
+    file: PathBuf,
+    known: Mutex<BTreeMap<DeploymentId, Uses>>,
+}
+
+/// The data that an instance or a task is about to open.
+pub(crate) struct Wanted<'a> {
+    pub deployment: &'a DeploymentId,
+    /// The directory that relative `entries` are in.
+    pub root: &'a Path,
+    pub entries: &'a [String],
+    pub data: &'a DesiredData,
+    pub owner: Option<Owner>,
+    /// The command with which a person gives up the data.
+    pub start_empty: &'a str,
+}
+
+/// One data directory, as it is remembered and as it is now.
+struct Directory {
+    path: PathBuf,
+    /// Whether the cluster says that it holds data.
+    is_expected: bool,
+    /// Its use under the present binding.
+    used: Option<Use>,
+    /// Whether what is there now was used before, under any binding.
+    is_familiar: bool,
+    found: Option<Found>,
+}
+
+struct Found {
+    identity: Identity,
+    owner: u32,
+    /// The owners of its first entries.
+    entry_owners: Vec<u32>,
+}
+
+impl BoundData {
+    /// Loads the memory from the agent's data directory.
+    pub fn load(data_dir: &Path) -> Result<Self, Error> {
+        let file = data_dir.join("bound-data");
+        let known = checksummed_file::load(&file, MAGIC)?.unwrap_or_default();
+        Ok(Self { file, known: Mutex::new(known) })
+    }
+
+    pub fn save(&self) -> Result<(), Error> {
+        checksummed_file::save(&self.file, MAGIC, &*self.lock())
+    }
+
+    /// Remembers the directories of an instance of version 0.1.0, until the next [`Self::save`].
+    pub fn adopt(&self, id: &DeploymentId, root: &Path, instance: &Instance) {
+        for entry in &instance.settings.settings.data {
+            let path = path_of(root, entry);
+            let identity = identity_at(&path);
+            if instance.served || identity.is_some() {
+                self.lock()
+                    .entry(id.clone())
+                    .or_default()
+                    .insert(path, vec![Use { binding: 0, identity }]);
+            }
+        }
+    }
+
+    /// Checks the directories, creates those that are new, and remembers all of them. Returns the
+    /// outermost ones, each with its real path.
+    pub fn open(&self, wanted: &Wanted<'_>) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
+        if wanted.entries.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
+        // A disk that hangs must not hold the lock, which the other deployments need too.
+        let known = self.lock().clone();
+        let directories = inspect(wanted, known.get(wanted.deployment))?;
+        for directory in &directories {
+            check_not_shared(wanted.deployment, &directory.path, &known)?;
+            check(wanted, directory, &directories)?;
+        }
+
+        let mut outermost = BTreeMap::new();
+        let mut identities = BTreeMap::new();
+        for Directory { path, .. } in directories {
+            let real = data_dirs::make_folder(&path, wanted.owner)?;
+            identities.insert(path.clone(), identity_at(&real));
+            // Do not mount a nested directory, because the service could replace it with a symlink.
+            if !outermost.keys().any(|outer| path.starts_with(outer)) {
+                outermost.insert(path, real);
+            }
+        }
+
+        self.remember(wanted, identities)?;
+        Ok(outermost)
+    }
+
+    fn remember(
+        &self,
+        wanted: &Wanted<'_>,
+        identities: BTreeMap<PathBuf, Option<Identity>>,
+    ) -> Result<(), Refusal> {
+        let binding = wanted.data.binding;
+        let mut known = self.lock();
+        let mut changed = known.clone();
+        for (path, identity) in identities {
+            // Another environment may have been faster.
+            check_not_shared(wanted.deployment, &path, &known)?;
+            let uses =
+                changed.entry(wanted.deployment.clone()).or_default().entry(path).or_default();
+            match uses.iter_mut().find(|used| used.binding == binding) {
+                Some(used) => used.identity = identity,
+                None => uses.push(Use { binding, identity }),
+            }
+            uses.drain(..uses.len().saturating_sub(BINDINGS_MAX));
+        }
+
+        if changed != *known {
+            let saved = checksummed_file::save(&self.file, MAGIC, &changed);
+            saved.map_err(|error| Refusal::new(error.to_string(), "check this target's disk"))?;
+            *known = changed;
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<DeploymentId, Uses>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Directory {
+    fn is_empty(&self) -> bool {
+        self.found.as_ref().is_none_or(|found| found.entry_owners.is_empty())
+    }
+}
+
+/// Refuses to open `directory`, which is one of `all` the directories of a service. Pure.
+fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Result<(), Refusal> {
+    let path = directory.path.display();
+    let lost = |how: &str| Refusal {
+        blames_target: true,
+        reason: format!("the data directory {path} {how}"),
+        hint: format!(
+            "mount its disk or put the data back; to start without the data, run `{}`",
+            wanted.start_empty
+        ),
+    };
+
+    let must_exist = directory.is_expected || directory.used.is_some();
+    let Some(found) = &directory.found else {
+        return if must_exist { Err(lost("is missing")) } else { Ok(()) };
+    };
+
+    // A service may empty its own directory, so an empty one is lost only if it is another one.
+    let is_foreign = |uid: u32| wanted.owner.is_some_and(|owner| owner.uid.as_raw() != uid);
+    let is_all_empty = all.iter().all(Directory::is_empty);
+    let is_another = match directory.used {
+        Some(used) => used.identity != Some(found.identity) || is_foreign(found.owner),
+        None => !directory.is_familiar && is_all_empty,
+    };
+    if must_exist && directory.is_empty() && is_another {
+        return Err(lost("is empty, and is not the one that held the data"));
+    }
+
+    let is_first_use = all.iter().all(|one| one.used.is_none() && !one.is_expected);
+    if wanted.data.starts_empty && is_first_use && !directory.is_empty() {
+        let reason = format!("the data directory {path} should start empty, but holds files");
+        let hint = "move them away; the agent never deletes data".to_owned();
+        return Err(Refusal { blames_target: true, reason, hint });
+    }
+
+    let was_copied = directory.is_expected && !directory.is_familiar && wanted.data.binding > 0;
+    if let Some(owner) = wanted.owner
+        && was_copied
+        && found.entry_owners.iter().copied().any(is_foreign)
+    {
+        let reason = format!("files in the data directory {path} belong to another user");
+        return Err(Refusal {
+            blames_target: true,
+            reason,
+            hint: owner.chown_hint(&directory.path),
+        });
+    }
+    Ok(())
+}
+
+/// Refuses a path that overlaps a directory in which another environment of the pipeline has data.
+fn check_not_shared(
+    id: &DeploymentId,
+    path: &Path,
+    known: &BTreeMap<DeploymentId, Uses>,
+) -> Result<(), Refusal> {
+    let siblings = known.iter().filter(|(other, _)| other.pipeline == id.pipeline && *other != id);
+    for (other, directories) in siblings {
+        for (theirs, uses) in directories {
+            let overlaps = path.starts_with(theirs) || theirs.starts_with(path);
+            if overlaps && identity_at(theirs).is_some_and(|identity| has_used(uses, identity)) {
+                let reason = format!("the data directory {} belongs to {other}", theirs.display());
+                let hint = "write a relative path in `data`, which gives each environment its own \
+                            directory, or run the environments on different targets";
+                return Err(Refusal::new(reason, hint));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn has_used(uses: &[Use], identity: Identity) -> bool {
+    uses.iter().any(|used| used.identity == Some(identity))
+}
+
+/// Looks at the wanted directories. Parents come first.
+fn inspect(wanted: &Wanted<'_>, known: Option<&Uses>) -> Result<Vec<Directory>, Refusal> {
+    let mut directories = Vec::new();
+    for entry in wanted.entries {
+        let path = path_of(wanted.root, entry);
+        let uses = known.and_then(|known| known.get(&path)).map_or(&[][..], Vec::as_slice);
+        let found = find(&path).map_err(|error| {
+            let reason = format!("failed to read the data directory {}: {error}", path.display());
+            Refusal::new(reason, "check the directory named in the service's `data`")
+        })?;
+        directories.push(Directory {
+            is_expected: wanted.data.existing.contains(entry),
+            used: uses.iter().find(|used| used.binding == wanted.data.binding).copied(),
+            is_familiar: found.as_ref().is_some_and(|found| has_used(uses, found.identity)),
+            found,
+            path,
+        });
+    }
+    directories.sort_by(|one, other| one.path.cmp(&other.path));
+    Ok(directories)
+}
+
+fn find(path: &Path) -> io::Result<Option<Found>> {
+    let metadata = match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        metadata => metadata?,
+    };
+
+    let mut entry_owners = Vec::new();
+    for entry in fs::read_dir(path)?.take(ENTRIES_MAX) {
+        let entry = entry?;
+        // A new file system has this entry.
+        if entry.file_name() != "lost+found" {
+            entry_owners.push(entry.metadata().map_or(metadata.uid(), |entry| entry.uid()));
+        }
+    }
+    Ok(Some(Found { identity: identity_of(&metadata), owner: metadata.uid(), entry_owners }))
+}
+
+fn identity_at(path: &Path) -> Option<Identity> {
+    fs::metadata(path).ok().as_ref().map(identity_of)
+}
+
+fn identity_of(metadata: &fs::Metadata) -> Identity {
+    let created = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    created.filter(|at| !at.is_zero()).map_or(metadata.ino(), |at| at.as_nanos() as u64)
+}
+
+fn path_of(root: &Path, entry: &str) -> PathBuf {
+    root.join(entry).components().collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// Opens `db` in `root` as a newly started agent would. Returns the reason for a refusal.
+    fn open_as(root: &Path, deployment: &str, data: &DesiredData) -> Result<(), String> {
+        let wanted = Wanted {
+            deployment: &deployment.parse().unwrap(),
+            root,
+            entries: &["db".to_owned()],
+            data,
+            owner: None,
+            start_empty: "swell move",
+        };
+        BoundData::load(root).unwrap().open(&wanted).map(drop).map_err(|refusal| refusal.reason)
+    }
+
+    fn open(root: &Path, data: &DesiredData) -> Result<(), String> {
+        open_as(root, "shop/production", data)
+    }
+
+    fn binding(binding: u64) -> DesiredData {
+        DesiredData { binding, ..DesiredData::default() }
+    }
+
+    #[test]
+    fn directory_is_created_once_for_each_binding() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        open(root, &binding(1)).unwrap();
+        open(root, &binding(1)).expect("a service may leave its directory empty");
+
+        fs::remove_dir(root.join("db")).unwrap();
+        assert!(open(root, &binding(1)).unwrap_err().ends_with("db is missing"));
+        assert!(!root.join("db").exists());
+        open(root, &binding(2)).unwrap();
+    }
+
+    #[test]
+    fn data_that_the_cluster_expects_is_neither_created_nor_empty() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let copied = DesiredData { existing: ["db".to_owned()].into(), ..binding(1) };
+        assert!(open(root, &copied).unwrap_err().contains("is missing"));
+
+        fs::create_dir_all(root.join("db/lost+found")).unwrap();
+        assert!(open(root, &copied).unwrap_err().contains("is empty"));
+
+        fs::write(root.join("db/rows"), "1").unwrap();
+        open(root, &copied).unwrap();
+    }
+
+    #[test]
+    fn only_the_first_use_of_an_empty_start_refuses_files() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let empty = |number| DesiredData { starts_empty: true, ..binding(number) };
+        open(root, &empty(1)).unwrap();
+        fs::write(root.join("db/rows"), "1").unwrap();
+
+        open(root, &empty(1)).unwrap();
+        assert!(open(root, &empty(2)).unwrap_err().contains("should start empty"));
+        assert!(root.join("db/rows").exists());
+    }
+
+    #[test]
+    fn directory_of_one_environment_is_refused_to_another() {
+        let root = tempfile::tempdir().unwrap();
+        open(root.path(), &binding(1)).unwrap();
+        let refused = open_as(root.path(), "shop/staging", &binding(1)).unwrap_err();
+        assert!(refused.ends_with("belongs to shop/production"), "{refused}");
+    }
+}

@@ -1,0 +1,277 @@
+//! Applies the target's policy to an instance: its user, its data directories, the paths that it
+//! sees, and its privileges. The sandbox enforces the result. Blocking.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use nix::unistd::User;
+
+use super::{
+    bound_data::{BoundData, Wanted},
+    data_dirs::Owner,
+    id_claims::IdClaims,
+    upgrade,
+};
+use crate::{
+    config::{
+        options::{AgentError, AgentOptions},
+        policy::Policy,
+        refusal::Refusal,
+    },
+    state::{
+        journal::Instance,
+        layers::{self, Layers},
+        layout::Layout,
+    },
+};
+use swell_model::{
+    ids::{DeploymentId, ServiceName, TargetName},
+    image::{Image, architecture},
+    pipeline_file::Service,
+    rollout::assignment::{DesiredData, DesiredRelease},
+    units::ByteSize,
+};
+use swell_sandbox::shim::{Account, Isolation, ProcessSpec, ServiceImage};
+use swell_system::{files::failed, memory::memory_bytes};
+
+/// The policy of this target, together with the paths that the policy applies to.
+#[derive(Debug, Clone)]
+pub(crate) struct Confinement {
+    pub policy: Policy,
+    pub layout: Layout,
+    data: Arc<BoundData>,
+    target: TargetName,
+    /// Paths that are hidden from instances, even if they are inside a visible directory.
+    hidden: Vec<PathBuf>,
+    /// The user id claims. `None` if instances are not isolated and run as the agent's user.
+    ids: Option<IdClaims>,
+}
+
+impl Confinement {
+    /// Checks the policy in `options`, and loads what the locked `data_dir` says about data.
+    pub fn new(
+        options: &AgentOptions,
+        data_dir: &Path,
+        is_isolated: bool,
+    ) -> Result<Self, AgentError> {
+        let real = |path: &PathBuf| real_path(path).map_err(failed("resolve", path));
+        let private =
+            [&options.data_dir, &options.id_claims].into_iter().chain(&options.private_paths);
+        let mut hidden = private.map(real).collect::<Result<Vec<_>, _>>()?;
+        let service_data = real(&options.service_data)?;
+        let mut policy = options.policy.clone();
+        policy.check(&service_data, &hidden)?;
+        policy.memory_max = policy
+            .memory_max
+            .map(|most| most.0)
+            .into_iter()
+            .chain(memory_bytes())
+            .min()
+            .map(ByteSize);
+        hidden.extend(policy.data_roots().chain([&service_data]).cloned());
+        let ids =
+            is_isolated.then(|| IdClaims { folder: options.id_claims.clone(), range: policy.ids });
+
+        let data = Arc::new(BoundData::load(data_dir)?);
+        let mut layout =
+            Layout { data_dir: data_dir.to_owned(), service_data, heirs: BTreeMap::new() };
+        upgrade::find_heirs(&mut layout, &data)?;
+        Ok(Self { policy, layout, data, target: options.info.name.clone(), hidden, ids })
+    }
+
+    /// The directories below which services keep their data.
+    pub fn data_roots(&self) -> Vec<PathBuf> {
+        self.policy.data_roots().chain([&self.layout.service_data]).cloned().collect()
+    }
+
+    /// The services of `release` that the policy refuses.
+    pub fn refusals(&self, release: &DesiredRelease) -> BTreeMap<ServiceName, Refusal> {
+        let id = release.deployment_id();
+        let refused = release.services.iter().filter_map(|(name, service)| {
+            Some((name.clone(), self.admit(&id, name, &service.settings).err()?))
+        });
+        refused.collect()
+    }
+
+    fn admit(
+        &self,
+        id: &DeploymentId,
+        name: &ServiceName,
+        service: &Service,
+    ) -> Result<(), Refusal> {
+        if let Some(image) = &service.pinned {
+            self.admit_image(name, service, image)?;
+        }
+        // Only a service with data waits for the disk that holds data.
+        let own_data = if service.data.is_empty() { PathBuf::new() } else { self.layout.data(id) };
+        self.policy.admit(&id.pipeline, name, service, &own_data)
+    }
+
+    fn admit_image(
+        &self,
+        name: &ServiceName,
+        service: &Service,
+        image: &Image,
+    ) -> Result<(), Refusal> {
+        let own = architecture(std::env::consts::ARCH);
+        let (why, hint) = if self.ids.is_none() {
+            ("cannot run on a target without isolation".to_owned(), "run the agent as root")
+        } else if image.architecture != own {
+            (
+                format!("is for {}, and this target is {own}", image.architecture),
+                "import the image with another `--arch`",
+            )
+        } else if image.command.is_empty() && service.command.is_empty() {
+            ("has no entry point".to_owned(), "give the service a `command`")
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::new(format!("the image of service {name} {why}"), hint))
+    }
+
+    /// Claims a user id for `instance` and creates its data directories. `release` is the
+    /// directory of the unpacked release.
+    pub fn prepare(
+        &self,
+        deployment: &DeploymentId,
+        (release, layers): (PathBuf, &Layers),
+        instance: &Instance,
+    ) -> Result<Isolation, Refusal> {
+        let service = &instance.settings.settings;
+        // Check the policy at every start: a grant may have been withdrawn since the release
+        // arrived.
+        self.admit(deployment, &instance.service, service)?;
+        if !service.data.is_empty() {
+            self.check_former_data(deployment, instance.settings.data.as_ref())?;
+        }
+
+        let pipeline = &deployment.pipeline;
+        let Some(ids) = &self.ids else {
+            return self.open_data(deployment, instance, None).map(|_| Isolation::Bare);
+        };
+        let (account, owner) = match &service.user {
+            Some(name) => (Account::Named(name.clone()), named_user(name)?),
+            None => {
+                let id = self.claim_id(ids, deployment, service).map_err(|error| {
+                    let reason = format!(
+                        "failed to claim a user id for {deployment} in {}: {error}",
+                        ids.folder.display()
+                    );
+                    Refusal::new(
+                        reason,
+                        "check that directory, and `policy.ids` in the agent's file",
+                    )
+                })?;
+                (
+                    Account::Dynamic { name: format!("swell-{pipeline}"), id },
+                    Owner { uid: id.into(), gid: id.into() },
+                )
+            }
+        };
+        let grant = self.policy.grant_of(pipeline);
+        Ok(Isolation::Process(ProcessSpec {
+            account,
+            groups: grant.groups,
+            capabilities: grant.capabilities,
+            syscalls: grant.syscalls,
+            ports: instance.ports.values().copied().collect(),
+            read_only: grant.read_only,
+            release: Some(release),
+            image: service.pinned.as_ref().map(|image| ServiceImage {
+                layers: layers.stack(&layers::names(image)),
+                user: image.user.clone(),
+            }),
+            hidden: self.hidden.clone(),
+            writable: self.open_data(deployment, instance, Some(owner))?,
+        }))
+    }
+
+    /// After a rename, a person moves the data to the new name. The user id follows the data.
+    fn claim_id(&self, ids: &IdClaims, id: &DeploymentId, service: &Service) -> io::Result<u32> {
+        let owner = self.layout.id_owner(id);
+        if let Some(user) = self.layout.data_owner(id) {
+            ids.take_over(user, &owner, |holder| self.layout.is_gone(holder))?;
+        }
+        ids.claim(&owner, !service.data.is_empty())
+    }
+
+    /// Version 0.1.0 did not record the environment of the data that an undeployed pipeline left.
+    /// Unless the cluster knows it, a person has to say it before a service with data starts.
+    fn check_former_data(
+        &self,
+        id: &DeploymentId,
+        data: Option<&DesiredData>,
+    ) -> Result<(), Refusal> {
+        let pipeline = &id.pipeline;
+        let former = self.layout.service_data.join(pipeline.as_str());
+        let former_owner = self.layout.folder_named(pipeline.as_str());
+        let had_data =
+            former.exists() || self.ids.as_ref().is_some_and(|ids| ids.has_data(&former_owner));
+        let has_own = data.is_some_and(|data| data.starts_empty) || self.layout.data(id).exists();
+        if !had_data || has_own || self.layout.is_inherited(pipeline) {
+            return Ok(());
+        }
+        let is_converted = data.is_some_and(|data| data.binding == 0 && !data.existing.is_empty());
+        if is_converted && self.layout.inherit_data(id).is_ok() {
+            return Ok(());
+        }
+
+        let link = format!("ln -s {pipeline} {}~ENVIRONMENT", former.display());
+        Err(Refusal {
+            blames_target: true,
+            reason: format!("version 0.1.0 left data of {pipeline} for an unknown environment"),
+            hint: format!("name the data's environment: run `{link}` on {}", self.target),
+        })
+    }
+
+    /// Finds or creates the data directories of `instance`: see [`BoundData::open`].
+    fn open_data(
+        &self,
+        id: &DeploymentId,
+        instance: &Instance,
+        owner: Option<Owner>,
+    ) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
+        let DeploymentId { pipeline, environment } = id;
+        let service = if instance.is_task() { "SERVICE" } else { instance.service.as_str() };
+        let target = &self.target;
+        let start_empty =
+            format!("swell move {pipeline} {service} --env {environment} --to {target} --empty");
+        self.data.open(&Wanted {
+            deployment: id,
+            root: &self.layout.data(id),
+            entries: &instance.settings.settings.data,
+            data: &instance.settings.data.clone().unwrap_or_default(),
+            owner,
+            start_empty: &start_empty,
+        })
+    }
+
+    /// Releases the user id of the deployment in `folder`, unless the id may own data.
+    pub fn release_id(&self, folder: &Path) -> io::Result<()> {
+        self.ids.as_ref().map_or(Ok(()), |ids| ids.release(folder))
+    }
+}
+
+fn named_user(name: &str) -> Result<Owner, Refusal> {
+    let hint = "create it (`useradd --system`), or name another in `user`";
+    match User::from_name(name) {
+        Ok(Some(user)) => Ok(Owner { uid: user.uid, gid: user.gid }),
+        Ok(None) => Err(Refusal::new(format!("this target has no user `{name}`"), hint)),
+        Err(errno) => {
+            Err(Refusal::new(format!("failed to look up the user `{name}`: {errno}"), hint))
+        }
+    }
+}
+
+/// The absolute form of `path`, with symlinks resolved in the part that exists.
+fn real_path(path: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    let real = path
+        .ancestors()
+        .find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
+    Ok(real.unwrap_or(path).components().collect())
+}

@@ -1,0 +1,364 @@
+//! The details of a failure that are kept for `swell why`: how the process exited, the result of
+//! the last probe, and the tail of the output. Functions that read files block.
+
+use std::path::Path;
+
+use nix::sys::signal::Signal;
+
+use crate::{config::refusal::Refusal, decide::Fault, state::journal::Instance};
+use swell_model::{
+    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, units::Millis,
+};
+use swell_sandbox::{
+    shim::{ExitRecord, Outcome},
+    spool::SpoolReader,
+};
+
+/// Maximum bytes of output in a report.
+pub(crate) const OUTPUT_SHORT_BYTES: usize = 4 << 10;
+/// Maximum bytes of output that are uploaded to the content store.
+pub(crate) const OUTPUT_LONG_BYTES: usize = 64 << 10;
+/// Minimum interval between uploads of output for a release that keeps failing, because the content
+/// store retains every upload.
+const OUTPUT_EVERY: Millis = Millis::from_secs(600);
+/// Maximum length of each text in a report, in bytes.
+const TEXT_BYTES_MAX: usize = 1 << 10;
+
+/// A full disk can cause any failure, so this hint replaces all others.
+const DISK_FULL_HINT: &str =
+    "the disk is full: free some space on this target, or give it a larger disk";
+
+/// The last observations of an instance, from which a failure is explained.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LastSeen {
+    /// The exit record of the process. `None` while it runs.
+    pub exit: Option<ExitRecord>,
+    /// The result of the last failed probe.
+    pub probe: Option<String>,
+    /// Whether the disk was full when the process ended, or failed to start.
+    pub disk_full: bool,
+    /// The reason why the instance was never started.
+    pub refusal: Option<Refusal>,
+    /// The tail of the instance's output.
+    pub output: Vec<u8>,
+}
+
+impl LastSeen {
+    /// Whether the instance or its shim appears to have been killed from outside, meaning that
+    /// neither a limit nor a full disk explains the exit.
+    pub fn was_killed(&self) -> bool {
+        match &self.exit {
+            _ if self.refusal.is_some() => false,
+            Some(record) => {
+                // A machine that shuts down signals the shim, the command, or both.
+                let is_signaled = [Signal::SIGKILL, Signal::SIGTERM]
+                    .into_iter()
+                    .any(|signal| record.outcome == Outcome::Signaled(signal as i32));
+                (is_signaled || record.stopped) && !record.oom_killed && !record.timed_out
+            }
+            None => !self.disk_full,
+        }
+    }
+}
+
+/// The last [`OUTPUT_LONG_BYTES`] of the output that the shim in `dir` spooled.
+pub(crate) fn output_tail(dir: &Path) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let reader = SpoolReader::open_tail(dir, OUTPUT_LONG_BYTES as u64);
+    let read = reader.and_then(|mut reader| {
+        while let Some(frame) = reader.next_frame()? {
+            bytes.extend(frame.bytes);
+        }
+        Ok(())
+    });
+    if let Err(error) = read {
+        tracing::warn!(dir = %dir.display(), %error, "failed to read the output of an instance");
+    }
+    bytes.drain(..bytes.len().saturating_sub(OUTPUT_LONG_BYTES));
+    bytes
+}
+
+/// Output that was uploaded to the content store. All failures of the release refer to it until
+/// [`OUTPUT_EVERY`] has passed. This keeps a crash loop from filling the store, even if the release
+/// is briefly healthy between crashes.
+#[derive(Debug, Clone)]
+pub(crate) struct UploadedOutput {
+    pub release: ReleaseId,
+    pub digest: Digest,
+    /// The time of the upload, in monotonic milliseconds.
+    pub at: u64,
+}
+
+impl UploadedOutput {
+    /// Whether failures of `release` refer to this upload instead of uploading their own output.
+    pub fn stands_for(&self, release: &ReleaseId, now: u64) -> bool {
+        self.release == *release && now.saturating_sub(self.at) <= OUTPUT_EVERY.0
+    }
+}
+
+/// Whether a failure's output is too long for a report.
+pub(crate) fn is_long(output: &[u8]) -> bool {
+    output.len() > OUTPUT_SHORT_BYTES
+}
+
+/// How a process ended, in words such as `exit 3` or `signal 9 (out of memory)`.
+pub(crate) fn exit_text(record: &ExitRecord) -> String {
+    match &record.outcome {
+        Outcome::Exited(code) => format!("exit {code}"),
+        Outcome::Signaled(number) if record.oom_killed => {
+            format!("signal {number} (out of memory)")
+        }
+        Outcome::Signaled(number) => match Signal::try_from(*number) {
+            Ok(signal) => format!("signal {number} ({signal})"),
+            Err(_) => format!("signal {number}"),
+        },
+        Outcome::Failed(failure) => format!("not started: {}", failure.why),
+    }
+}
+
+/// Builds the failure to report for an instance's fault.
+pub(crate) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> TargetFailure {
+    let (reason, hint) = explain(instance, fault, seen);
+    let hint = if seen.disk_full { DISK_FULL_HINT.to_owned() } else { hint };
+    if seen.refusal.as_ref().is_some_and(|refusal| refusal.blames_target) {
+        // A failure that belongs to no service does not quarantine the release.
+        return failure_without_instance(reason, hint);
+    }
+
+    TargetFailure {
+        service: Some(instance.service.clone()),
+        reason: cut(reason),
+        hint: cut(hint),
+        exit: seen.exit.as_ref().map(exit_text).map(cut),
+        probe: seen.probe.clone().map(cut),
+        output: short(&seen.output),
+        output_blob: None,
+    }
+}
+
+/// Builds the report on an instance that still has time to pass its first probe.
+pub(crate) fn slow_start(instance: &Instance, answer: &str) -> TargetFailure {
+    let Instance { service, release, .. } = instance;
+    let reason = format!("no probe of service {service} of {release} has passed yet: {answer}");
+    TargetFailure {
+        service: Some(service.clone()),
+        probe: Some(cut(answer.to_owned())),
+        ..failure_without_instance(reason, hint_of_answer(answer).to_owned())
+    }
+}
+
+/// Builds a failure that does not belong to any instance.
+pub(crate) fn failure_without_instance(reason: String, hint: String) -> TargetFailure {
+    let reason = cut(reason);
+    let hint = cut(hint);
+    TargetFailure {
+        service: None,
+        reason,
+        hint,
+        exit: None,
+        probe: None,
+        output: String::new(),
+        output_blob: None,
+    }
+}
+
+fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, String) {
+    let service = &instance.service;
+    let release = &instance.release;
+    let health = &instance.settings.settings.health;
+    let answer = seen.probe.as_deref().unwrap_or("nothing");
+    match (fault, &seen.refusal, &seen.exit) {
+        (Fault::Died, Some(refusal), _) => (refusal.reason.clone(), refusal.hint.clone()),
+        (Fault::Died, None, Some(ExitRecord { outcome: Outcome::Failed(failure), .. })) => {
+            let (why, hint) = match missing_program(
+                &instance.settings.settings.command,
+                &failure.why,
+            ) {
+                Some(program) => (
+                    format!(
+                        "{program} is not in the artifact, or its interpreter is not on this target"
+                    ),
+                    format!(
+                        "[package] must put it at $OUT/{program}; if it does, check its `#!` line or dynamic loader"
+                    ),
+                ),
+                None => (format!("{} ({})", failure.what, failure.why), failure.way_out.clone()),
+            };
+            (format!("service {service} of {release} could not be started: {why}"), hint)
+        }
+        (Fault::Died, None, Some(record)) if record.oom_killed => (
+            format!("service {service} of {release} was killed for lack of memory"),
+            "raise its `limits.memory`, or find out why it needs more than before".to_owned(),
+        ),
+        (Fault::Died, None, Some(record)) => (
+            format!("service {service} of {release} ended by itself ({})", exit_text(record)),
+            hint_of_output(instance, &seen.output)
+                .unwrap_or_else(|| "read the end of its output".to_owned()),
+        ),
+        (Fault::Died, None, None) if seen.disk_full => (
+            format!(
+                "service {service} of {release} ended, and how could not be kept: this target's disk is full"
+            ),
+            DISK_FULL_HINT.to_owned(),
+        ),
+        (Fault::Died, None, None) => (
+            format!("service {service} of {release} vanished: it or its supervisor was killed"),
+            "see whether this target is out of memory, or who killed it".to_owned(),
+        ),
+        (Fault::NeverAnswered, ..) => (
+            format!(
+                "no probe of service {service} of {release} passed within {}: {answer}",
+                health.start_timeout
+            ),
+            hint_of_output(instance, &seen.output)
+                .unwrap_or_else(|| hint_of_answer(answer).to_owned()),
+        ),
+        (Fault::StoppedAnswering, ..) => (
+            format!(
+                "service {service} of {release} answered its probes and then no longer: {answer}"
+            ),
+            format!(
+                "read the end of its output; it is restarted after `health.restart_after`, or at once by `swell restart {}`",
+                release.pipeline
+            ),
+        ),
+        (Fault::Unsteady, ..) => (
+            format!(
+                "service {service} of {release} did not pass its probes for {} on end: {answer}",
+                health.min_healthy
+            ),
+            "see why some of its probes fail".to_owned(),
+        ),
+    }
+}
+
+/// The program of `command`, if it is a path in the artifact and the shim's `why` says that
+/// `execve` did not find it.
+fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
+    let is_missing = why.starts_with("executing ") && why.contains("ENOENT");
+    command
+        .first()
+        .map(String::as_str)
+        .filter(|program| is_missing && program.contains('/') && !program.starts_with('/'))
+}
+
+/// The hint for an instance that was denied a port or a privilege, which only its output shows.
+fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
+    let text = short(output).to_lowercase();
+    let image = instance.settings.settings.pinned.as_deref();
+    let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
+    if says(&["requires elevated privileges"])
+        || says(&["permission denied", "eacces"]) && says(&["bind", "listen"])
+    {
+        let own = instance.ports.iter().next().map(|(name, port)| {
+            format!(
+                "it may listen only on its `ports`: pass it `${{port.{name}}}`, which was {port}"
+            )
+        });
+        let fixed = image.and_then(|image| image.ports.first()).map(|port| {
+            let low = if *port < 1024 { " and the capability CAP_NET_BIND_SERVICE" } else { "" };
+            format!("; the image's own port {port} needs `ports = {{ http = {port} }}`, and a grant of that port{low} in the agent's file")
+        });
+        return Some(
+            own.unwrap_or_else(|| "it may not listen, since it has no `ports`".to_owned())
+                + &fixed.unwrap_or_default(),
+        );
+    }
+
+    let needs_root = says(&[
+        "operation not permitted",
+        "as root",
+        "be root",
+        "requires root",
+        "root privileges",
+        "superuser",
+    ]);
+
+    let hint = "the image seems to need root, and services run as a user without privileges; use a variant that is made for that, set \
+                `command` to skip its setup, or ask the target's operator to grant `users` and `capabilities`";
+    image.filter(|_| needs_root).map(|_| hint.to_owned())
+}
+
+/// The hint for a probe that never passed, chosen from its last result.
+fn hint_of_answer(answer: &str) -> &'static str {
+    match answer.split_once(" answered ").and_then(|(_, status)| status.get(..3)) {
+        Some("400" | "403" | "421") => {
+            "it may refuse the probe's host, which is SERVICE.PIPELINE.ENVIRONMENT: allow that, or set `health.host`"
+        }
+        Some("401" | "404" | "405") => {
+            "set `health.http` to a path that answers a stranger's GET with 200"
+        }
+        Some(_) => "read the end of its output",
+        None if answer.contains(": redirects ") => {
+            "set `health.http` to a path that answers with 200, or `health.host` to the host that it wants"
+        }
+        None => {
+            "read the end of its output; if it merely starts slowly, raise `health.start_timeout`"
+        }
+    }
+}
+
+fn short(output: &[u8]) -> String {
+    let from = output.len().saturating_sub(OUTPUT_SHORT_BYTES);
+    let mut text = String::from_utf8_lossy(&output[from..]).into_owned();
+    // Trim again, because each invalid UTF-8 byte became a three-byte replacement character.
+    text.drain(..text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_SHORT_BYTES)));
+    text
+}
+
+fn cut(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uploaded_output_stands_for_its_release_for_a_while() {
+        let release = |number: u64| -> ReleaseId { format!("shop@{number}").parse().unwrap() };
+        let uploaded = UploadedOutput { release: release(1), digest: Digest::of(b""), at: 1_000 };
+        assert!(
+            uploaded.stands_for(&release(1), 1_000) && uploaded.stands_for(&release(1), 601_000)
+        );
+        assert!(
+            !uploaded.stands_for(&release(1), 601_001) && !uploaded.stands_for(&release(2), 1_000)
+        );
+    }
+
+    #[test]
+    fn missing_program_is_named_only_if_the_artifact_should_have_it() {
+        let why = format!("executing /release/bin/app: {}", nix::errno::Errno::ENOENT);
+        assert_eq!(missing_program(&["bin/app".to_owned()], &why), Some("bin/app"));
+        assert_eq!(missing_program(&["/bin/app".to_owned()], &why), None);
+        assert_eq!(
+            missing_program(
+                &["bin/app".to_owned()],
+                "changing to working directory /release: ENOENT"
+            ),
+            None
+        );
+    }
+
+    #[test]
+    fn refused_probe_is_not_blamed_on_a_slow_start() {
+        assert!(
+            hint_of_answer("GET http://10.0.0.1:7712/up answered 400 Bad Request: no")
+                .contains("`health.host`")
+        );
+        assert!(
+            hint_of_answer("GET http://10.0.0.1:7712/up: Connection refused")
+                .contains("start_timeout")
+        );
+    }
+
+    #[test]
+    fn output_in_report_is_bounded_whatever_its_bytes() {
+        assert_eq!(short(b"hello"), "hello");
+        assert_eq!(short(&[b'x'; 9000]).len(), OUTPUT_SHORT_BYTES);
+        assert!(short(&[0xff; 9000]).len() <= OUTPUT_SHORT_BYTES);
+        assert!(short("é".repeat(4000).as_bytes()).ends_with('é'));
+        assert!(cut("é".repeat(4000)).len() <= TEXT_BYTES_MAX);
+    }
+}

@@ -1,0 +1,20 @@
+//! Launches, probes and observes the processes of instances and tasks. This module does not decide
+//! which of them should run.
+//!
+//! - `launch`: the command, environment and limits of an instance
+//! - `ports_in_use`: the ports of all instances on this target
+//! - `port_conflicts`: finds the other program that holds a port
+//! - `watch`: the task that probes a running instance and waits for its exit
+//! - `probe`: runs one health probe
+//! - `logs`: reads the output of services as lines
+//! - `console`: a task attempt's output and input, for users who watch it
+//! - `failure_details`: the details that are kept of a failure
+
+pub(crate) mod console;
+pub(crate) mod failure_details;
+pub(crate) mod launch;
+pub(crate) mod logs;
+pub(crate) mod port_conflicts;
+pub(crate) mod ports_in_use;
+pub(crate) mod probe;
+pub(crate) mod watch;

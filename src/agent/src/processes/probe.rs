@@ -1,0 +1,241 @@
+//! Runs a single health probe against an instance: an HTTP request, a TCP connection, or a command.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty};
+use hyper::{Request, client::conn::http1, header};
+use hyper_util::rt::TokioIo;
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
+use reqwest::Url;
+use tokio::{
+    io::AsyncReadExt,
+    net::TcpStream,
+    process::{Child, Command},
+    time::timeout,
+};
+
+use super::launch::Launch;
+use crate::state::journal::Instance;
+use swell_model::{pipeline_file::Probe, routing::table::ServiceKey};
+use swell_sandbox::runtime::ShimRuntime;
+
+/// Maximum bytes that are kept of a response body or of a command's output.
+const ANSWER_BYTES_MAX: usize = 200;
+const REDIRECTS_MAX: usize = 5;
+
+/// How long the output of a command is still read after it has exited.
+const LAST_WORDS: Duration = Duration::from_millis(100);
+
+/// The health probe of one instance.
+#[derive(Debug, Clone)]
+pub(crate) enum Question {
+    /// No probe: the instance is healthy while it runs.
+    Alive,
+    /// Checks that the instance accepts a TCP connection.
+    Tcp(SocketAddr),
+    /// Checks the response to a GET request like one from a visitor.
+    Http { address: SocketAddr, host: String, path: String },
+    /// Checks that a command exits with status 0. It runs beside the instance whose shim is in
+    /// `dir`.
+    Command { runtime: ShimRuntime, dir: PathBuf, command: Vec<String> },
+}
+
+impl Question {
+    /// Builds the probe for `instance` at `address`.
+    pub fn of(
+        instance: &Instance,
+        address: IpAddr,
+        launch: &Launch,
+        runtime: &ShimRuntime,
+        dir: &Path,
+    ) -> Self {
+        let at = |port| instance.ports.get(port).map(|port| SocketAddr::new(address, *port));
+        let health = &instance.settings.settings.health;
+        match health.probe() {
+            Probe::Alive => Question::Alive,
+            Probe::Tcp { port } => at(port).map_or(Question::Alive, Question::Tcp),
+            Probe::Http { port, path } => {
+                let Instance { release, environment, service, .. } = instance.clone();
+                let host = health.host_of(&ServiceKey {
+                    pipeline: release.pipeline,
+                    environment,
+                    service,
+                });
+                at(port).map_or(Question::Alive, |address| Question::Http {
+                    address,
+                    host,
+                    path: path.to_owned(),
+                })
+            }
+            Probe::Command(_) => Question::Command {
+                runtime: runtime.clone(),
+                dir: dir.to_owned(),
+                command: launch.probe.clone(),
+            },
+        }
+    }
+
+    /// Runs the probe with the timeout `limit`. The error describes why it failed.
+    pub async fn ask(&self, limit: Duration) -> Result<(), String> {
+        match self {
+            Question::Alive => Ok(()),
+            Question::Tcp(address) => match timeout(limit, TcpStream::connect(address)).await {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(error)) => Err(format!("connecting to {address}: {error}")),
+                Err(_) => Err(format!("connecting to {address}: no answer within {limit:?}")),
+            },
+            Question::Http { address, host, path } => {
+                match timeout(limit, visit(*address, host, path)).await {
+                    Ok(answer) => answer,
+                    Err(_) => {
+                        Err(format!("GET http://{address}{path}: no answer within {limit:?}"))
+                    }
+                }
+            }
+            Question::Command { runtime, dir, command } => {
+                let program = command.first().ok_or("the probe's command is empty")?;
+                run(program, runtime.command_beside(dir, command), limit).await
+            }
+        }
+    }
+}
+
+/// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone proves
+/// little, because middleware can send it without calling the application.
+async fn visit(address: SocketAddr, host: &str, path: &str) -> Result<(), String> {
+    let invalid = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
+    let mut url = Url::parse(&format!("http://{host}{path}")).map_err(|error| invalid(&error))?;
+    for _ in 0..=REDIRECTS_MAX {
+        let Some(location) = get(address, host, &url).await? else { return Ok(()) };
+        let next = url.join(&location).ok().filter(|next| next.host() == url.host());
+        url = next.ok_or_else(|| {
+            invalid(&format!("redirects to {}, which is not {host}", brief(location.as_bytes())))
+        })?;
+    }
+    Err(invalid(&format!("redirects more than {REDIRECTS_MAX} times, at last to {url}")))
+}
+
+/// Makes one request. Returns the redirect location, if any.
+async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String>, String> {
+    let path = &format!(
+        "{}{}",
+        url.path(),
+        url.query().map(|query| format!("?{query}")).unwrap_or_default()
+    );
+    let failed = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
+    let stream = TcpStream::connect(address).await.map_err(|error| failed(&error))?;
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
+
+    let request = Request::get(path)
+        .header(header::HOST, host)
+        .header("x-forwarded-host", host)
+        .header("x-forwarded-proto", url.scheme())
+        .header("x-forwarded-for", address.ip().to_string())
+        .header(header::ACCEPT, "*/*")
+        .header(header::USER_AGENT, "swell-agent")
+        .header(header::CONNECTION, "close")
+        .body(Empty::<Bytes>::new())
+        .map_err(|error| failed(&error))?;
+
+    let answer = async {
+        let mut response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+        let status = response.status();
+        let location = response
+            .headers()
+            .get(header::LOCATION)
+            .and_then(|location| location.to_str().ok())
+            .filter(|_| status.is_redirection());
+        if status.is_success() || location.is_some() {
+            return Ok(location.map(str::to_owned));
+        }
+        let mut body = Vec::new();
+        while body.len() < ANSWER_BYTES_MAX
+            && let Some(Ok(frame)) = response.frame().await
+        {
+            body.extend(frame.into_data().unwrap_or_default());
+        }
+        Err(format!("GET http://{address}{path} answered {status}: {}", brief(&body)))
+    };
+
+    let mut answer = std::pin::pin!(answer);
+    let mut connection = std::pin::pin!(connection);
+    tokio::select! {
+        answer = &mut answer => answer,
+        // The connection may finish before the response has been read.
+        _ = &mut connection => answer.await,
+    }
+}
+
+/// Runs a probe's command with the timeout `limit`. Processes that leave its process group are
+/// killed only when the instance ends.
+async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(), String> {
+    command.process_group(0).kill_on_drop(true);
+    let child = command.spawn().map_err(|error| format!("{program}: {error}"))?;
+    let group = Group(child.id());
+    let ended = timeout(limit, output_of(child)).await;
+    drop(group);
+    match ended {
+        Ok(Ok((status, _))) if status.success() => Ok(()),
+        Ok(Ok((status, output))) => Err(format!("{program}: {status}: {}", brief(&output))),
+        Ok(Err(error)) => Err(format!("{program}: {error}")),
+        Err(_) => Err(format!("{program}: not done within {limit:?}; killed")),
+    }
+}
+
+/// Kills the command's process group when dropped.
+struct Group(Option<u32>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(id) = self.0.and_then(|id| i32::try_from(id).ok()) {
+            // The group is usually gone already.
+            killpg(Pid::from_raw(id), Signal::SIGKILL).ok();
+        }
+    }
+}
+
+/// Waits for the command to exit. Excess output is read and discarded, so that the command does not
+/// block.
+async fn output_of(mut child: Child) -> std::io::Result<(std::process::ExitStatus, Vec<u8>)> {
+    let mut stdout = child.stdout.take();
+    let mut stderr = child.stderr.take();
+    let mut kept = Vec::new();
+    let mut errors = Vec::new();
+    async fn drain(from: Option<impl tokio::io::AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+        let Some(mut from) = from else { return };
+        let mut buffer = [0; 1024];
+        while let Ok(read @ 1..) = from.read(&mut buffer).await {
+            kept.extend(&buffer[..read.min(ANSWER_BYTES_MAX.saturating_sub(kept.len()))]);
+        }
+    }
+
+    let reading =
+        async { tokio::join!(drain(stdout.take(), &mut kept), drain(stderr.take(), &mut errors)) };
+    // Wait only for the command itself, because its children may hold the pipes open.
+    let status = {
+        let mut reading = std::pin::pin!(reading);
+        tokio::select! {
+            status = child.wait() => {
+                // The command's last output may still be in the pipes.
+                timeout(LAST_WORDS, &mut reading).await.ok();
+                status?
+            }
+            _ = &mut reading => child.wait().await?,
+        }
+    };
+    kept.extend(errors);
+    Ok((status, kept))
+}
+
+fn brief(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(ANSWER_BYTES_MAX)]).trim().to_owned()
+}

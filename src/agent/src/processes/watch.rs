@@ -1,0 +1,239 @@
+//! The task that watches one running instance: it probes the instance, stops it on request, and
+//! waits for its exit.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::probe::Question;
+use crate::decide::UNHEALTHY_AFTER_FAILURES;
+use swell_model::{pipeline_file::Health, units::Millis};
+use swell_sandbox::{
+    runtime::{self, ShimHandle},
+    shim::ExitRecord,
+};
+
+/// Maximum interval between TCP or HTTP probes until the first one passes, so that probing does not
+/// slow down a fast start.
+const EAGER_INTERVAL: Duration = Duration::from_millis(250);
+/// Extra time that a shim gets after the stop timeout before the shim itself is killed.
+const STOP_GRACE: Duration = Duration::from_secs(15);
+
+/// Time that a shim gets to report its command's exit before a failed probe counts.
+const END_REPORTED_WITHIN: Duration = Duration::from_secs(5);
+
+/// What happens to a watched instance.
+#[derive(Debug)]
+pub(crate) enum ProbeEvent {
+    /// The probe results changed.
+    Changed(ProbeState),
+    /// The instance and all its processes have exited. The record is `None` if the shim left none.
+    Ended(Option<ExitRecord>),
+}
+
+/// Results of the probes of an instance.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ProbeState {
+    /// The start of the current streak of passing probes, in monotonic milliseconds.
+    pub passing_since: Option<u64>,
+    /// Number of consecutive failed probes.
+    pub failures: u32,
+    /// Whether any probe has passed.
+    pub passed: bool,
+    /// The result of the last failed probe.
+    pub answer: Option<String>,
+}
+
+impl ProbeState {
+    /// The state before the first probe of a process that is started or adopted at `now`. An
+    /// instance without a probe passes from the start. If `is_proven` is set, a failure of the
+    /// first probe is enough to make it unhealthy.
+    pub fn first(question: &Question, is_proven: bool, now: u64) -> Self {
+        match question {
+            Question::Alive => Self { passing_since: Some(now), passed: true, ..Self::default() },
+            _ if is_proven => {
+                Self { passed: true, failures: UNHEALTHY_AFTER_FAILURES - 1, ..Self::default() }
+            }
+            _ => Self::default(),
+        }
+    }
+
+    /// The state after a probe that began at `at`.
+    fn after(&self, at: u64, result: Result<(), String>) -> Self {
+        match result {
+            Ok(()) => Self {
+                passing_since: self.passing_since.or(Some(at)),
+                failures: 0,
+                passed: true,
+                answer: self.answer.clone(),
+            },
+            Err(answer) => {
+                // Cap the count at the threshold, so that a service that stays down causes no
+                // further events.
+                let failures = (self.failures + 1).min(UNHEALTHY_AFTER_FAILURES);
+                Self { passing_since: None, failures, passed: self.passed, answer: Some(answer) }
+            }
+        }
+    }
+}
+
+/// One process to watch.
+pub(crate) struct Watch {
+    /// The instance id and the run number.
+    pub key: (u64, u64),
+    pub handle: ShimHandle,
+    pub question: Question,
+    pub health: Health,
+    pub stop_timeout: Millis,
+    pub probe_state: ProbeState,
+    /// The instant from which this agent counts monotonic milliseconds.
+    pub clock: Instant,
+    pub probe_events: mpsc::Sender<((u64, u64), ProbeEvent)>,
+}
+
+/// A handle to the watching task. Dropping it leaves the instance running.
+pub(crate) struct Watcher {
+    stop: CancellationToken,
+    task: tokio::task::JoinHandle<()>,
+}
+
+impl Watcher {
+    /// Asks the instance to exit, according to its service's stop settings.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Watch {
+    /// Starts the watching task.
+    pub fn spawn(self) -> Watcher {
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(self.run(stop.clone()));
+        Watcher { stop, task }
+    }
+
+    async fn run(self, stop: CancellationToken) {
+        let handle = self.handle.clone();
+        let stop_timeout = self.stop_timeout;
+        let key = self.key;
+        let probe_events = self.probe_events.clone();
+        let ended = tokio::select! {
+            ended = handle.wait() => ended,
+            () = stop.cancelled() => end(&handle, stop_timeout).await,
+            () = self.probe() => return,
+        };
+
+        let record = match ended {
+            Ok(record) => record,
+            Err(error) => {
+                tracing::warn!(dir = %handle.dir().display(), error = &error as &dyn std::error::Error, "failed to wait for an instance, ending what may run of it");
+                clear(handle.dir()).await;
+                None
+            }
+        };
+        // Sending fails if the agent is stopping or the instance was forgotten.
+        probe_events.send((key, ProbeEvent::Ended(record))).await.ok();
+    }
+
+    /// Probes the instance repeatedly, and sends an event whenever the results change.
+    async fn probe(mut self) {
+        let interval = self.health.interval.as_duration();
+        let eager = !matches!(self.question, Question::Command { .. });
+        loop {
+            let began = Instant::now();
+            // A process that was stopped by a signal is still alive, and the kernel still accepts
+            // connections for it.
+            let stopped = matches!(self.question, Question::Alive | Question::Tcp(_))
+                .then(|| self.handle.stopped_process());
+            let result = match stopped.flatten() {
+                Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
+                None => self.question.ask(self.health.timeout.as_duration()).await,
+            };
+            if result.is_err() && self.handle.has_command_ended() {
+                // The shim is about to report the exit, which ends this task. Until then it is
+                // unknown whether the failed probe is the instance's fault.
+                sleep(END_REPORTED_WITHIN).await;
+            }
+
+            let probe_state =
+                self.probe_state.after(began.duration_since(self.clock).as_millis() as u64, result);
+            if probe_state != self.probe_state {
+                self.probe_state = probe_state.clone();
+                if self
+                    .probe_events
+                    .send((self.key, ProbeEvent::Changed(probe_state)))
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
+            }
+
+            let period = match (self.probe_state.passed, self.probe_state.failures) {
+                (false, _) if eager => interval.min(EAGER_INTERVAL),
+                // Probe faster after a failure, so that an outage is detected within two intervals.
+                (true, 1..UNHEALTHY_AFTER_FAILURES) => interval / 2,
+                _ => interval,
+            };
+            sleep(period.saturating_sub(began.elapsed())).await;
+        }
+    }
+}
+
+/// Asks the instance to exit and waits. A shim that does not exit in time is killed with all its
+/// processes.
+async fn end(
+    handle: &ShimHandle,
+    stop_timeout: Millis,
+) -> Result<Option<ExitRecord>, runtime::RuntimeError> {
+    handle.stop()?;
+    match timeout(stop_timeout.as_duration() + STOP_GRACE, handle.wait()).await {
+        Ok(ended) => ended,
+        Err(_) => {
+            tracing::warn!(dir = %handle.dir().display(), "shim did not end in time, killing it");
+            clear(handle.dir()).await;
+            Ok(None)
+        }
+    }
+}
+
+async fn clear(dir: &Path) {
+    if let Err(error) = runtime::clear(dir).await {
+        tracing::error!(dir = %dir.display(), error = &error as &dyn std::error::Error, "failed to end an instance");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probe_state_keeps_when_probes_began_to_pass() {
+        let mut probe_state = ProbeState::default();
+        for at in [5, 6] {
+            probe_state = probe_state.after(at, Ok(()));
+            assert_eq!((probe_state.passing_since, probe_state.passed), (Some(5), true));
+        }
+        for failures in [1, 2, 3, 3] {
+            probe_state = probe_state.after(9, Err("no".to_owned()));
+            assert_eq!(
+                (probe_state.passing_since, probe_state.failures, probe_state.passed),
+                (None, failures, true)
+            );
+        }
+        assert_eq!(probe_state.after(10, Ok(())).passing_since, Some(10));
+    }
+}

@@ -1,0 +1,253 @@
+//! The agent's session with one server, which receives desired state and sends reports. When the
+//! connection breaks, the agent tries another server, and instances keep running.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{disk_watch, error::SessionEnd, log_answers::LogAnswers};
+use crate::{config::options::Timing, context::Context, converge::running};
+use swell_model::{
+    digest::Digest,
+    restore::{Inventory, flags_digest},
+    rollout::assignment::DesiredTarget,
+    wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
+};
+use swell_session::{Backoff, Client, SessionError};
+
+/// Minimum interval between report messages. Changes within it are sent together.
+const REPORT_PAUSE: Duration = Duration::from_millis(20);
+
+/// Minimum interval between messages about fetches. It is longer, because nothing waits for them.
+const FETCH_REPORT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The desired state that the agent follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Following {
+    pub desired: DesiredTarget,
+    /// The [`DesiredTarget::hash`] of `desired`, which lets a server skip sending an unchanged
+    /// state.
+    pub hash: Digest,
+}
+
+/// Keeps a session with one of the servers until `stop`.
+pub(crate) async fn keep(
+    context: Arc<Context>,
+    following: watch::Receiver<Option<Following>>,
+    offers: mpsc::Sender<DesiredTarget>,
+    stop: CancellationToken,
+) {
+    let mut folders = context.host.confinement.data_roots();
+    folders.push(context.data_dir.clone());
+    let disk_full = disk_watch::start(folders);
+
+    let mut lost_at = Instant::now();
+    loop {
+        let mut welcomed = false;
+        let session = one_session(&context, &following, &offers, disk_full.clone(), &mut welcomed);
+        let ended = tokio::select! {
+            () = stop.cancelled() => return,
+            ended = session => ended,
+        };
+        context.server.send_replace(None);
+
+        let Err(error) = ended;
+        if welcomed {
+            lost_at = Instant::now();
+        }
+
+        let wait = wait_after(&error, lost_at.elapsed(), &context.timing, fastrand::f64());
+        let retry_in_ms = wait.as_millis() as u64;
+        match error {
+            error if error.needs_change() => {
+                tracing::error!(%error, retry_in_ms, "no session, keeping instances running")
+            }
+            error => tracing::warn!(%error, retry_in_ms, "session lost, keeping instances running"),
+        }
+
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = sleep(wait) => {}
+        }
+    }
+}
+
+/// The delay before reconnecting after `error`. `away` is the time without a session so far, and
+/// `random` is in 0..1.
+fn wait_after(error: &SessionEnd, away: Duration, timing: &Timing, random: f64) -> Duration {
+    let backoff = Backoff { first: timing.session_first, most: timing.session_most };
+    match error {
+        SessionEnd::Session(SessionError::Busy { retry_after, .. }) => {
+            backoff.after_busy(*retry_after, random)
+        }
+        error if error.needs_change() => backoff.after_refusal(random),
+        _ => backoff.after_loss(away, random),
+    }
+}
+
+/// Connects and runs one session until it ends, which is always with an error. Sets `welcomed` once
+/// the server accepts the session.
+async fn one_session(
+    context: &Arc<Context>,
+    following: &watch::Receiver<Option<Following>>,
+    offers: &mpsc::Sender<DesiredTarget>,
+    mut disk_full: watch::Receiver<bool>,
+    welcomed: &mut bool,
+) -> Result<Infallible, SessionEnd> {
+    let mut session =
+        context.servers.connect::<ServerToAgent, AgentToServer>(&Client::AGENT).await?;
+    let server = &context.servers.url(session.server());
+    let following = following.borrow().clone();
+    session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
+
+    let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
+    let mut report_at = Instant::now();
+    let mut fetch_report_at = Instant::now();
+    let mut desired = following.map(|following| following.desired);
+    if *disk_full.borrow_and_update() {
+        disk_full.mark_changed();
+    }
+
+    loop {
+        tokio::select! {
+            (sequence, reports) = async { sleep_until(report_at).await; context.reports.take().await }, if *welcomed => {
+                session.send(&AgentToServer::Report { sequence, reports }).await?;
+                report_at = Instant::now() + REPORT_PAUSE;
+            }
+            reports = async { sleep_until(fetch_report_at).await; context.distributor.reports().await }, if *welcomed => {
+                session.send(&AgentToServer::Fetched(reports)).await?;
+                fetch_report_at = Instant::now() + FETCH_REPORT_PAUSE;
+            }
+            Ok(()) = disk_full.changed(), if *welcomed => {
+                let is_full = *disk_full.borrow_and_update();
+                session.send(&AgentToServer::DiskFull(is_full)).await?;
+            }
+            frame = session.receive() => match session.decode(&frame?)? {
+                ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
+                ServerToAgent::InventoryWanted => {
+                    let inventory = inventory(context, desired.clone());
+                    session.send(&AgentToServer::Inventory(inventory)).await?;
+                }
+                message => handle_message(message, server, context, offers, &logs, welcomed, &mut desired).await?,
+            },
+        }
+    }
+}
+
+fn inventory(context: &Context, desired: Option<DesiredTarget>) -> Inventory {
+    let desired = desired.unwrap_or_else(|| running::as_desired(context));
+    desired.inventory(|id| {
+        let flags = context.flags.of(&(id.environment.clone(), id.pipeline.clone()))?;
+        flags_digest(&flags)
+    })
+}
+
+fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
+    let desired = following.map(|following| &following.desired);
+    AgentHello {
+        version: PROTOCOL_VERSION,
+        info: context.host.info.clone(),
+        agent: context.identity.id.clone(),
+        incarnation: context.identity.incarnation,
+        following: desired.map(|desired| desired.state_version).unwrap_or_default(),
+        desired_hash: following.map(|following| following.hash),
+        assigned_by: desired.map(|desired| desired.assigned_by.clone()).unwrap_or_default(),
+        reports_hash: context.reports.hello(),
+        reports_sequence: context.reports.next_sequence(),
+    }
+}
+
+/// Handles one message from the server. `desired` is the session's latest desired state, initially
+/// the one that the hello named.
+async fn handle_message(
+    message: ServerToAgent,
+    server: &str,
+    context: &Context,
+    offers: &mpsc::Sender<DesiredTarget>,
+    logs: &LogAnswers,
+    welcomed: &mut bool,
+    desired: &mut Option<DesiredTarget>,
+) -> Result<(), SessionEnd> {
+    match message {
+        ServerToAgent::Welcome { reports_known } => {
+            tracing::info!(%server, reports_known, "session opened");
+            *welcomed = true;
+            context.server.send_replace(Some(server.to_owned()));
+            context.reports.welcomed(reports_known);
+            // The server sends a task list only if there are tasks, so clear the old list.
+            context.assigned_tasks.send_replace(Vec::new());
+        }
+        ServerToAgent::Refused(refusal) => {
+            let info = Box::new(context.host.info.clone());
+            return Err(SessionEnd::Refused { server: server.to_owned(), refusal, info });
+        }
+        ServerToAgent::Busy { retry_after } => {
+            return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into());
+        }
+        ServerToAgent::Heartbeat | ServerToAgent::InventoryWanted => {}
+        message if !*welcomed => {
+            let reason = format!("{message:?} before Welcome").chars().take(200).collect();
+            return Err(SessionError::message(server, reason).into());
+        }
+        ServerToAgent::Desired(whole) => offer(whole, offers, desired).await?,
+        ServerToAgent::DesiredChange(change) => {
+            let whole = desired.as_ref().and_then(|before| change.complete(before));
+            // An unknown base state ends the session. The next session begins with the full state.
+            let unknown = || {
+                SessionError::message(
+                    server,
+                    "it changes another desired state than the last one".to_owned(),
+                )
+            };
+            offer(whole.ok_or_else(unknown)?, offers, desired).await?;
+        }
+        ServerToAgent::Distribution(plan) => context.distributor.set_plan(plan),
+        ServerToAgent::Tasks(tasks) => drop(context.assigned_tasks.send_replace(tasks)),
+        ServerToAgent::Flags { state_version, values } => {
+            context.flags.update(state_version, values)
+        }
+        ServerToAgent::ReadLogs(request) => logs.queue(*request),
+        ServerToAgent::Acknowledged { sequence } => context.reports.acknowledged(sequence),
+        ServerToAgent::Routed { sequence } => context.reports.routed(sequence),
+    }
+    Ok(())
+}
+
+async fn offer(
+    whole: DesiredTarget,
+    offers: &mpsc::Sender<DesiredTarget>,
+    desired: &mut Option<DesiredTarget>,
+) -> Result<(), SessionEnd> {
+    *desired = Some(whole.clone());
+    offers.send(whole).await.map_err(|_| SessionEnd::Stopping)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swell_model::units::Millis;
+
+    #[test]
+    fn wait_depends_on_how_the_session_ended() {
+        let seconds = |error: SessionError| {
+            wait_after(&error.into(), Duration::ZERO, &Timing::default(), 0.0).as_secs()
+        };
+        assert_eq!(seconds(SessionError::Closed { server: String::new() }), 0);
+        assert_eq!(
+            seconds(SessionError::Busy {
+                server: String::new(),
+                retry_after: Millis::from_secs(20)
+            }),
+            21
+        );
+
+        assert_eq!(
+            seconds(SessionError::Configured { server: String::new(), reason: String::new() }),
+            23
+        );
+    }
+}

@@ -1,0 +1,16 @@
+//! What the agent keeps in its data directory, and what it has reported to the servers. This module
+//! starts no process and opens no connection.
+//!
+//! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
+//! - `layout`: the paths of each deployment
+//! - `journal`: the durable state of one deployment
+//! - `layers`: the unpacked layers of images
+//! - `ballast`: reserved space that is freed when the disk is full
+//! - `reports`: the newest report on each deployment, and its confirmations
+
+pub(crate) mod ballast;
+pub(crate) mod data_folder;
+pub(crate) mod journal;
+pub(crate) mod layers;
+pub(crate) mod layout;
+pub(crate) mod reports;

@@ -1,0 +1,47 @@
+//! Runs tasks on this target. There is one worker for each attempt that a server lists or that has
+//! a directory on disk.
+//!
+//! - `attempt`: runs one attempt, from preparing its files to reporting its result
+//! - `client`: an attempt's requests to the servers
+
+mod attempt;
+mod client;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use tokio::task::JoinSet;
+
+use self::attempt::Attempt;
+use crate::{context::Context, state::data_folder::names_in};
+use swell_model::ids::TaskId;
+
+/// Starts workers until the future is dropped. Their commands keep running after that, and the next
+/// agent adopts them.
+pub(crate) async fn run(context: Arc<Context>) {
+    let mut assigned = context.assigned_tasks.subscribe();
+    let mut workers = JoinSet::new();
+    let mut known = BTreeSet::new();
+    let folder_of = |name: &String| {
+        name.split_once('-')
+            .and_then(|(id, attempt)| Some((id.parse().ok()?, attempt.parse().ok()?)))
+    };
+    let folders = names_in(&context.data_dir.join("tasks")).unwrap_or_default();
+    let mut wanted: BTreeSet<(TaskId, u32)> = folders.iter().filter_map(folder_of).collect();
+
+    loop {
+        wanted.extend(assigned.borrow_and_update().iter().map(|task| (task.id, task.attempt)));
+        for key in std::mem::take(&mut wanted).into_iter().filter(|key| known.insert(*key)) {
+            let attempt = Attempt::new(Arc::clone(&context), key);
+            workers.spawn(async move {
+                attempt.run().await;
+                key
+            });
+        }
+        loop {
+            tokio::select! {
+                _ = assigned.changed() => break,
+                Some(Ok(key)) = workers.join_next() => drop(known.remove(&key)),
+            }
+        }
+    }
+}
