@@ -4,8 +4,6 @@
 /// Pairs of files in one crate, where the first imports from the second. Without these imports
 /// there is no cycle.
 pub const KNOWN: &[(&str, &str)] = &[
-    ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/disk.rs"),
-    ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/inspect.rs"),
     ("src/model/src/change.rs", "src/model/src/build/state.rs"),
     ("src/model/src/change.rs", "src/model/src/cluster.rs"),
     ("src/model/src/change.rs", "src/model/src/fleet/observation.rs"),
@@ -24,9 +22,6 @@ pub const KNOWN: &[(&str, &str)] = &[
     ("src/model/src/rollout/state.rs", "src/model/src/fleet/observation.rs"),
     ("src/model/src/tables.rs", "src/model/src/change.rs"),
     ("src/raft/src/feed.rs", "src/raft/src/node.rs"),
-    ("src/runner/src/lib.rs", "src/runner/src/run.rs"),
-    ("src/sandbox/src/shim/child.rs", "src/sandbox/src/shim/mod.rs"),
-    ("src/sandbox/src/shim/mod.rs", "src/sandbox/src/shim/supervise.rs"),
     ("src/storage/src/state.rs", "src/storage/src/checkpoint.rs"),
     ("src/storage/src/state.rs", "src/storage/src/tx.rs"),
     ("src/storage/src/state.rs", "src/storage/src/view.rs"),

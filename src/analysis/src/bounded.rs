@@ -32,7 +32,9 @@ impl<K: Ord + Copy, V: Merge, const MAX: usize> Bounded<K, V, MAX> {
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
-        other.iter().for_each(|(key, value)| self.add(key, value));
+        for (key, value) in other.iter() {
+            self.add(key, value);
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -62,9 +64,9 @@ impl<'de, K: Deserialize<'de> + Ord + Copy, V: Deserialize<'de> + Merge, const M
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut map = Self::default();
-        Vec::<(K, V)>::deserialize(deserializer)?
-            .into_iter()
-            .for_each(|(key, value)| map.add(key, value));
+        for (key, value) in Vec::<(K, V)>::deserialize(deserializer)? {
+            map.add(key, value);
+        }
         Ok(map)
     }
 }

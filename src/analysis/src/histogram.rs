@@ -55,7 +55,9 @@ impl Histogram {
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        other.buckets().for_each(|(bucket, count)| self.record(bucket, count));
+        for (bucket, count) in other.buckets() {
+            self.record(bucket, count);
+        }
     }
 
     pub(crate) fn count(&self) -> u64 {

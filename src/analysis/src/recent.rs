@@ -55,16 +55,19 @@ impl Recent {
             / SLOT_SECONDS;
         let wanted = first..=now_second / SLOT_SECONDS + 1;
         let mut sum = Totals::default();
-        self.slots
-            .iter()
-            .filter(|(slot, _)| wanted.contains(slot))
-            .for_each(|(_, totals)| sum.add(totals));
+        for (slot, totals) in &self.slots {
+            if wanted.contains(slot) {
+                sum.add(totals);
+            }
+        }
         sum
     }
 
     fn move_back(&mut self, slots: u64) {
         self.slots.retain(|(slot, _)| *slot >= slots);
-        self.slots.iter_mut().for_each(|(slot, _)| *slot -= slots);
+        for (slot, _) in &mut self.slots {
+            *slot -= slots;
+        }
     }
 }
 

@@ -74,7 +74,7 @@ impl Recorder {
     pub fn record(&mut self, user: User, outcome: Outcome, now_ms: u64) {
         self.advance(now_ms);
         let arm = self.shares.arm(user);
-        let latency_us = outcome.latency_us.filter(|_| self.latest_ms >= self.warm_at_ms);
+        let latency_us = if self.latest_ms >= self.warm_at_ms { outcome.latency_us } else { None };
         self.report.totals_mut(arm).record(Outcome { failed: false, latency_us });
         self.current.requests += u64::from(arm == Arm::New);
         if outcome.failed {
@@ -141,7 +141,8 @@ impl Recorder {
             let above = |quantile| {
                 old.quantile(quantile).map_or(u64::MAX, |old_us| self.limits.slow_us(old_us) as u64)
             };
-            (self.slow_us, self.very_slow_us) = (above(0.9), above(0.99));
+            self.slow_us = above(0.9);
+            self.very_slow_us = above(0.99);
             self.are_thresholds_settled = old.count() >= SETTLED_LATENCIES;
         }
     }

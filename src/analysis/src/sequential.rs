@@ -89,7 +89,9 @@ impl Tally {
 /// Users who had a failure in this round.
 pub(crate) fn failed_users(report: &Report, shares: Shares) -> Tally {
     let mut users = Tally::default();
-    report.marks.iter().for_each(|(user, _)| users.count(shares.side(user)));
+    for (user, _) in report.marks.iter() {
+        users.count(shares.side(user));
+    }
     users
 }
 

@@ -7,13 +7,14 @@ use hyper::HeaderMap;
 
 use swell_model::distribution::early_requests_max;
 
-/// The header with which an agent marks a request that nothing waits for. Its value is the lowest
-/// urgency of RFC 9218.
-pub const EARLY_HEADER: (&str, &str) = ("priority", "u=7");
+/// The header with which an agent marks a request that nothing waits for.
+pub const EARLY_HEADER: &str = "priority";
+/// The value of [`EARLY_HEADER`], which is the lowest urgency of RFC 9218.
+pub const EARLY_PRIORITY: &str = "u=7";
 
 /// Whether a request has [`EARLY_HEADER`].
 pub fn is_early(headers: &HeaderMap) -> bool {
-    headers.get(EARLY_HEADER.0).is_some_and(|value| value == EARLY_HEADER.1)
+    headers.get(EARLY_HEADER).is_some_and(|value| value == EARLY_PRIORITY)
 }
 
 #[derive(Debug, Default)]

@@ -123,8 +123,9 @@ impl<W: Write> LogEncoder<W> {
         self.first_error =
             self.first_error.or_else(|| Some(self.all_lines + first_error(&chunk.text)? + 1));
         let lines = line_count(chunk);
-        (self.lines, self.all_lines, self.end) =
-            (self.lines + lines, self.all_lines + lines, chunk.end);
+        self.lines += lines;
+        self.all_lines += lines;
+        self.end = chunk.end;
         Ok(())
     }
 
@@ -305,10 +306,11 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, L
     let mut trailer = trailer.as_slice();
     let first_error = trailer.get_u64_le();
     let count = u64::from(trailer.get_u32_le());
-    let index_start = index_end
-        .checked_sub(count * INDEX_ENTRY_BYTES)
-        .filter(|_| (1..=BLOCKS_MAX).contains(&count))
-        .ok_or_else(damaged)?;
+    if !(1..=BLOCKS_MAX).contains(&count) {
+        return Err(damaged());
+    }
+
+    let index_start = index_end.checked_sub(count * INDEX_ENTRY_BYTES).ok_or_else(damaged)?;
     let index = read_range(store, digest, index_start..index_end).await?;
     let mut offset = 0;
 
@@ -318,7 +320,11 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, L
         let end = entry.get_u64_le();
         offset += bytes;
         let is_valid = bytes <= BLOCK_BYTES_MAX as u64 && offset <= index_start;
-        is_valid.then_some(Block { packed: offset - bytes..offset, lines, end }).ok_or_else(damaged)
+        if is_valid {
+            Ok(Block { packed: offset - bytes..offset, lines, end })
+        } else {
+            Err(damaged())
+        }
     };
 
     let blocks =
@@ -381,7 +387,9 @@ mod tests {
         }
 
         let mut encoder = LogEncoder::new(Vec::new()).unwrap();
-        chunks.iter().for_each(|chunk| encoder.push(chunk).unwrap());
+        for chunk in chunks.iter() {
+            encoder.push(chunk).unwrap();
+        }
         let bytes = encoder.finish().unwrap();
         let digest = store.put(stream_of(bytes), None).await.unwrap().digest;
         let all: Vec<_> =
@@ -409,7 +417,9 @@ mod tests {
         let bomb = chunk(0, &"x".repeat(BLOCK_BYTES_MAX));
         let first = chunk(bomb.end, "a\nb\n\n");
         let last = chunk(bomb.end + 5, "c\nd");
-        [&bomb, &first, &last].into_iter().for_each(|chunk| encoder.push(chunk).unwrap());
+        for chunk in [&bomb, &first, &last] {
+            encoder.push(chunk).unwrap();
+        }
 
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
         let tail = async |lines| {

@@ -110,7 +110,9 @@ impl ContentHasher {
             return Err(TooLarge(self.size_max));
         }
         self.whole.update(bytes);
-        self.levels.iter_mut().for_each(|level| level.update(bytes));
+        for level in &mut self.levels {
+            level.update(bytes);
+        }
         Ok(())
     }
 

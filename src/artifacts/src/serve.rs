@@ -86,7 +86,8 @@ async fn serve(
     let range_applies =
         headers.get(header::IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag.as_bytes());
     // RFC 9110 14.2: Range applies only to GET.
-    let range = headers.get(header::RANGE).filter(|_| range_applies && method == Method::GET);
+    let range =
+        if range_applies && method == Method::GET { headers.get(header::RANGE) } else { None };
     let (status, range) = match range.map_or(Asked::Whole, |range| parse_range(range, size)) {
         Asked::Whole => (StatusCode::OK, 0..size),
         Asked::Part(range) => (StatusCode::PARTIAL_CONTENT, range),

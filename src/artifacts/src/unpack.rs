@@ -10,7 +10,9 @@
 //! writes them.
 
 mod disk;
+mod error;
 mod inspect;
+mod place;
 
 use std::{
     fs::{self, File},
@@ -22,13 +24,18 @@ use std::{
 use sha2::{Digest as _, Sha256};
 use tar::{Archive, EntryType};
 
+pub use self::error::UnpackError;
+use self::{
+    error::{OverLimit, Result, damaged, refused},
+    place::{FileHeader, Place},
+};
 use super::{
     manifest::Manifest,
     pieces::CONTENT_BYTES_MAX,
-    tree::{self, NamesBudget, as_path},
+    tree::{self, NamesBudget},
 };
 use swell_model::digest::Digest;
-use swell_system::disk_space::{self, NoSpace, SpaceError};
+use swell_system::disk_space::{self, SpaceError};
 
 /// Maximum ratio of an upload's unpacked size to its compressed size. Programs and text reach 3 to
 /// 20, and zeros 30,000.
@@ -91,49 +98,6 @@ pub struct Unpacked {
     pub entries: u64,
 }
 
-/// Why an archive could not be unpacked. No partial result is left on disk.
-#[derive(Debug, thiserror::Error)]
-pub enum UnpackError {
-    /// An entry that could do harm is refused.
-    #[error("the archive holds `{}`, which is refused: {why}", path.display())]
-    Refused { path: PathBuf, why: &'static str },
-    /// Two entries have the same name.
-    #[error("the archive holds `{}` twice, which is refused", .0.display())]
-    Duplicate(PathBuf),
-    /// The archive has more bytes than the limits allow.
-    #[error(
-        "the archive holds more than the {0} bytes allowed: it does not match its manifest, or is a decompression bomb"
-    )]
-    TooLarge(u64),
-    /// The archive has more entries than the limits allow.
-    #[error("the archive holds more than the {0} entries allowed")]
-    TooMany(u64),
-    /// The names together are longer than an artifact allows.
-    #[error(
-        "the paths and link targets in the archive have more than {0} bytes together, which is refused"
-    )]
-    TooManyNames(u64),
-    /// The data is not an archive, or is truncated.
-    #[error("the archive is damaged: {0}; fetch it again")]
-    Damaged(String),
-    /// The archive does not match its manifest.
-    #[error(
-        "the archive unpacks to {found} ({found_size} bytes), its manifest says {expected} ({expected_size} bytes)"
-    )]
-    Mismatch { expected: Digest, expected_size: u64, found: Digest, found_size: u64 },
-    /// The disk has too little room.
-    #[error(transparent)]
-    NoSpace(#[from] NoSpace),
-    /// The destination exists.
-    #[error("`{}` exists; remove it to unpack again", .0.display())]
-    Exists(PathBuf),
-    /// A file operation failed.
-    #[error("failed to {action} `{}` while unpacking an archive", path.display())]
-    Io { action: &'static str, path: PathBuf, source: io::Error },
-}
-
-type Result<T, E = UnpackError> = std::result::Result<T, E>;
-
 /// Base-2 logarithm of the largest zstd window accepted, which takes 8 MiB of memory. The packer
 /// uses 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
@@ -147,9 +111,9 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
         let path = path.to_owned();
         move |source| UnpackError::Io { action, path, source }
     };
-    let (Some(parent), Some(name)) = (dest.parent(), dest.file_name()) else {
-        return Err(io("use", dest)(io::ErrorKind::InvalidInput.into()));
-    };
+    let invalid = || io("use", dest)(io::ErrorKind::InvalidInput.into());
+    let parent = dest.parent().ok_or_else(invalid)?;
+    let name = dest.file_name().ok_or_else(invalid)?;
     let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
     if dest.symlink_metadata().is_ok() {
         return Err(UnpackError::Exists(dest.to_owned()));
@@ -292,10 +256,6 @@ struct HashedRead<R> {
     size_max: u64,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("more than {0} bytes")]
-struct OverLimit(u64);
-
 impl<R: Read> Read for HashedRead<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
@@ -323,13 +283,6 @@ impl<R: Read> HashedRead<R> {
                 }
             }
         }
-    }
-}
-
-fn damaged(error: &io::Error) -> UnpackError {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<OverLimit>()) {
-        Some(OverLimit(max)) => UnpackError::TooLarge(*max),
-        None => UnpackError::Damaged(error.to_string()),
     }
 }
 
@@ -387,55 +340,6 @@ impl LongNames {
         self.path.is_some() || self.link.is_some()
     }
 }
-
-/// The fields of a file's header that are kept.
-struct FileHeader {
-    size: u64,
-    executable: bool,
-    mtime_secs: u64,
-}
-
-/// A destination for entries whose names have been checked. It refuses an entry that conflicts with
-/// an earlier one.
-trait Place {
-    fn folder(&mut self, path: Vec<u8>, mtime_secs: u64) -> Result<()>;
-
-    /// Adds a file. Must consume all of `content`, using [`each_chunk`].
-    fn file(&mut self, path: &[u8], header: FileHeader, content: &mut dyn Read) -> Result<()>;
-
-    fn symbolic_link(&mut self, path: &[u8], target: &[u8]) -> Result<()>;
-
-    fn hard_link(&mut self, path: &[u8], to: &[u8]) -> Result<()>;
-}
-
-/// Passes a file's content to `each` in chunks. Fails unless the content has `size` bytes.
-fn each_chunk(
-    content: &mut dyn Read,
-    size: u64,
-    mut each: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<()> {
-    let mut buffer = vec![0; size.clamp(1, 256 << 10) as usize];
-    let mut seen = 0;
-    loop {
-        match content.read(&mut buffer) {
-            Ok(0) if seen == size => return Ok(()),
-            Ok(0) => return Err(UnpackError::Damaged("it ends within a file".to_owned())),
-            Ok(read) => {
-                each(&buffer[..read])?;
-                seen += read as u64;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(damaged(&error)),
-        }
-    }
-}
-
-fn refused(path: &[u8], why: &'static str) -> UnpackError {
-    UnpackError::Refused { path: as_path(path), why }
-}
-
-const NO_FOLDER: &str = "its parent is not a directory that came earlier in the archive";
-const NO_FILE: &str = "it links to something that is no file before it";
 
 /// Refuses an entry that could do harm, and passes others to `place`.
 fn add<R: Read>(

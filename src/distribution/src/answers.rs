@@ -175,9 +175,8 @@ impl Answers {
     ) -> Result<PeerResponse, Refusal> {
         let name =
             request.headers.get(TARGET_HEADER).and_then(|name| name.to_str().ok()?.parse().ok());
-        let (Some(cache), Some(name)) = (self.cache.clone(), name) else {
-            return Err(Refusal::Forbidden);
-        };
+        let cache = self.cache.clone().ok_or(Refusal::Forbidden)?;
+        let name = name.ok_or(Refusal::Forbidden)?;
         let reader = Reader { name, key };
         let is_early = is_early(&request.headers);
 

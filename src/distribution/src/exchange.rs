@@ -158,10 +158,10 @@ impl Exchange {
         let listed = entry.iter().flat_map(|(swarm, _)| &swarm.neighbors);
         let listed: Vec<&Peer> = listed.filter(|peer| !dropped.contains(&peer.target)).collect();
         let gone = self.neighbors.extract_if(.., |_, neighbor| !listed.contains(&&neighbor.peer));
-        gone.map(|(target, _)| target)
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .for_each(|target| self.forget(target));
+        let gone: BTreeSet<_> = gone.map(|(target, _)| target).collect();
+        for target in gone {
+            self.forget(target);
+        }
         for peer in listed {
             if !self.neighbors.contains_key(&peer.target)
                 && let Some(remote) = Remote::neighbor(&state.options.key, peer)

@@ -18,8 +18,10 @@ use super::{answers::Answers, limits::Quota, state::Options};
 use swell_security::certificate::PublicKey;
 use swell_system::sockets;
 
-/// Maximum connections on the peer port of a target, and of a cache.
-const CONNECTIONS_MAX: (usize, usize) = (512, 4096);
+/// Maximum connections on the peer port of a target.
+const CONNECTIONS_MAX: usize = 512;
+/// Maximum connections on the peer port of a regional cache.
+const CACHE_CONNECTIONS_MAX: usize = 4096;
 
 /// The most connections from one address.
 const CONNECTIONS_EACH_MAX: usize = 64;
@@ -58,17 +60,24 @@ pub(crate) async fn serve(
     let listener = listen(address).await;
     let tls = TlsAcceptor::from(Arc::new(options.key.server_config()));
     let connections_max =
-        if options.cache.is_some() { CONNECTIONS_MAX.1 } else { CONNECTIONS_MAX.0 };
+        if options.cache.is_some() { CACHE_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
     let mut connections = JoinSet::new();
     let each_address = Quota::new(CONNECTIONS_EACH_MAX);
     let mut refusals = 0;
     loop {
         let accepted = listener.accept().await.ok();
         while connections.try_join_next().is_some() {}
-        let accepted = accepted.filter(|_| connections.len() < connections_max);
-        let Some((stream, place)) =
-            accepted.and_then(|(stream, from)| Some((stream, each_address.take(from.ip())?)))
-        else {
+        let admitted = match accepted {
+            Some((stream, from)) if connections.len() < connections_max => {
+                each_address.take(from.ip()).map(|place| (stream, place))
+            }
+            refused => {
+                // Close the connection now, rather than after the pause below.
+                drop(refused);
+                None
+            }
+        };
+        let Some((stream, place)) = admitted else {
             refusals = (refusals + 1) % REFUSALS_AT_ONCE;
             if refusals == 0 {
                 sleep(ACCEPT_AGAIN_AFTER).await;

@@ -10,7 +10,10 @@ use super::{
     error::{FetchError, SourceError},
     limits::PIECE_WITHIN,
 };
-use swell_artifacts::{lanes::EARLY_HEADER, manifest::MANIFEST_BYTES_MAX};
+use swell_artifacts::{
+    lanes::{EARLY_HEADER, EARLY_PRIORITY},
+    manifest::MANIFEST_BYTES_MAX,
+};
 use swell_model::{
     digest::Digest,
     distribution::{FetchedBytes, Peer},
@@ -169,7 +172,7 @@ impl Remote {
             }
             Kind::Server(None) | Kind::Neighbor => self.client.request(method, url),
         };
-        if is_early { request.header(EARLY_HEADER.0, EARLY_HEADER.1) } else { request }
+        if is_early { request.header(EARLY_HEADER, EARLY_PRIORITY) } else { request }
     }
 
     fn accept(&self, is_right: bool) -> Result<(), FetchError> {

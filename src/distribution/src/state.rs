@@ -132,14 +132,16 @@ impl State {
         let is_over = |digest: &Digest, _: &mut Arc<Download>| {
             !is_planned(*digest) && !self.needs.borrow().contains_key(digest)
         };
-        downloads.extract_if(.., is_over).for_each(|(_, download)| download.stop.cancel());
+        for (_, download) in downloads.extract_if(.., is_over) {
+            download.stop.cancel();
+        }
         let running: BTreeSet<Digest> = downloads.keys().copied().collect();
         drop(downloads);
-        self.folder
-            .list()
-            .difference(&running)
-            .filter(|digest| !spared(**digest))
-            .for_each(|digest| self.folder.remove(*digest));
+        for digest in self.folder.list().difference(&running) {
+            if !spared(*digest) {
+                self.folder.remove(*digest);
+            }
+        }
     }
 
     /// Runs `work` on the archive directory. If `work` runs out of space and `is_needed` is set,

@@ -13,8 +13,8 @@ use aho_corasick::AhoCorasick;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{layers::CacheLayers, remote::Remote};
-use crate::{
+use super::{
+    cache::{layers::CacheLayers, remote::Remote},
     folder::{CacheProgress, Folder, FolderError},
     host,
     run::{Run, Stop},
@@ -68,8 +68,8 @@ impl Run {
                 Ok::<_, Stop>(Offer::default())
             })?;
 
-        (self.record.caches, self.record.facts.caches) =
-            (CacheProgress { owner: offer.owner, ..Default::default() }, Vec::new());
+        self.record.caches = CacheProgress { owner: offer.owner, ..Default::default() };
+        self.record.facts.caches = Vec::new();
         if let Some(earlier) = offer.unchanged_since {
             let line = format!(
                 "tree and image are those of {earlier}: taking its artifact; `swell build --again` builds anyway"
@@ -113,7 +113,7 @@ impl Run {
 
         // Isolation is part of the key, because unisolated builds see different paths and the whole
         // machine.
-        let system = format!("{image} {}", self.inner.unisolated.is_none());
+        let system = format!("{image} {}", self.context.unisolated.is_none());
         // A build that uses git history never matches an earlier one, because tags can change
         // without a commit.
         let sources = if file.build.history {
@@ -159,7 +159,7 @@ impl Run {
         outcome: &mut CacheOutcome,
     ) -> Result<String, Stop> {
         let began = Instant::now();
-        let disk = self.inner.options.caps.each.disk.0;
+        let disk = self.context.options.caps.each.disk.0;
         let fetch = move |remote: &Remote,
                           layers: &CacheLayers,
                           folder: &Folder|
@@ -185,8 +185,8 @@ impl Run {
         }
 
         outcome.result = if offered.is_exact { CacheResult::Hit } else { CacheResult::Fallback };
-        (outcome.restored_from, outcome.restore_time) =
-            (Some(offered.saved_by), Millis(began.elapsed().as_millis() as u64));
+        outcome.restored_from = Some(offered.saved_by);
+        outcome.restore_time = Millis(began.elapsed().as_millis() as u64);
         Ok(format!(", from {}", offered.saved_by))
     }
 
@@ -202,7 +202,7 @@ impl Run {
 
             let paths: Vec<_> = file.cache.iter().flat_map(|cache| cache.paths.clone()).collect();
             let trees = std::mem::take(&mut self.record.caches.layers);
-            let granted = self.inner.options.caps.grant(file);
+            let granted = self.context.options.caps.grant(file);
             let copy = move |remote: &Remote, _: &CacheLayers, folder: &Folder| -> io::Result<()> {
                 // Reset the workspace's owner, so that the first phase hands the copied files over
                 // to the container too.
@@ -242,7 +242,7 @@ impl Run {
         if lower.is_empty() {
             return Ok(Ok(()));
         }
-        if !self.inner.has_volumes {
+        if !self.context.has_volumes {
             return Ok(Err("builds have no volumes here".to_owned()));
         }
         let id_base = self.open_disk().await?;
@@ -256,7 +256,7 @@ impl Run {
     /// process of the build may still be running.
     pub(crate) async fn save_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
         let deadline = Instant::now() + TRANSFER_WITHIN;
-        let disk = self.inner.options.caps.grant(file).disk.0;
+        let disk = self.context.options.caps.grant(file).disk.0;
         while let Some((place, key)) = self.record.caches.unsaved.pop() {
             self.check_disk().await?;
             let owner = self.record.caches.owner;
@@ -312,7 +312,7 @@ impl Run {
 
     fn remote(&self, deadline: Instant) -> Remote {
         Remote {
-            cluster: self.inner.cluster.clone(),
+            cluster: self.context.cluster.clone(),
             attempt: self.key(),
             deadline,
             stopped: CancellationToken::new(),
@@ -326,10 +326,10 @@ impl Run {
         work: impl FnOnce(&Remote, &CacheLayers, &Folder) -> T + Send + 'static,
     ) -> Result<T, Stop> {
         let remote = self.remote(deadline);
-        let inner = self.inner.clone();
+        let context = self.context.clone();
         let folder = self.folder.clone();
         let _stop = remote.stopped.clone().drop_guard();
-        self.unless_stopped(self.run_blocking(move || work(&remote, &inner.caches, &folder)))
+        self.unless_stopped(self.run_blocking(move || work(&remote, &context.caches, &folder)))
             .await?
     }
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    GitSource,
     folder::{CheckedOut, now},
+    job::GitSource,
     phase_outcome::{capped, checkout_timed_out},
     run::{Run, Stop, lost},
     sources::{Tree, failed, stop_for},
@@ -38,7 +38,9 @@ impl Run {
         let begun = self.begin(Phase::Checkout).await?;
         let started = Instant::now();
         let build = &self.job.build;
-        if let Some(why) = self.inner.unisolated.as_ref().filter(|_| build.is_of_fork()) {
+        if build.is_of_fork()
+            && let Some(why) = &self.context.unisolated
+        {
             let reason = format!(
                 "this runner has no containers ({why}), so it builds no pull requests of forks"
             );
@@ -59,7 +61,7 @@ impl Run {
         let mirrors = self.unless_stopped(self.mirrors()).await??;
         // Most pipeline files use the default disk size, so create that disk during the fetch,
         // before the file is read.
-        let default_size = self.inner.options.caps.default_disk();
+        let default_size = self.context.options.caps.default_disk();
         let (fetched, default_disk) = tokio::join!(
             self.unless_stopped(self.fetch(&mirrors, source)),
             self.make_disk(default_size)
@@ -68,7 +70,7 @@ impl Run {
         self.prepare_image(&file).await?;
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
 
-        let granted = self.inner.options.caps.grant(&file);
+        let granted = self.context.options.caps.grant(&file);
         self.resize_disk(default_disk.ok(), granted.disk).await?;
         let checkout = self
             .unless_stopped(
@@ -102,7 +104,7 @@ impl Run {
             source,
             commit.clone(),
             self.folder.workspace(),
-            self.inner.options.fetch_timeout,
+            self.context.options.fetch_timeout,
         )
         .await?;
 
@@ -111,7 +113,7 @@ impl Run {
         let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
         let file =
             read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
-        let granted = self.inner.options.caps.grant(&file);
+        let granted = self.context.options.caps.grant(&file);
 
         // A build that was requested by hand was scheduled without reading its file, so it may need
         // more resources.

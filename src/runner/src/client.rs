@@ -9,9 +9,9 @@ use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::{
-    GitSource,
     cluster::{Cluster, ClusterError},
     git_relay::GitRelay,
+    job::GitSource,
 };
 use swell_artifacts::store::ByteStream;
 use swell_model::{

@@ -11,9 +11,10 @@ use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{
-    AttemptJob, Attempts,
+    attempts::Attempts,
     client::ApiClient,
     disk::{keep_space, lacks_space},
+    job::AttemptJob,
 };
 use swell_model::build::{
     assignment::{Assignment, AttemptKey},
@@ -61,7 +62,7 @@ pub(super) async fn converge(
     runs: TaskTracker,
 ) {
     let local = attempts.on_disk().into_iter().map(|attempt| (attempt, Local::Idle)).collect();
-    let _freeing = AbortOnDropHandle::new(tokio::spawn(keep_space(Arc::clone(&attempts.inner))));
+    let _freeing = AbortOnDropHandle::new(tokio::spawn(keep_space(Arc::clone(&attempts.context))));
     let mut this =
         Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new(), runs };
     let mut tick = Box::pin(sleep(TICK));
@@ -152,7 +153,7 @@ impl Converger {
             .filter(|(_, local)| matches!(local, Local::Running(_) | Local::Interrupted));
         // Measure every time: on a full disk an attempt is lost within milliseconds, and its build
         // would be reassigned here at once.
-        let accepts_work = self.fenced.is_empty() && !lacks_space(&self.attempts.inner.root);
+        let accepts_work = self.fenced.is_empty() && !lacks_space(&self.attempts.context.root);
         RunnerStatus { attempts: at_work.map(|(attempt, _)| *attempt).collect(), accepts_work }
     }
 }

@@ -10,14 +10,14 @@ use std::{
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
-    Inner, chain,
+    context::Context,
     folder::{FolderError, make_dir},
     phase_outcome::Shortage,
     run::{Run, Stop, lost},
 };
 use swell_model::units::ByteSize;
 use swell_sandbox::{runtime::is_disk_full, shim::ContainerSpec, volume::Exhausted};
-use swell_system::{disk_space, files::failed};
+use swell_system::{disk_space, error_chain::chain, files::failed};
 
 /// The smallest volume that is worth making, in bytes.
 const VOLUME_BYTES_MIN: u64 = 8 << 20;
@@ -44,33 +44,33 @@ pub(super) fn lacks_space(folder: &Path) -> bool {
 
 /// Removes unused caches and layers whenever the disk lacks space. New attempts normally do that,
 /// but a full runner gets none. Never returns.
-pub(super) async fn keep_space(inner: Arc<Inner>) {
+pub(super) async fn keep_space(context: Arc<Context>) {
     let mut was_full = false;
     loop {
-        let is_full = lacks_space(&inner.root);
+        let is_full = lacks_space(&context.root);
         match (was_full, is_full) {
             (false, true) => {
-                tracing::warn!(folder = %inner.root.display(), "disk is full, accepting no builds")
+                tracing::warn!(folder = %context.root.display(), "disk is full, accepting no builds")
             }
             (true, false) => tracing::info!("disk has space, accepting builds again"),
             _ => {}
         }
         was_full = is_full;
-        let inner = Arc::clone(&inner);
-        if is_full && let Err(error) = spawn_blocking(move || free_space(&inner)).await {
+        let context = Arc::clone(&context);
+        if is_full && let Err(error) = spawn_blocking(move || free_space(&context)).await {
             tracing::error!(%error, "failed to free space");
         }
         sleep(FREE_EVERY).await;
     }
 }
 
-fn free_space(inner: &Inner) {
-    if let Err(error) = inner.caches.shrink() {
+fn free_space(context: &Context) {
+    if let Err(error) = context.caches.shrink() {
         tracing::debug!(%error, "failed to remove unused caches");
     }
     // If another task holds the lock, that task frees space itself.
-    let Ok(_turn) = inner.layers.turn.try_lock() else { return };
-    if let Err(error) = inner.layers.make_space(AVAILABLE_BYTES_MIN) {
+    let Ok(_turn) = context.layers.turn.try_lock() else { return };
+    if let Err(error) = context.layers.make_space(AVAILABLE_BYTES_MIN) {
         tracing::debug!(error = %chain(&error), "failed to free enough space by removing unused layers");
     }
 }
@@ -80,8 +80,8 @@ impl Run {
     /// bytes.
     pub(super) async fn make_disk(&self, size: ByteSize) -> Result<u64, Stop> {
         let folder = self.folder.clone();
-        let has_volumes = self.inner.has_volumes;
-        let inodes = self.inner.options.caps.inodes;
+        let has_volumes = self.context.has_volumes;
+        let inodes = self.context.options.caps.inodes;
         let make = move || -> Result<u64, Stop> {
             swell_system::crash::delay("attempt::disk_delay_ms");
             folder.clear_disk()?;
@@ -112,7 +112,7 @@ impl Run {
     /// Mounts the disk if necessary, as after a runner restart. Returns the first user id of the
     /// disk's id range.
     pub(super) async fn open_disk(&self) -> Result<u32, Stop> {
-        if !self.inner.has_volumes {
+        if !self.context.has_volumes {
             return Ok(ContainerSpec::ID_BASE);
         }
         let volume = self.folder.volume();

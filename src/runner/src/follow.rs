@@ -126,7 +126,9 @@ impl Follower {
 
             let (reader, chunks, found) = read.await.ok()?;
             let has_partial_line = reader.has_partial_line();
-            (self.reader, self.pending, self.found) = (Some(reader), chunks.into_iter(), found);
+            self.reader = Some(reader);
+            self.pending = chunks.into_iter();
+            self.found = found;
             if show_partial {
                 silent_since = Instant::now();
             }

@@ -85,10 +85,9 @@ async fn relay(
     password: Digest,
 ) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
-    let Some(path) = fetch_path(&head.method, &head.uri)
-        .filter(|_| password_of(&head.headers) == Some(password))
-    else {
-        return Ok(answer(StatusCode::FORBIDDEN, HeaderMap::new(), Body::default()));
+    let path = match fetch_path(&head.method, &head.uri) {
+        Some(path) if password_of(&head.headers) == Some(password) => path,
+        _ => return Ok(answer(StatusCode::FORBIDDEN, HeaderMap::new(), Body::default())),
     };
     let request = servers
         .http()

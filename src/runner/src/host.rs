@@ -65,7 +65,7 @@ fn compute() -> String {
     add("os-release", &fs::read("/etc/os-release").unwrap_or_default());
     for path in PACKAGE_LISTS {
         let small = fs::metadata(path).is_ok_and(|meta| meta.len() <= LIST_BYTES_MAX);
-        if let Some(bytes) = small.then(|| fs::read(path).ok()).flatten() {
+        if small && let Ok(bytes) = fs::read(path) {
             add(path, &bytes);
         }
     }

@@ -38,11 +38,11 @@ impl Run {
     /// Resolves and records the image that `file` names, unless that is already done. All phases
     /// therefore run in the same image.
     pub(super) async fn prepare_image(&mut self, file: &PipelineFile) -> Result<(), Stop> {
-        let (pipeline_file::Image::Oci(name), None) = (&file.build.image, &self.record.image)
-        else {
+        let pipeline_file::Image::Oci(name) = &file.build.image else { return Ok(()) };
+        if self.record.image.is_some() {
             return Ok(());
-        };
-        if let Some(why) = &self.inner.unisolated {
+        }
+        if let Some(why) = &self.context.unisolated {
             return Err(failed(
                 format!("this runner has no containers ({why}), so no images"),
                 "run it as root, or remove [build].image",
@@ -69,7 +69,7 @@ impl Run {
     async fn find_image(&self, name: &str) -> Result<Option<Image>, Stop> {
         let mut tries = 0;
         loop {
-            match answered(self.inner.cluster.image(self.key(), name.to_owned())).await {
+            match answered(self.context.cluster.image(self.key(), name.to_owned())).await {
                 Ok(image) => return Ok(image),
                 Err(error) => wait_for_retry(error, &mut tries).await?,
             }
@@ -79,13 +79,13 @@ impl Run {
     /// Fetches and unpacks the image's missing layers, and pins all its layers for the attempt.
     pub(super) async fn unpack_image(&mut self) -> Result<(), Stop> {
         let Some(image) = self.record.image.clone() else { return Ok(()) };
-        let inner = self.inner.clone();
+        let context = self.context.clone();
         let folder = self.folder.clone();
         let ids = image.chain_ids();
         let pinned = self.run_blocking(move || {
-            inner.layers.pin(folder.path(), &ids)?;
+            context.layers.pin(folder.path(), &ids)?;
             Ok::<Vec<usize>, LayerError>(
-                (0..ids.len()).filter(|index| !inner.layers.has(&ids[*index])).collect(),
+                (0..ids.len()).filter(|index| !context.layers.has(&ids[*index])).collect(),
             )
         });
 
@@ -116,20 +116,20 @@ impl Run {
         for index in missing {
             // Move the guard into the blocking work, which keeps running even if the attempt is
             // stopped.
-            let turn = Arc::clone(&self.inner.layers.turn).lock_owned().await;
-            let inner = self.inner.clone();
+            let turn = Arc::clone(&self.context.layers.turn).lock_owned().await;
+            let context = self.context.clone();
             let ids = image.chain_ids();
             let layer = image.layers[index];
-            if inner.layers.has(&ids[index]) {
+            if context.layers.has(&ids[index]) {
                 continue;
             }
-            let (file, inner, turn) =
-                spawn_blocking(move || (inner.layers.begin(layer.size), inner, turn))
+            let (file, context, turn) =
+                spawn_blocking(move || (context.layers.begin(layer.size), context, turn))
                     .await
                     .map_err(broken_off)?;
             self.fetch_layer(image.digest, layer, File::from_std(file?)).await?;
             let unpacked = spawn_blocking(move || {
-                (inner.layers.unpack(&ids[..index], &ids[index], layer.diff_id), turn)
+                (context.layers.unpack(&ids[..index], &ids[index], layer.diff_id), turn)
             });
             unpacked.await.map_err(broken_off)?.0?;
         }
@@ -159,7 +159,7 @@ impl Run {
         file: &mut File,
     ) -> Result<(), ClusterError> {
         let mut content =
-            answered(self.inner.cluster.layer(self.key(), image, layer.digest, *offset)).await?;
+            answered(self.context.cluster.layer(self.key(), image, layer.digest, *offset)).await?;
         while *offset < layer.size {
             let Ok(Ok(Some(chunk))) = timeout(ANSWER_WITHIN, content.try_next()).await else {
                 return Err(ClusterError::Unavailable("a layer broke off".to_owned()));
@@ -174,7 +174,7 @@ impl Run {
 
     /// The image for a phase's container. `None` means the runner's own system.
     pub(super) fn image_spec(&self) -> Option<ImageSpec> {
-        let layers = self.inner.layers.stack(&self.record.image.as_ref()?.chain_ids());
+        let layers = self.context.layers.stack(&self.record.image.as_ref()?.chain_ids());
         Some(ImageSpec { layers, scratch: self.folder.image_writes() })
     }
 }

@@ -64,7 +64,8 @@ impl Results {
                     case.enter(&element);
                 }
                 Event::End(element) => {
-                    (depth, case.is_in_failure) = (depth.saturating_sub(1), false);
+                    depth = depth.saturating_sub(1);
+                    case.is_in_failure = false;
                     if element.local_name().as_ref() == b"testcase" {
                         self.add(std::mem::take(&mut case), scrubber);
                     }
@@ -121,8 +122,9 @@ impl Case {
                 *self = Self { texts, ..Self::default() };
             }
             b"failure" | b"error" if !self.has_failed => {
-                (self.has_failed, self.is_in_failure, self.texts.message) =
-                    (true, true, attribute("message"));
+                self.has_failed = true;
+                self.is_in_failure = true;
+                self.texts.message = attribute("message");
             }
             b"skipped" => self.is_skipped = true,
             _ => {}

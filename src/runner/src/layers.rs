@@ -230,14 +230,15 @@ mod tests {
         let layers = Layers::beside(&attempts, ByteSize(300));
         let ids = [1, 2, 3].map(|byte| Digest([byte; 32]));
         for id in &ids {
-            [layers.folder(id), attempts.join(id.short())]
-                .iter()
-                .for_each(|folder| make_dir(folder).unwrap());
+            make_dir(&layers.folder(id)).unwrap();
+            make_dir(&attempts.join(id.short())).unwrap();
             fs::write(layers.folder(id).join("size"), "100").unwrap();
             layers.pin(&attempts.join(id.short()), &[*id]).unwrap();
         }
 
-        ids[1..].iter().for_each(|id| remove_dir(&attempts.join(id.short())).unwrap());
+        for id in &ids[1..] {
+            remove_dir(&attempts.join(id.short())).unwrap();
+        }
         let layers = Layers::beside(&attempts, ByteSize(300));
         let after = |size: u64| (layers.begin(size).is_ok(), ids.map(|id| layers.has(&id)));
         assert_eq!(after(301), (false, [true, true, true]));

@@ -105,23 +105,27 @@ impl LogWriter {
 /// Lines that follow each other within so many milliseconds may share a chunk, and its time.
 const TOGETHER_MS: u64 = 10;
 
+/// When and where a line of output began.
+#[derive(Debug, Clone, Copy)]
+struct LineOrigin {
+    at: swell_model::units::Timestamp,
+    stderr: bool,
+    phase: Phase,
+}
+
 /// Cuts frames into chunks of whole lines, so that the cost of a log grows with its bytes and not
 /// with its lines. A chunk has the timestamp of its first byte.
 struct Cutter {
     /// Where `line` begins in the raw log.
     start: u64,
     line: Vec<u8>,
-    /// The timestamp of `line`, whether it is on standard error, and its phase.
-    of: Option<(swell_model::units::Timestamp, bool, Phase)>,
+    origin: Option<LineOrigin>,
 }
 
 impl Cutter {
     fn push(&mut self, frame: &Frame, phase: Phase, chunks: &mut Vec<LogChunk>) {
         let stderr = frame.stream == Stream::Stderr;
-        if self
-            .of
-            .is_some_and(|(_, was_stderr, was_phase)| (was_stderr, was_phase) != (stderr, phase))
-        {
+        if self.origin.is_some_and(|origin| origin.stderr != stderr || origin.phase != phase) {
             self.flush(chunks);
         }
 
@@ -130,7 +134,7 @@ impl Cutter {
             let mut fitting = rest.iter().take(CHUNK_BYTES_MAX - self.line.len());
             let capacity = fitting.len();
             let line_break = if self.line.is_empty() {
-                self.of = Some((frame.at, stderr, phase));
+                self.origin = Some(LineOrigin { at: frame.at, stderr, phase });
                 fitting.rposition(|byte| *byte == b'\n')
             } else {
                 // Take only the rest of the pending line, because the following lines have a later
@@ -153,7 +157,11 @@ impl Cutter {
     }
 
     fn cut(&mut self, len: usize, chunks: &mut Vec<LogChunk>) {
-        let Some((at, stderr, phase)) = self.of.filter(|_| len > 0) else { return };
+        if len == 0 {
+            return;
+        }
+        let Some(LineOrigin { at, stderr, phase }) = self.origin else { return };
+
         let end = self.start + len as u64;
         let text = String::from_utf8_lossy(&self.line[..len]).into_owned();
         let goes_on = |last: &&mut LogChunk| {
@@ -181,7 +189,7 @@ impl Cutter {
         self.line.drain(..len);
         self.start = end;
         if self.line.is_empty() {
-            self.of = None;
+            self.origin = None;
         }
     }
 }
@@ -227,7 +235,7 @@ pub(super) struct LogReader {
 
 impl LogReader {
     pub fn open(folder: Folder, start: u64) -> Self {
-        let cutter = Cutter { start: 0, line: Vec::new(), of: None };
+        let cutter = Cutter { start: 0, line: Vec::new(), origin: None };
         Self { folder, current: None, next: 0, cutter, start, raw: 0 }
     }
 
@@ -364,9 +372,9 @@ impl LogExtent {
     /// Measures the log in `folder`. Blocking.
     pub fn of(folder: &Folder) -> Self {
         let segments = segments(&folder.log());
-        let last_bytes = segments
-            .last()
-            .map_or(0, |(.., dir)| fs::metadata(dir.join(SPOOL_FILE)).map_or(0, |meta| meta.len()));
+        let last_spool =
+            segments.last().and_then(|(.., dir)| fs::metadata(dir.join(SPOOL_FILE)).ok());
+        let last_bytes = last_spool.map_or(0, |meta| meta.len());
         Self {
             segments: segments.len(),
             last_bytes,
@@ -491,7 +499,9 @@ pub(super) mod tests {
         let mut spool = SpoolWriter::create(&shim, OutputPolicy::BUILD).unwrap();
         let at = now();
         spool.append(at, Stream::Stdout, &b"no\n".repeat(1_000_000));
-        (0..1000).for_each(|_| spool.append(at, Stream::Stdout, b"no\n"));
+        for _ in 0..1000 {
+            spool.append(at, Stream::Stdout, b"no\n");
+        }
         end(&folder);
 
         let chunks = read_all(&folder, 0);

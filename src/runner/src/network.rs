@@ -54,16 +54,19 @@ impl Run {
         phase: Phase,
         file: &PipelineFile,
     ) -> Result<ShimSpec, Stop> {
-        let (Network::Allow(destinations), Isolation::Container(container)) =
-            (&file.build.network, &mut spec.kind)
-        else {
-            // An unisolated process can reach anything and its traffic is not recorded, so the
-            // ledger is incomplete.
-            self.record.facts.egress.is_incomplete = self.inner.unisolated.is_some();
-            return Ok(spec);
+        let (destinations, container) = match (&file.build.network, &mut spec.kind) {
+            (Network::Allow(destinations), Isolation::Container(container)) => {
+                (destinations, container)
+            }
+            _ => {
+                // An unisolated process can reach anything and its traffic is not recorded, so the
+                // ledger is incomplete.
+                self.record.facts.egress.is_incomplete = self.context.unisolated.is_some();
+                return Ok(spec);
+            }
         };
 
-        let settings = self.inner.options.network.clone();
+        let settings = self.context.options.network.clone();
         let is_of_fork = self.job.build.is_of_fork();
         if let Some(refused) =
             destinations.iter().find(|destination| !settings.allows(destination, is_of_fork))
@@ -100,7 +103,7 @@ impl Run {
         }
 
         let hides_names = !self.secrets.is_empty();
-        let protected = self.inner.cluster.addresses();
+        let protected = self.context.cluster.addresses();
         container.egress = Some(Box::new(EgressSpec {
             destinations: destinations.clone(),
             settings,

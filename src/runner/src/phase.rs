@@ -10,7 +10,6 @@ use std::{
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
-    chain,
     disk::reserve_reached,
     folder::Running,
     log::last_output,
@@ -35,6 +34,7 @@ use swell_sandbox::{
         ShimSecrets, ShimSpec, StopPolicy,
     },
 };
+use swell_system::error_chain::chain;
 
 /// Time that a phase gets to stop on request before it is killed.
 const STOP_WITHIN: Millis = Millis::from_secs(3);
@@ -65,7 +65,7 @@ impl Run {
         swell_system::crash::point("attempt::before_phase");
 
         let begun = self.begin(phase).await?;
-        let granted = self.inner.options.caps.grant(file);
+        let granted = self.context.options.caps.grant(file);
         let input = PhaseInput {
             phase,
             script,
@@ -75,17 +75,7 @@ impl Run {
 
         let dir = match self.present_segment(phase) {
             Some(dir) => dir,
-            None => {
-                if self.record.spent >= granted.timeout {
-                    return Err(Stop::End(no_time_left(input)));
-                }
-                self.unless_stopped(async {}).await?;
-                self.line(phase, &format!("running {}", in_a_sentence(script)))?;
-                let segment = self.log.add_shim(phase);
-                self.record.running = Some(Running { phase, segment: segment.clone() });
-                self.keep_record().await?;
-                self.folder.log().join(segment)
-            }
+            None => self.new_segment(input).await?,
         };
 
         swell_system::crash::point("attempt::phase_recorded");
@@ -94,20 +84,7 @@ impl Run {
         let spec = self.spec(phase, script, granted, id_base, variables);
         let secrets = self.shim_secrets(secrets_of_phase(file, phase));
         let spec = self.with_network(spec, phase, file).await?;
-        let (exit, ended_by) = match self.start_or_adopt(&dir, &spec, &secrets).await? {
-            Begun::Runs(shim) => {
-                swell_system::crash::point("attempt::phase_started");
-                self.watch(&shim).await?
-            }
-            Begun::Ended(exit) => (exit, EndedBy::Itself),
-        };
-
-        let ended_by = match ended_by {
-            // The stop was most likely requested by this runner before it died.
-            EndedBy::Itself if exit.stopped && self.was_stopped() => EndedBy::Cancel,
-            EndedBy::Itself if exit.stopped => EndedBy::External,
-            ended_by => ended_by,
-        };
+        let (exit, ended_by) = self.run_shim(&dir, &spec, &secrets).await?;
         swell_system::crash::point("attempt::phase_ended");
         self.count_egress().await?;
 
@@ -125,8 +102,9 @@ impl Run {
             (self.shortage(granted.disk, output.clone()).await?, output)
         };
 
-        if let Some(test) =
-            file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself)
+        if phase == Phase::Test
+            && ended_by == EndedBy::Itself
+            && let Some(test) = &file.test
         {
             self.read_test_reports(&test.reports).await?;
         }
@@ -145,6 +123,44 @@ impl Run {
         Ok(())
     }
 
+    /// Records that a phase is about to start, and returns the directory for its shim.
+    async fn new_segment(&mut self, input: PhaseInput<'_>) -> Result<PathBuf, Stop> {
+        let PhaseInput { phase, script, timeout, .. } = input;
+        if self.record.spent >= timeout {
+            return Err(Stop::End(no_time_left(input)));
+        }
+        self.unless_stopped(async {}).await?;
+        self.line(phase, &format!("running {}", in_a_sentence(script)))?;
+        let segment = self.log.add_shim(phase);
+        self.record.running = Some(Running { phase, segment: segment.clone() });
+        self.keep_record().await?;
+        Ok(self.folder.log().join(segment))
+    }
+
+    /// Starts or adopts the shim in `dir`, and waits for its exit.
+    async fn run_shim(
+        &mut self,
+        dir: &Path,
+        spec: &ShimSpec,
+        secrets: &ShimSecrets,
+    ) -> Result<(ExitRecord, EndedBy), Stop> {
+        let (exit, ended_by) = match self.start_or_adopt(dir, spec, secrets).await? {
+            Begun::Runs(shim) => {
+                swell_system::crash::point("attempt::phase_started");
+                self.watch(&shim).await?
+            }
+            Begun::Ended(exit) => (exit, EndedBy::Itself),
+        };
+
+        let ended_by = match ended_by {
+            // The stop was most likely requested by this runner before it died.
+            EndedBy::Itself if exit.stopped && self.was_stopped() => EndedBy::Cancel,
+            EndedBy::Itself if exit.stopped => EndedBy::External,
+            ended_by => ended_by,
+        };
+        Ok((exit, ended_by))
+    }
+
     /// The directory of the shim that was started for this phase before a crash, if there is one.
     fn present_segment(&self, phase: Phase) -> Option<PathBuf> {
         let running = self.record.running.as_ref().filter(|running| running.phase == phase)?;
@@ -161,7 +177,7 @@ impl Run {
         if let Some(begun) = present(dir).await? {
             return Ok(begun);
         }
-        let error = match self.inner.options.shim.start_with_secrets(dir, spec, secrets).await {
+        let error = match self.context.options.shim.start_with_secrets(dir, spec, secrets).await {
             Ok(shim) => return Ok(Begun::Runs(shim)),
             Err(error) => error,
         };
@@ -221,7 +237,7 @@ impl Run {
         committed_at_s: u64,
     ) -> BTreeMap<String, String> {
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
-        let (out, home) = match self.inner.unisolated {
+        let (out, home) = match self.context.unisolated {
             None => (OUT.to_owned(), "/tmp".to_owned()),
             Some(_) => (text(self.folder.out()), text(self.folder.home())),
         };
@@ -264,10 +280,10 @@ impl Run {
         id_base: u32,
         env: BTreeMap<String, String>,
     ) -> ShimSpec {
-        let caps = &self.inner.options.caps;
+        let caps = &self.context.options.caps;
         let workspace = self.folder.workspace();
         let out = self.folder.out();
-        let (cwd, kind) = match self.inner.unisolated {
+        let (cwd, kind) = match self.context.unisolated {
             Some(_) => (workspace, Isolation::Bare),
             None => {
                 let shared_limits = Some(group_limits(caps.total, caps.total_pids()));
@@ -290,7 +306,7 @@ impl Run {
         // The group's name includes the total limits, so new limits get a new group. The kernel
         // refuses some changes to a group in which builds from before a restart still run.
         let all_builds =
-            format!("{}-{}-{}", self.inner.tag, caps.total.cpu_millis, caps.total.memory.0);
+            format!("{}-{}-{}", self.context.tag, caps.total.cpu_millis, caps.total.memory.0);
         let left = Millis(granted.timeout.0.saturating_sub(self.record.spent.0).max(1));
         let build = self.job.build.id;
         let attempt = self.job.attempt;
@@ -301,7 +317,7 @@ impl Run {
             kind,
             limits: Limits {
                 // An unisolated process may lack the privilege to raise this limit.
-                nofile: self.inner.unisolated.is_none().then_some(OPEN_FILES_MAX),
+                nofile: self.context.unisolated.is_none().then_some(OPEN_FILES_MAX),
                 ..group_limits(granted.resources, caps.pids)
             },
             time_limit: Some(left),

@@ -114,7 +114,9 @@ pub(super) fn phase_outcome(
 
     let shortage =
         if ended_by == EndedBy::RunnerDisk { Some(Shortage::RunnerDisk) } else { shortage };
-    if let Some(shortage) = shortage.filter(|_| !exit.oom_killed) {
+    if !exit.oom_killed
+        && let Some(shortage) = shortage
+    {
         return Some(shortage.end(input.phase, &script, output));
     }
 

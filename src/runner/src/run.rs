@@ -11,9 +11,10 @@ use std::{
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
 use super::{
-    AttemptJob, Hold, Inner, chain,
     cluster::ClusterError,
+    context::{Context, Hold},
     folder::{AttemptKey, Ending, Folder, FolderError, Record, now},
+    job::AttemptJob,
     log::{Found, LogReader, LogWriter},
     report::{ReportOutcome, Reporter},
     transfer::{stream_of_file, upload},
@@ -32,7 +33,7 @@ use swell_model::{
     units::Millis,
 };
 use swell_sandbox::shim::boot_id;
-use swell_system::files::failed;
+use swell_system::{error_chain::chain, files::failed};
 
 /// How long to wait for the servers to answer a report before returning to the caller, which
 /// retries. This is longer than a leader election takes.
@@ -65,7 +66,7 @@ pub(super) fn lost(why: impl Into<String>) -> Stop {
 
 /// An attempt that is in progress.
 pub(super) struct Run {
-    pub inner: Arc<Inner>,
+    pub context: Arc<Context>,
     pub job: AttemptJob,
     pub folder: Folder,
     pub record: Record,
@@ -81,17 +82,17 @@ pub(super) struct Run {
 
 impl Run {
     pub fn new(
-        inner: Arc<Inner>,
+        context: Arc<Context>,
         job: AttemptJob,
         stopped: watch::Receiver<bool>,
         hold: Hold,
     ) -> Self {
-        let folder = inner.folder((job.build.id, job.attempt));
-        let reporter = Reporter::start(inner.cluster.clone(), (job.build.id, job.attempt));
+        let folder = context.folder((job.build.id, job.attempt));
+        let reporter = Reporter::start(context.cluster.clone(), (job.build.id, job.attempt));
         let record = Record::new(&job.build, job.attempt);
         let log = LogWriter::open(folder.log());
         Self {
-            inner,
+            context,
             job,
             folder,
             record,
@@ -112,7 +113,7 @@ impl Run {
     /// reported.
     pub async fn until_its_end(mut self) -> Result<(), String> {
         let (build, attempt) = self.key();
-        let unisolated = self.inner.unisolated.clone();
+        let unisolated = self.context.unisolated.clone();
         self.reporter.report(AttemptReport::Acknowledged { unisolated }).await;
         swell_system::crash::point("attempt::acknowledging");
 
@@ -124,7 +125,7 @@ impl Run {
             Ok(()) => Ok(()),
             Err(Stop::Fenced) => {
                 tracing::info!(%build, attempt, "attempt was fenced, discarding it");
-                self.inner.discard(self.key(), self.hold.clone()).await;
+                self.context.discard(self.key(), self.hold.clone()).await;
                 Ok(())
             }
             Err(Stop::Later(why)) => Err(why),
@@ -163,7 +164,7 @@ impl Run {
             && !record.is_of(&self.job.build, self.job.attempt)
         {
             tracing::warn!(folder = %self.folder.path().display(), "discarding an attempt of another cluster with the same name");
-            self.inner.discard(self.key(), self.hold.clone()).await;
+            self.context.discard(self.key(), self.hold.clone()).await;
             let folder = self.folder.clone();
             self.run_blocking(move || folder.create()).await??;
             self.log = LogWriter::open(self.folder.log());
@@ -186,7 +187,7 @@ impl Run {
         }
 
         self.keep_record().await?;
-        if let Some(why) = self.inner.unisolated.clone() {
+        if let Some(why) = self.context.unisolated.clone() {
             self.line(
                 Phase::Checkout,
                 &format!("WARNING: NOT ISOLATED: {why}; what this build runs can do whatever the runner can"),
@@ -436,7 +437,7 @@ impl Run {
         let why = match written {
             Ok(Ok(digest)) => {
                 let stored =
-                    upload(&*self.inner.cluster, self.key(), UploadKind::Log, digest, |offset| {
+                    upload(&*self.context.cluster, self.key(), UploadKind::Log, digest, |offset| {
                         stream_of_file(&path, offset)
                     });
                 match timeout(STORE_LOG_WITHIN, stored).await {

@@ -45,17 +45,19 @@ pub(super) async fn follow_advice(hook: Option<ScaleHook>, connection: &Connecti
     let Some(hook) = hook else { return std::future::pending().await };
     let mut advised = connection.advice.subscribe();
     let mut needed_at = Instant::now();
-    let mut asked = (0, Instant::now());
+    let mut asked_size = 0;
+    let mut asked_at = Instant::now();
     while advised.changed().await.is_ok() {
         let advice = *advised.borrow_and_update();
         match advice {
             // A launcher's machines shut down on their own, so even an unchanged size may need a
             // new machine at any time.
             PoolAdvice::Grow(size)
-                if hook.is_launcher || size > asked.0 || asked.1.elapsed() >= REPEAT_AFTER =>
+                if hook.is_launcher || size > asked_size || asked_at.elapsed() >= REPEAT_AFTER =>
             {
                 hook.call(&["grow", &size.to_string()]).await;
-                asked = (size, Instant::now());
+                asked_size = size;
+                asked_at = Instant::now();
             }
             PoolAdvice::MayLeave if is_idle(connection) && needed_at.elapsed() < hook.idle => {
                 continue;

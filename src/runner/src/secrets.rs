@@ -38,7 +38,7 @@ impl Run {
         self.acknowledged().await?;
         let deadline = Instant::now() + WAIT_MAX;
         self.secrets = loop {
-            let asked = self.inner.cluster.secrets(self.key(), names.clone());
+            let asked = self.context.cluster.secrets(self.key(), names.clone());
             match self.unless_stopped(asked).await? {
                 Ok(secrets) => break secrets,
                 Err(ClusterError::Fenced) => return Err(Stop::Fenced),

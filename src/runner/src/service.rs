@@ -9,9 +9,10 @@ use tokio_util::{
 };
 
 use super::{
-    AttemptError, Attempts, AttemptsOptions,
+    attempts::{AttemptError, Attempts},
     client::ApiClient,
     converge::converge,
+    job::AttemptsOptions,
     scale_hook::{self, ScaleHook},
     session::Connection,
 };

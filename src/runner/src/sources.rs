@@ -7,8 +7,8 @@ use std::{
 };
 
 use super::{
-    GitSource,
     cluster::ClusterError,
+    job::GitSource,
     run::{Run, Stop, lost},
     transfer::{fetch_logins, fetch_source},
 };
@@ -21,6 +21,7 @@ use swell_model::{
     },
     repository::CommitId,
 };
+use swell_system::error_chain::chain;
 
 const SUBMODULE_HINT: &str = "correct it in .gitmodules and push its commit, or leave it out with `update = none` there; an admin gives \
                               access with `swell pipeline edit` (--login, --submodule-repos)";
@@ -56,7 +57,12 @@ impl Tree {
                 error => stop_for(error),
             },
         )?;
-        Ok(Self { mirror, address: source.url.parse().ok().filter(|_| !is_hosted), commit, folder })
+        Ok(Self {
+            mirror,
+            address: if is_hosted { None } else { source.url.parse().ok() },
+            commit,
+            folder,
+        })
     }
 }
 
@@ -64,11 +70,12 @@ impl Run {
     /// The runner's mirrors with the pipeline's logins, which only this process and git see.
     pub(super) async fn mirrors(&self) -> Result<Mirrors, Stop> {
         if self.job.access.logins.is_empty() {
-            return Ok(self.inner.mirrors.clone());
+            return Ok(self.context.mirrors.clone());
         }
-        match fetch_logins(&*self.inner.cluster, self.key(), self.inner.options.fetch_timeout).await
+        match fetch_logins(&*self.context.cluster, self.key(), self.context.options.fetch_timeout)
+            .await
         {
-            Ok(logins) => self.inner.mirrors.with_logins(logins).map_err(stop_for),
+            Ok(logins) => self.context.mirrors.with_logins(logins).map_err(stop_for),
             Err(ClusterError::Fenced) => Err(Stop::Fenced),
             Err(ClusterError::Refused(why)) => Err(failed(
                 why,
@@ -131,7 +138,7 @@ impl Run {
             .source_named(parent, &submodule.url)
             .map_err(|error| failed(format!("`url`: {error}"), SUBMODULE_HINT))?;
         let folder = parent.folder.join(submodule.path);
-        let max_wait = self.inner.options.fetch_timeout;
+        let max_wait = self.context.options.fetch_timeout;
         let tree = Tree::fetch(mirrors, source, submodule.commit, folder, max_wait).await?;
         tree.mirror.checkout_submodule(&tree.commit, &tree.folder).await.map_err(stop_for)?;
         Ok(tree)
@@ -141,7 +148,7 @@ impl Run {
         if !tree.mirror.has_lfs_files(&tree.folder).await.map_err(stop_for)? {
             return Ok(());
         }
-        let max_wait = self.inner.options.fetch_timeout;
+        let max_wait = self.context.options.fetch_timeout;
         let Some(url) = tree.mirror.lfs_url(&tree.commit, &tree.folder).await.map_err(stop_for)?
         else {
             return fetch_source(max_wait, || tree.mirror.fill_lfs_files(&tree.folder, false))
@@ -224,7 +231,7 @@ pub(super) fn stop_for(error: GitError) -> Stop {
         GitError::TooLarge { .. } => "make it smaller and push again",
         GitError::Lfs { .. } => LFS_HINT,
         GitError::Unusable(_) => SUBMODULE_HINT,
-        _ => return lost(super::chain(&error)),
+        _ => return lost(chain(&error)),
     };
     failed(error.to_string(), hint)
 }

@@ -83,7 +83,7 @@ impl Run {
             |offset: u64| Ok(stream_of(bytes.get(offset as usize..).unwrap_or_default().to_vec()));
         let error = match timeout(
             STORE_WITHIN,
-            upload(&*self.inner.cluster, self.key(), UploadKind::Tests, digest, open),
+            upload(&*self.context.cluster, self.key(), UploadKind::Tests, digest, open),
         )
         .await
         {

@@ -15,7 +15,6 @@ use std::{
 use tokio::time::timeout;
 
 use super::{
-    chain,
     cluster::ClusterError,
     folder::now,
     host,
@@ -36,6 +35,7 @@ use swell_model::{
     pipeline_file::{Image, PipelineFile},
     units::{ByteSize, Millis, Timestamp},
 };
+use swell_system::error_chain::chain;
 
 /// Minimum time allowed for packing and uploading, even if less of the attempt's timeout is left.
 const UPLOAD_WITHIN_MIN: Duration = Duration::from_secs(5 * 60);
@@ -54,7 +54,7 @@ impl Run {
             return Err(lost("the record of the checkout is missing"));
         };
         let left = Millis(
-            self.inner.options.caps.grant(&file).timeout.0.saturating_sub(self.record.spent.0),
+            self.context.options.caps.grant(&file).timeout.0.saturating_sub(self.record.spent.0),
         )
         .as_duration()
         .max(UPLOAD_WITHIN_MIN);
@@ -78,7 +78,7 @@ impl Run {
         if self.job.build.is_of_fork() {
             return Ok(());
         }
-        self.unless_stopped(upload(&*self.inner.cluster, self.key(), kind, digest, open))
+        self.unless_stopped(upload(&*self.context.cluster, self.key(), kind, digest, open))
             .await?
             .map_err(|error| match error {
                 ClusterError::Fenced => Stop::Fenced,
@@ -103,7 +103,7 @@ impl Run {
             self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
         // Pack before reporting that this phase began, because output that cannot be packed is the
         // fault of [package].
-        let packed = self.pack(committed_at_s, self.inner.options.caps.grant(file).disk).await?;
+        let packed = self.pack(committed_at_s, self.context.options.caps.grant(file).disk).await?;
         let out = self.folder.out();
         self.record.facts.sbom = self
             .run_blocking(move || sbom(&out))

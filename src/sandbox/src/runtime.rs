@@ -113,6 +113,21 @@ pub async fn status(dir: &Path) -> Result<ShimStatus, RuntimeError> {
     blocking(move || status_now(&dir)).await
 }
 
+/// Creates a shim's directory, and writes its spec. Blocking.
+fn prepare_folder(folder: PathBuf, spec: &ShimSpec) -> Result<(), RuntimeError> {
+    // The blocking task of a canceled caller keeps running, and must not write the file at
+    // the same time as its successor.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _one_at_a_time = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+    made.map_err(|source| RuntimeError::Folder(folder.clone(), source))?;
+    // Never replace the spec of a used directory, because reaping depends on it.
+    match status_now(&folder)? {
+        ShimStatus::NotStarted => Ok(write_spec(&folder, spec)?),
+        _ => Err(RuntimeError::Used(folder)),
+    }
+}
+
 fn status_now(dir: &Path) -> Result<ShimStatus, RuntimeError> {
     if let Some(record) = read_exit(dir)? {
         return Ok(ShimStatus::Exited(record));
@@ -190,20 +205,7 @@ impl ShimRuntime {
         spec.check()?;
         let folder = dir.to_owned();
         let written = spec.clone();
-        blocking(move || {
-            // The blocking task of a canceled caller keeps running, and must not write the file at
-            // the same time as its successor.
-            static WRITING: Mutex<()> = Mutex::new(());
-            let _one_at_a_time = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-            made.map_err(|source| RuntimeError::Folder(folder.clone(), source))?;
-            // Never replace the spec of a used directory, because reaping depends on it.
-            match status_now(&folder)? {
-                ShimStatus::NotStarted => Ok(write_spec(&folder, &written)?),
-                _ => Err(RuntimeError::Used(folder)),
-            }
-        })
-        .await?;
+        blocking(move || prepare_folder(folder, &written)).await?;
 
         swell_system::crash::point("runtime::before_shim");
         let mut child = Command::new(&self.executable)

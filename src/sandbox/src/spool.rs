@@ -204,7 +204,9 @@ impl SpoolWriter {
         let file = new_file(&fresh, base)?;
         fs::rename(self.dir.join(SPOOL_FILE), self.dir.join(ROTATED_FILE))?;
         fs::rename(&fresh, self.dir.join(SPOOL_FILE))?;
-        (self.file, self.base, self.len) = (file, base, HEADER_LEN);
+        self.file = file;
+        self.base = base;
+        self.len = HEADER_LEN;
         Ok(())
     }
 }

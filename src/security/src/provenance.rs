@@ -88,9 +88,8 @@ pub fn open_envelope(envelope: &[u8], public_pem: &[u8]) -> Result<Vec<u8>, Enve
         .filter(|envelope| envelope.payload_type == PAYLOAD_TYPE);
     let Envelope { payload, signatures: [Signature { sig }], .. } =
         envelope.ok_or(EnvelopeError::Form)?;
-    let (Ok(statement), Ok(signature)) = (STANDARD.decode(payload), STANDARD.decode(sig)) else {
-        return Err(EnvelopeError::Form);
-    };
+    let statement = STANDARD.decode(payload).map_err(|_| EnvelopeError::Form)?;
+    let signature = STANDARD.decode(sig).map_err(|_| EnvelopeError::Form)?;
     UnparsedPublicKey::new(&ED25519, key)
         .verify(&signed_bytes(&statement), &signature)
         .map_err(|_| EnvelopeError::Signature)?;

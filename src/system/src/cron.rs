@@ -67,12 +67,15 @@ pub fn window_at(
 ) -> Result<(u64, u64), CronError> {
     let zone = zone(time_zone)?;
     let millis = |at: Timestamp| u64::try_from(at.as_millisecond()).map_err(|_| CronError::Past);
-    if let (Ok(from), Ok(until)) = (from.parse::<DateTime>(), until.parse::<DateTime>()) {
-        let [from, until] = [from, until]
-            .map(|local| zone.to_timestamp(local).map_err(|_| CronError::Never).and_then(millis));
-        return Some((from?, until?))
-            .filter(|(from, until)| *until > now_ms.max(*from))
-            .ok_or(CronError::Past);
+    if let Ok(from) = from.parse::<DateTime>()
+        && let Ok(until) = until.parse::<DateTime>()
+    {
+        let resolve = |local: DateTime| {
+            zone.to_timestamp(local).map_err(|_| CronError::Never).and_then(millis)
+        };
+        let from = resolve(from)?;
+        let until = resolve(until)?;
+        return if until > now_ms.max(from) { Ok((from, until)) } else { Err(CronError::Past) };
     }
 
     let now =

@@ -71,14 +71,13 @@ pub fn reserve(capacity: u64) -> u64 {
 }
 
 /// Returns the space of the file system of `path`, which must exist.
+#[allow(clippy::unnecessary_cast)]
 pub fn of(path: &Path) -> io::Result<DiskSpace> {
     let stat = statvfs(path)?;
     // The types differ between libcs; all are at most 64 bits.
-    #[allow(clippy::unnecessary_cast)]
-    let (unit, blocks, free) =
-        (stat.fragment_size() as u64, stat.blocks() as u64, stat.blocks_available() as u64);
-    let capacity = blocks.saturating_mul(unit);
-    let free = free.saturating_mul(unit);
+    let unit = stat.fragment_size() as u64;
+    let capacity = (stat.blocks() as u64).saturating_mul(unit);
+    let free = (stat.blocks_available() as u64).saturating_mul(unit);
     Ok(DiskSpace { capacity, free, available: free.saturating_sub(reserve(capacity)) })
 }
 

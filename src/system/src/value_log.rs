@@ -107,8 +107,10 @@ fn first<T: DeserializeOwned>(bytes: &[u8]) -> Option<(T, &[u8])> {
     let (length, checksum) = head.split_at(LENGTH_BYTES);
     let (body, rest) =
         rest.split_at_checked(u32::from_le_bytes(length.try_into().ok()?) as usize)?;
-    let is_whole = checksum == Sha256::digest(body).as_slice();
-    Some((rmp_serde::from_slice(body).ok().filter(|_| is_whole)?, rest))
+    if checksum != Sha256::digest(body).as_slice() {
+        return None;
+    }
+    Some((rmp_serde::from_slice(body).ok()?, rest))
 }
 
 #[cfg(test)]

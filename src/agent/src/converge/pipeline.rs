@@ -24,7 +24,7 @@ use crate::{
     },
     processes::{
         failure_details::{self, LastSeen, UploadedOutput},
-        watch::{ProbeEvent, Watcher},
+        watch::{ProbeEvent, RunKey, Watcher},
     },
     state::{
         data_folder::MAGIC,
@@ -135,7 +135,7 @@ pub(crate) struct Pipeline {
     pub(super) uploads_output: bool,
     /// The last output that was uploaded to the content store.
     pub(super) uploaded_output: Option<UploadedOutput>,
-    pub(super) probe_events: mpsc::Sender<((u64, u64), ProbeEvent)>,
+    pub(super) probe_events: mpsc::Sender<(RunKey, ProbeEvent)>,
     pub(super) events: mpsc::Sender<Event>,
 }
 
@@ -248,7 +248,7 @@ impl Pipeline {
     /// Whether secrets must be fetched for `release`. A return to the kept release needs no new
     /// ones.
     pub(super) fn lacks_secrets(&self, release: &DesiredRelease) -> bool {
-        let step = self.assigned_by.filter(|_| self.kept.as_ref() != Some(release));
+        let step = if self.kept.as_ref() == Some(release) { None } else { self.assigned_by };
         self.secrets.lacks(release, step)
     }
 
@@ -365,12 +365,19 @@ impl Pipeline {
         let name = desired.release().map(|release| release.release.to_string());
         tracing::info!(deployment = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
         // Reset the backoff, because earlier failures belong to another assignment.
-        (self.hold_until, self.fetch_failures, self.desired) = (0, 0, desired);
+        self.hold_until = 0;
+        self.fetch_failures = 0;
+        self.desired = desired;
     }
 
-    async fn on_probe_event(&mut self, (id, run): (u64, u64), event: ProbeEvent) {
+    async fn on_probe_event(&mut self, key: RunKey, event: ProbeEvent) {
+        let RunKey { id, run } = key;
         let is_present = self.journal.instance(id).is_some_and(|instance| instance.run == run);
-        let Some(observed) = self.observed.get_mut(&id).filter(|_| is_present) else { return };
+        if !is_present {
+            return;
+        }
+
+        let Some(observed) = self.observed.get_mut(&id) else { return };
         match event {
             ProbeEvent::Changed(probe_state) => {
                 self.unprobed.remove(&id);
@@ -379,8 +386,9 @@ impl Pipeline {
                     turns_unhealthy = *passed
                         && *failures < probe_state.failures
                         && probe_state.failures == decide::UNHEALTHY_AFTER_FAILURES;
-                    (*passing_since, *failures, *passed) =
-                        (probe_state.passing_since, probe_state.failures, probe_state.passed);
+                    *passing_since = probe_state.passing_since;
+                    *failures = probe_state.failures;
+                    *passed = probe_state.passed;
                 }
                 if let Some(answer) = probe_state.answer {
                     self.last.entry(id).or_default().probe = Some(self.secrets.mask(answer));
@@ -412,7 +420,8 @@ impl Pipeline {
         );
 
         observed.deaths = deaths;
-        (observed.process, observed.died) = (Process::Down { restart_at }, false);
+        observed.process = Process::Down { restart_at };
+        observed.died = false;
         if was_asked {
             return;
         }
@@ -422,7 +431,9 @@ impl Pipeline {
         let looked = move || (failure_details::output_tail(&dir), runtime::is_disk_full(&data_dir));
         let (output, disk_full) = tokio::task::spawn_blocking(looked).await.unwrap_or_default();
         let last = self.last.entry(id).or_default();
-        (last.exit, last.output, last.disk_full) = (record, output, disk_full);
+        last.exit = record;
+        last.output = output;
+        last.disk_full = disk_full;
         if let Some(observed) = self.observed.get_mut(&id) {
             observed.died = decide::is_own_fault(last.was_killed(), deaths);
         }

@@ -49,7 +49,8 @@ impl Pipeline {
         if self.desired != Desired::Unknown {
             self.journal.follow(self.desired.release(), self.assigned_by);
         }
-        (self.observed, self.last) = (BTreeMap::new(), BTreeMap::new());
+        self.observed = BTreeMap::new();
+        self.last = BTreeMap::new();
         self.unprobed.clear();
         self.departures.clear();
 
@@ -143,7 +144,8 @@ impl Pipeline {
         } else {
             blocking(move || make_folders(&folder)).await?;
         }
-        (self.has_left, self.has_stop_marker) = (has_left, has_left);
+        self.has_left = has_left;
+        self.has_stop_marker = has_left;
         Ok(())
     }
 

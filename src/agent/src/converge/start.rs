@@ -16,7 +16,7 @@ use crate::{
         logs,
         port_conflicts::{is_taken, port_holder},
         probe::Question,
-        watch::{ProbeState, Watch},
+        watch::{ProbeState, RunKey, Watch},
     },
     state::journal::{Instance, Journal, Role},
 };
@@ -138,7 +138,7 @@ impl Pipeline {
         let release = self.release_dir(instance.artifact);
         let instance = instance.clone();
         let prepared = tokio::task::spawn_blocking(move || {
-            context.host.confinement.prepare(&name, (release, &context.layers), &instance)
+            context.host.confinement.prepare(&name, release, &context.layers, &instance)
         });
         prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
     }
@@ -220,7 +220,7 @@ impl Pipeline {
         }
 
         let watch = Watch {
-            key: (instance.id, instance.run),
+            key: RunKey { id: instance.id, run: instance.run },
             handle,
             question,
             health: instance.settings.settings.health.clone(),

@@ -78,7 +78,8 @@ impl Pipeline {
             Step::Forget(id) => return self.forget(id).await,
             Step::Retire => {
                 let mut journal = self.journal.clone();
-                (journal.active, journal.attempt) = (None, None);
+                journal.active = None;
+                journal.attempt = None;
                 // Forget the rollback candidates, because the releases are removed next.
                 journal.activated.clear();
                 journal.activated_layers.clear();
@@ -199,7 +200,9 @@ impl Pipeline {
                 .filter(beside)
                 .map(|other| (other.id, departure_of(other)))
                 .collect();
-            leaving.into_iter().for_each(|(id, departure)| journal.leave(id, departure));
+            for (id, departure) in leaving {
+                journal.leave(id, departure);
+            }
         })
         .await;
         self.upload_output(instance.release, last.output);

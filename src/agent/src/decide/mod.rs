@@ -54,7 +54,11 @@ use crate::{
     config::options::{Timing, backoff_ms},
     state::journal::{Instance, Role},
 };
-use swell_model::{digest::Digest, ids::ServiceName, rollout::assignment::DesiredRelease};
+use swell_model::{
+    digest::Digest,
+    ids::ServiceName,
+    rollout::assignment::{DesiredRelease, DesiredService},
+};
 
 /// Decides what to do next.
 pub(crate) fn next(view: &View<'_>) -> Next {
@@ -192,50 +196,63 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
         return (!view.fetching).then_some(Step::Fetch);
     }
 
-    for (service, settings) in missing().filter(|(_, settings)| starts_beside(settings)) {
-        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service))
-        {
-            return Some(Step::Leave(old.id));
-        }
+    let beside = missing()
+        .filter(|(_, settings)| starts_beside(settings))
+        .find_map(|(service, settings)| start_beside(view, release, service, settings));
+    if beside.is_some() || !beside_is_ready {
+        return beside;
+    }
+    missing()
+        .filter(|(_, settings)| !starts_beside(settings))
+        .find_map(|(service, settings)| make_room(view, release, service, settings))
+}
 
-        let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
-        match free_ports(view, release, service, settings) {
-            Ok(Some(ports)) if !must_wait => {
-                return Some(Step::Start { service: service.clone(), ports });
-            }
-            // The ports are held by leaving instances or by a warm one.
-            Ok(ports) => {
-                if let Some(leave) = give_way(view, release, service).filter(|_| ports.is_none()) {
-                    return Some(leave);
-                }
-                let waits_for = |instance: &Instance| {
-                    instance.service == *service || is_in_the_way(instance, release, service)
-                };
-                if let Some(blocked) = blocked(view, service, waits_for) {
-                    return Some(blocked);
-                }
-            }
-            Err(port) => return Some(Step::NoPort { service: service.clone(), port }),
-        }
+/// The next step toward a new instance of `service` that runs beside the old ones.
+fn start_beside(
+    view: &View<'_>,
+    release: &DesiredRelease,
+    service: &ServiceName,
+    settings: &DesiredService,
+) -> Option<Step> {
+    if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
+        return Some(Step::Leave(old.id));
     }
 
-    for (service, settings) in
-        missing().filter(|(_, settings)| !starts_beside(settings) && beside_is_ready)
+    let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
+    match free_ports(view, release, service, settings) {
+        Ok(Some(ports)) if !must_wait => Some(Step::Start { service: service.clone(), ports }),
+        // The ports are held by leaving instances or by a warm one.
+        Ok(ports) => {
+            if ports.is_none()
+                && let Some(leave) = give_way(view, release, service)
+            {
+                return Some(leave);
+            }
+            blocked(view, service, |instance| {
+                instance.service == *service || is_in_the_way(instance, release, service)
+            })
+        }
+        Err(port) => Some(Step::NoPort { service: service.clone(), port }),
+    }
+}
+
+/// The next step that clears the way for `service` to start in place.
+fn make_room(
+    view: &View<'_>,
+    release: &DesiredRelease,
+    service: &ServiceName,
+    settings: &DesiredService,
+) -> Option<Step> {
+    if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
+        return Some(Step::Leave(old.id));
+    }
+    if let Some(blocked) =
+        blocked(view, service, |instance| is_in_the_way(instance, release, service))
     {
-        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service))
-        {
-            return Some(Step::Leave(old.id));
-        }
-        if let Some(blocked) =
-            blocked(view, service, |instance| is_in_the_way(instance, release, service))
-        {
-            return Some(blocked);
-        }
-        if let Err(port) = free_ports(view, release, service, settings) {
-            return Some(Step::NoPort { service: service.clone(), port });
-        }
+        return Some(blocked);
     }
-    None
+    let port = free_ports(view, release, service, settings).err()?;
+    Some(Step::NoPort { service: service.clone(), port })
 }
 
 /// Starts an in-place service that has no instance in its way. The backoff after a failure does not

@@ -272,8 +272,8 @@ impl World {
     fn take(&mut self, step: Step) {
         if let Some(id) = step.of_one().filter(|id| self.undead.contains(id)) {
             let observed = self.observed.get_mut(&id).unwrap();
-            (observed.retry_at, observed.failed_steps) =
-                (self.now + 60_000, observed.failed_steps + 1);
+            observed.retry_at = self.now + 60_000;
+            observed.failed_steps += 1;
             return self.steps.push(step);
         }
 
@@ -372,7 +372,8 @@ impl World {
                 self.observed.remove(&id);
             }
             Step::Retire => {
-                (self.journal.active, self.journal.attempt) = (None, None);
+                self.journal.active = None;
+                self.journal.attempt = None;
                 self.journal.activated.clear();
             }
             Step::Remove(digest) => assert!(self.on_disk.remove(&digest)),
@@ -447,7 +448,9 @@ impl World {
             }) = self.observed.get_mut(&instance.id)
                 && !self.broken.contains(&instance.release.number)
             {
-                (*passing_since, *passed, *failures) = (passing_since.or(Some(self.now)), true, 0);
+                *passing_since = passing_since.or(Some(self.now));
+                *passed = true;
+                *failures = 0;
             }
         }
 
@@ -466,7 +469,9 @@ impl World {
         self.has_server = true;
         for observed in self.observed.values_mut() {
             if let Process::Up { passing_since, passed, failures, .. } = &mut observed.process {
-                (*passing_since, *passed, *failures) = (passing_since.or(Some(self.now)), true, 0);
+                *passing_since = passing_since.or(Some(self.now));
+                *passed = true;
+                *failures = 0;
             }
         }
     }

@@ -115,7 +115,8 @@ impl Observed {
     pub fn take_back(&mut self, now: u64) {
         self.confirmed = false;
         if let Process::Down { .. } = self.process {
-            (self.process, self.died) = (Process::Down { restart_at: now }, false);
+            self.process = Process::Down { restart_at: now };
+            self.died = false;
         }
     }
 }

@@ -43,9 +43,10 @@ pub(crate) async fn serve(listener: TcpListener, flags: Arc<Flags>) {
         };
         while connections.try_join_next().is_some() {}
         oldest_first.retain(|connection| !connection.is_finished());
-        oldest_first
-            .drain(..oldest_first.len().saturating_sub(CONNECTIONS_MAX - 1))
-            .for_each(|oldest| oldest.abort());
+        let surplus = oldest_first.len().saturating_sub(CONNECTIONS_MAX - 1);
+        for oldest in oldest_first.drain(..surplus) {
+            oldest.abort();
+        }
         let flags = Arc::clone(&flags);
         let service = service_fn(move |request| answer(Arc::clone(&flags), request));
         let connection = http1::Builder::new()
@@ -74,9 +75,11 @@ async fn answer(
     };
 
     let text = value.to_string();
-    let tag = HeaderValue::from_str(&format!("\"{}\"", Digest::of(text.as_bytes()).hex()))
-        .ok()
-        .filter(|_| value["flags"].is_array());
+    let tag = if value["flags"].is_array() {
+        HeaderValue::from_str(&format!("\"{}\"", Digest::of(text.as_bytes()).hex())).ok()
+    } else {
+        None
+    };
     let is_known = tag.is_some() && head.headers.get(IF_NONE_MATCH) == tag.as_ref();
     let mut response = Response::new(Full::from(if is_known { String::new() } else { text }));
     *response.status_mut() = if is_known { StatusCode::NOT_MODIFIED } else { status };

@@ -138,7 +138,8 @@ impl Confinement {
     pub fn prepare(
         &self,
         deployment: &DeploymentId,
-        (release, layers): (PathBuf, &Layers),
+        release: PathBuf,
+        layers: &Layers,
         instance: &Instance,
     ) -> Result<Isolation, Refusal> {
         let service = &instance.settings.settings;

@@ -111,9 +111,9 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
             Ok(next) => (at, tries) = (next, 0),
             Err(Errno::ENOENT) if tries < TRIES_MAX => {
                 tries += 1;
-                match user.filter(|_| ahead.is_empty()) {
-                    Some(user) => make_for(&at, &name, user)?,
-                    None => {
+                match user {
+                    Some(user) if ahead.is_empty() => make_for(&at, &name, user)?,
+                    _ => {
                         let mode = if ahead.is_empty() { 0o750 } else { 0o755 };
                         match mkdirat(&at, name.as_os_str(), Mode::from_bits_truncate(mode)) {
                             Ok(()) | Err(Errno::EEXIST) => {}
@@ -125,13 +125,16 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
             }
             Err(errno @ (Errno::ENOTDIR | Errno::ELOOP)) => {
                 links += 1;
-                let to = link(&at, &name)?
-                    .filter(|_| links <= LINKS_MAX)
-                    .ok_or_else(|| system("opening directory", &name)(errno))?;
+                let to = match link(&at, &name)? {
+                    Some(to) if links <= LINKS_MAX => to,
+                    _ => return Err(system("opening directory", &name)(errno)),
+                };
                 if Path::new(&to).is_absolute() {
                     at = root()?;
                 }
-                steps(Path::new(&to)).into_iter().rev().for_each(|step| ahead.push_front(step));
+                for step in steps(Path::new(&to)).into_iter().rev() {
+                    ahead.push_front(step);
+                }
             }
             Err(errno) => return Err(system("opening directory", &name)(errno)),
         }

@@ -9,9 +9,12 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{config::refusal::Refusal, state::journal::Instance};
+use crate::{
+    config::refusal::Refusal,
+    state::{attempt_key::AttemptKey, journal::Instance},
+};
 use swell_model::{
-    ids::{DeploymentId, ServiceName, TaskId},
+    ids::{DeploymentId, ServiceName},
     pipeline_file::{Port, Service},
     rollout::assignment::DesiredRelease,
 };
@@ -23,7 +26,7 @@ enum Resource {
 }
 
 /// The attempt of a task, or None for the services of a deployment.
-type Holder = Option<(TaskId, u32)>;
+type Holder = Option<AttemptKey>;
 
 type Reservations = BTreeMap<(DeploymentId, Holder), BTreeSet<Resource>>;
 
@@ -60,7 +63,7 @@ impl Exclusive {
     }
 
     /// Frees what the attempt of a task had.
-    pub fn release(&self, attempt: (TaskId, u32)) {
+    pub fn release(&self, attempt: AttemptKey) {
         self.lock().retain(|(_, holder), _| *holder != Some(attempt));
     }
 

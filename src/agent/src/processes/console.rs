@@ -13,17 +13,15 @@ use std::{
 use nix::fcntl::OFlag;
 use tokio::{sync::watch, time::timeout};
 
-use swell_model::{
-    ids::TaskId,
-    task::messages::{OutputPart, TaskExchange},
-};
+use crate::state::attempt_key::AttemptKey;
+use swell_model::task::messages::{OutputPart, TaskExchange};
 
 /// How long a reader that has seen all output waits for more.
 const READ_WITHIN: Duration = Duration::from_secs(2);
 
 /// The console of one attempt.
 #[derive(Default)]
-pub struct Console {
+pub(crate) struct Console {
     pub output: watch::Sender<OutputPart>,
     input: Mutex<InputPipe>,
 }
@@ -65,21 +63,23 @@ impl Console {
             .unwrap_or_default();
         let count = input.file.as_mut()?.write(rest).unwrap_or(0);
         input.taken += count as u64;
-        input.file.take_if(|_| is_last && count == rest.len());
+        if is_last && count == rest.len() {
+            input.file = None;
+        }
         Some(input.taken)
     }
 }
 
 /// The consoles of all attempts.
 #[derive(Default)]
-pub struct Consoles(Mutex<BTreeMap<(TaskId, u32), Arc<Console>>>);
+pub(crate) struct Consoles(Mutex<BTreeMap<AttemptKey, Arc<Console>>>);
 
 impl Consoles {
-    pub fn open(&self, key: (TaskId, u32)) -> Arc<Console> {
+    pub fn open(&self, key: AttemptKey) -> Arc<Console> {
         Arc::clone(lock(&self.0).entry(key).or_default())
     }
 
-    pub fn close(&self, key: (TaskId, u32)) {
+    pub fn close(&self, key: AttemptKey) {
         lock(&self.0).remove(&key);
     }
 
@@ -87,7 +87,7 @@ impl Consoles {
     pub async fn exchange(&self, exchange: TaskExchange) -> Option<OutputPart> {
         let (TaskExchange::Read { id, attempt, .. } | TaskExchange::Write { id, attempt, .. }) =
             exchange;
-        let console = lock(&self.0).get(&(id, attempt)).cloned()?;
+        let console = lock(&self.0).get(&AttemptKey { task: id, attempt }).cloned()?;
         match exchange {
             TaskExchange::Read { offset, .. } => {
                 let mut output = console.output.subscribe();

@@ -276,7 +276,7 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
 
     let hint = "the image seems to need root, and services run as a user without privileges; use a variant that is made for that, set \
                 `command` to skip its setup, or ask the target's operator to grant `users` and `capabilities`";
-    image.filter(|_| needs_root).map(|_| hint.to_owned())
+    if image.is_some() && needs_root { Some(hint.to_owned()) } else { None }
 }
 
 /// The hint for a probe that never passed, chosen from its last result.

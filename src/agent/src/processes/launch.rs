@@ -80,16 +80,20 @@ impl Launch {
 
         // Use the image's own working directory for its entry point, and for a command whose
         // release has no build output.
-        let own_folder =
-            image.filter(|_| service.command.is_empty() || folder.join(IMAGES_ONLY_FILE).exists());
-        let folder = &own_folder
-            .map_or_else(|| folder.to_owned(), |image| Path::new("/").join(&image.folder));
-        let entry_point =
-            image.filter(|_| service.command.is_empty()).map(|image| Ok(image.command.clone()));
+        let folder = &match image {
+            Some(image) if service.command.is_empty() || folder.join(IMAGES_ONLY_FILE).exists() => {
+                Path::new("/").join(&image.folder)
+            }
+            _ => folder.to_owned(),
+        };
+        let command = match image {
+            Some(image) if service.command.is_empty() => image.command.clone(),
+            _ => fill_all(&service.command)?,
+        };
         let policy = &host.confinement.policy;
 
         Ok(Self {
-            command: in_folder(entry_point.unwrap_or_else(|| fill_all(&service.command))?, folder),
+            command: in_folder(command, folder),
             probe: in_folder(fill_all(&service.health.command)?, folder),
             env,
             folder: folder.to_owned(),

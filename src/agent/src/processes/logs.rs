@@ -183,7 +183,7 @@ impl RunLines {
         self.frame.take().or_else(|| self.reader.next_frame().inspect_err(damaged).ok()?)
     }
 
-    fn line(&self, (at, stream): (Timestamp, Stream), bytes: &[u8]) -> (ServiceLine, LogPosition) {
+    fn line(&self, at: Timestamp, stream: Stream, bytes: &[u8]) -> (ServiceLine, LogPosition) {
         let text = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(bytes)).into_owned();
         (
             ServiceLine {
@@ -209,13 +209,13 @@ impl Iterator for RunLines {
                 let is_old = |(at, _): &(Timestamp, Stream)| {
                     at.0.abs_diff(self.now.0) >= PARTIAL_LINE_AFTER.0
                 };
-                return begun.filter(is_old).map(|begun| self.line(begun, &bytes));
+                return begun.filter(is_old).map(|(at, stream)| self.line(at, stream, &bytes));
             };
-            let first = *begun.get_or_insert((frame.at, frame.stream));
+            let (at, stream) = *begun.get_or_insert((frame.at, frame.stream));
             let is_after_gap = frame.offset != self.position.frame;
-            if first.1 != frame.stream || is_after_gap && !bytes.is_empty() {
+            if stream != frame.stream || is_after_gap && !bytes.is_empty() {
                 self.frame = Some(frame);
-                return Some(self.line(first, &bytes));
+                return Some(self.line(at, stream, &bytes));
             }
 
             if is_after_gap {
@@ -223,7 +223,8 @@ impl Iterator for RunLines {
                 if self.is_resumed {
                     self.frame = Some(frame);
                     return Some(self.line(
-                        (first.0, Stream::Note),
+                        at,
+                        Stream::Note,
                         b"(output is missing here: it was written faster than it was read)",
                     ));
                 }
@@ -241,7 +242,7 @@ impl Iterator for RunLines {
             }
 
             if bytes.ends_with(b"\n") || bytes.len() == LOG_LINE_BYTES_MAX {
-                return Some(self.line(first, &bytes));
+                return Some(self.line(at, stream, &bytes));
             }
         }
     }

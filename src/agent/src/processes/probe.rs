@@ -149,11 +149,11 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
     let answer = async {
         let mut response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         let status = response.status();
-        let location = response
-            .headers()
-            .get(header::LOCATION)
-            .and_then(|location| location.to_str().ok())
-            .filter(|_| status.is_redirection());
+        let location = if status.is_redirection() {
+            response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok())
+        } else {
+            None
+        };
         if status.is_success() || location.is_some() {
             return Ok(location.map(str::to_owned));
         }

@@ -84,10 +84,17 @@ impl ProbeState {
     }
 }
 
+/// One run of one instance. A restarted instance keeps its id, and gets a new run.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RunKey {
+    pub id: u64,
+    pub run: u64,
+}
+
 /// One process to watch.
 pub(crate) struct Watch {
     /// The instance id and the run number.
-    pub key: (u64, u64),
+    pub key: RunKey,
     pub handle: ShimHandle,
     pub question: Question,
     pub health: Health,
@@ -95,7 +102,7 @@ pub(crate) struct Watch {
     pub probe_state: ProbeState,
     /// The instant from which this agent counts monotonic milliseconds.
     pub clock: Instant,
-    pub probe_events: mpsc::Sender<((u64, u64), ProbeEvent)>,
+    pub probe_events: mpsc::Sender<(RunKey, ProbeEvent)>,
 }
 
 /// A handle to the watching task. Dropping it leaves the instance running.

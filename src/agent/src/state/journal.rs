@@ -280,8 +280,11 @@ impl Journal {
 
     /// Begins the restart `number`, and marks all instances as outdated.
     pub fn begin_restart(&mut self, number: u64) {
-        (self.restart, self.attempt) = (Some(number), None);
-        self.instances.iter_mut().for_each(|instance| instance.is_outdated = true);
+        self.restart = Some(number);
+        self.attempt = None;
+        for instance in &mut self.instances {
+            instance.is_outdated = true;
+        }
     }
 
     /// Gives an instance a new run number and counts the restart.
@@ -332,7 +335,8 @@ impl Journal {
         if let Some(instance) = self.instance_mut(id)
             && instance.role != Role::Leaving
         {
-            (instance.role, instance.departure) = (Role::Leaving, departure);
+            instance.role = Role::Leaving;
+            instance.departure = departure;
         }
     }
 
@@ -375,7 +379,9 @@ impl Journal {
             .iter()
             .filter(|other| other.role == Role::Current && other.service == kept.service);
         let leaving: Vec<_> = current.map(|other| (other.id, departure_of(other))).collect();
-        leaving.into_iter().for_each(|(id, departure)| self.leave(id, departure));
+        for (id, departure) in leaving {
+            self.leave(id, departure);
+        }
         for other in self.instances.iter_mut().filter(|other| other.is_kept()) {
             if other.service == kept.service && other.release == kept.release {
                 other.role = Role::Current;
@@ -394,7 +400,8 @@ impl Journal {
             let Some(instance) = self.instance_mut(id) else { continue };
             // A service of the same release may have moved to another target.
             if instance.is_of(release) && release.services.contains_key(&instance.service) {
-                (instance.role, instance.served) = (Role::Current, true);
+                instance.role = Role::Current;
+                instance.served = true;
             } else if instance.is_kept_by(release) {
                 instance.role = Role::Warm;
             } else {

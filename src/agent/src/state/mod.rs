@@ -4,10 +4,12 @@
 //! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
 //! - `layout`: the paths of each deployment
 //! - `journal`: the durable state of one deployment
+//! - `attempt_key`: identifies a task attempt, and names its directory
 //! - `layers`: the unpacked layers of images
 //! - `ballast`: reserved space that is freed when the disk is full
 //! - `reports`: the newest report on each deployment, and its confirmations
 
+pub(crate) mod attempt_key;
 pub(crate) mod ballast;
 pub(crate) mod data_folder;
 pub(crate) mod journal;

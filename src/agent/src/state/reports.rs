@@ -60,14 +60,21 @@ struct State {
     said_hello_at: u64,
 }
 
+/// A version of a report, and the sequence number of the message that carried it.
+#[derive(Debug, Clone, Copy)]
+struct SentReport {
+    sequence: u64,
+    version: u64,
+}
+
 #[derive(Debug)]
 struct Entry {
     report: Report,
     version: u64,
-    /// The earliest and the latest message that await a routing confirmation, as (sequence,
-    /// version). The latest covers all messages in between.
-    earliest: Option<(u64, u64)>,
-    latest: Option<(u64, u64)>,
+    /// The earliest and the latest message that await a routing confirmation. The latest covers all
+    /// messages in between.
+    earliest: Option<SentReport>,
+    latest: Option<SentReport>,
     confirmed: watch::Sender<Confirmed>,
 }
 
@@ -161,7 +168,8 @@ impl Reports {
             }
             // Routing confirmations for messages to the previous server say nothing about this
             // server's gateways.
-            (entry.earliest, entry.latest) = (None, None);
+            entry.earliest = None;
+            entry.latest = None;
         }
         self.changed.notify_one();
     }
@@ -228,13 +236,14 @@ impl Reports {
     /// Notes that every connected gateway has applied the routes for all messages up to `sequence`.
     pub fn routed(&self, sequence: u64) {
         for entry in self.lock().deployments.values_mut() {
-            let covered = |sent: Option<(u64, u64)>| sent.filter(|(number, _)| *number <= sequence);
+            let covered = |sent: Option<SentReport>| sent.filter(|sent| sent.sequence <= sequence);
             let version = match (covered(entry.latest), covered(entry.earliest)) {
-                (Some((_, version)), _) => {
-                    (entry.earliest, entry.latest) = (None, None);
+                (Some(SentReport { version, .. }), _) => {
+                    entry.earliest = None;
+                    entry.latest = None;
                     version
                 }
-                (None, Some((_, version))) => {
+                (None, Some(SentReport { version, .. })) => {
                     entry.earliest = entry.latest;
                     version
                 }
@@ -256,7 +265,7 @@ impl Entry {
     }
 
     fn sent_in(&mut self, sequence: u64) -> Report {
-        let sent = Some((sequence, self.version));
+        let sent = Some(SentReport { sequence, version: self.version });
         self.latest = sent;
         self.earliest = self.earliest.or(sent);
         self.report.clone()

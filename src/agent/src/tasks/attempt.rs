@@ -25,12 +25,13 @@ use crate::{
     delivery::{deliver::deliver, secrets::for_shim},
     processes::{console::Console, launch::Launch},
     state::{
+        attempt_key::AttemptKey,
         journal::{Departure, Instance, Role},
         layers,
     },
 };
 use swell_model::{
-    ids::TaskId,
+    rollout::assignment::DesiredRelease,
     secret::AttemptSecrets,
     task::{
         Input, TaskExit,
@@ -52,14 +53,14 @@ const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct Attempt {
     context: Arc<Context>,
-    key: (TaskId, u32),
+    key: AttemptKey,
     folder: PathBuf,
     console: Arc<Console>,
 }
 
 impl Attempt {
-    pub fn new(context: Arc<Context>, key: (TaskId, u32)) -> Self {
-        let folder = context.data_dir.join("tasks").join(format!("{}-{}", key.0, key.1));
+    pub fn new(context: Arc<Context>, key: AttemptKey) -> Self {
+        let folder = context.data_dir.join("tasks").join(key.folder_name());
         Self { console: context.consoles.open(key), context, key, folder }
     }
 
@@ -68,7 +69,7 @@ impl Attempt {
     pub async fn run(self) {
         if let Some(exit) = self.carry_out().await {
             crash::point("agent::task_ended");
-            tracing::info!(task = %self.key.0, %exit, "task ended");
+            tracing::info!(task = %self.key.task, %exit, "task ended");
             let report = TaskReport { exit, output: self.console.output.borrow().clone() };
             call::<()>(&self.context, self.key, "end", &report).await.ok();
         }
@@ -77,12 +78,12 @@ impl Attempt {
         let Self { context, key, folder, console } = self;
         drop(console);
         if let Err(error) = runtime::clear(&folder.join("shim")).await {
-            return tracing::error!(task = %key.0, error = chain(&error), "failed to end what is left of a task");
+            return tracing::error!(task = %key.task, error = chain(&error), "failed to end what is left of a task");
         }
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || remove_tree(&folder)).await {
-            tracing::warn!(task = %key.0, %error, "failed to remove the directory of a task");
+            tracing::warn!(task = %key.task, %error, "failed to remove the directory of a task");
         }
-        context.layers.keep(&format!("task/{}-{}", key.0, key.1), BTreeSet::new());
+        context.layers.keep(&format!("task/{}", key.folder_name()), BTreeSet::new());
         context.exclusive.release(key);
     }
 
@@ -96,7 +97,7 @@ impl Attempt {
             spec => spec.ok()?,
         };
         let images = spec.release.images().flat_map(layers::names).collect();
-        self.context.layers.keep(&format!("task/{}-{}", self.key.0, self.key.1), images);
+        self.context.layers.keep(&format!("task/{}", self.key.folder_name()), images);
 
         let id = spec.release.deployment_id();
         let mut refused =
@@ -140,7 +141,7 @@ impl Attempt {
         let handle = self.context.runtime.start_with_secrets(&shim, &shim_spec, &secrets).await;
         crash::point("agent::task_started");
         let handle =
-            handle.inspect_err(|error| tracing::error!(task = %self.key.0, error = chain(error), "failed to start a task"));
+            handle.inspect_err(|error| tracing::error!(task = %self.key.task, error = chain(error), "failed to start a task"));
         Some(self.watch(handle.ok()).await)
     }
 
@@ -157,7 +158,7 @@ impl Attempt {
             let is_listed = assigned
                 .borrow_and_update()
                 .iter()
-                .any(|task| (task.id, task.attempt) == self.key && !task.is_stopping);
+                .any(|task| AttemptKey::of(task) == self.key && !task.is_stopping);
             if !is_listed {
                 match self.spec().await {
                     Ok(spec) if !spec.is_stopping => {}
@@ -179,13 +180,42 @@ impl Attempt {
             return Err(Refusal::new("this target's policy forbids `swell run`", hint));
         }
 
+        let instance = self.instance(release)?;
+        let id = release.deployment_id();
+        let files = self.folder.join("release");
+        self.fetch_release(release, &files).await?;
+
+        let values = call::<AttemptSecrets>(context, self.key, "secrets", &()).await;
+        let values = values.map_err(|refused| {
+            Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
+        })?;
+        let secrets = for_shim(&instance, Some(&values))?;
+        let context = Arc::clone(context);
+        let shim = run_blocking(move || {
+            let isolation =
+                context.host.confinement.prepare(&id, files.clone(), &context.layers, &instance)?;
+            Ok(Launch::of(&id, &instance, &files, &context.host)?.spec(isolation))
+        })
+        .await?;
+
+        let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..shim };
+        shim.cgroup += &format!("-task-{}", self.key.attempt);
+        if matches!(spec.input, Some(Input::Terminal { .. })) {
+            shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
+        }
+        self.console.connect(self.folder.join("shim").join(INPUT_FILE));
+        Ok((shim, secrets))
+    }
+
+    /// Describes the task as an instance, so that it is launched and confined like a service.
+    fn instance(&self, release: &DesiredRelease) -> Result<Instance, Refusal> {
         let (service, settings) = release
             .services
             .first_key_value()
             .ok_or_else(|| Refusal::new("it has no command", "report this defect"))?;
-        let instance = Instance {
+        Ok(Instance {
             id: 0,
-            run: self.key.0.0,
+            run: self.key.task.0,
             service: service.clone(),
             release: release.release.clone(),
             environment: release.environment.clone(),
@@ -198,11 +228,13 @@ impl Attempt {
             restarts: 0,
             is_outdated: false,
             has_run: false,
-        };
+        })
+    }
 
-        let id = release.deployment_id();
-        let files = self.folder.join("release");
-        let unpacked = context.layout().release_dir(&id, release.artifact);
+    /// Creates the attempt's directory, and puts the release at `files`.
+    async fn fetch_release(&self, release: &DesiredRelease, files: &Path) -> Result<(), Refusal> {
+        let context = &self.context;
+        let unpacked = context.layout().release_dir(&release.deployment_id(), release.artifact);
         let folder = self.folder.clone();
         run_blocking(move || {
             make_folder(&folder, &unpacked).map_err(|error| {
@@ -218,7 +250,7 @@ impl Attempt {
             &context.distributor,
             &context.layers,
             release,
-            files.clone(),
+            files.to_owned(),
             &CancellationToken::new(),
         )
         .await
@@ -226,33 +258,10 @@ impl Attempt {
             if !error.retryable {
                 return Err(Refusal::new(error.reason, &error.hint));
             }
-            tracing::warn!(task = %self.key.0, %error, "failed to fetch the release of a task, trying again");
+            tracing::warn!(task = %self.key.task, %error, "failed to fetch the release of a task, trying again");
             sleep(FETCH_AGAIN_AFTER).await;
         }
-
-        let values = call::<AttemptSecrets>(context, self.key, "secrets", &()).await;
-        let values = values.map_err(|refused| {
-            Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
-        })?;
-        let secrets = for_shim(&instance, Some(&values))?;
-        let context = Arc::clone(context);
-        let shim = run_blocking(move || {
-            let isolation = context.host.confinement.prepare(
-                &id,
-                (files.clone(), &context.layers),
-                &instance,
-            )?;
-            Ok(Launch::of(&id, &instance, &files, &context.host)?.spec(isolation))
-        })
-        .await?;
-
-        let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..shim };
-        shim.cgroup += &format!("-task-{}", self.key.1);
-        if matches!(spec.input, Some(Input::Terminal { .. })) {
-            shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
-        }
-        self.console.connect(self.folder.join("shim").join(INPUT_FILE));
-        Ok((shim, secrets))
+        Ok(())
     }
 
     /// Follows the command's output until it exits, and stops the command if the attempt is no

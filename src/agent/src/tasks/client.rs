@@ -6,8 +6,8 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::context::Context;
-use swell_model::{ids::TaskId, restore::RestoreRejection};
+use crate::{context::Context, state::attempt_key::AttemptKey};
+use swell_model::restore::RestoreRejection;
 use swell_system::{backoff::Backoff, error_chain::chain};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
@@ -35,10 +35,11 @@ impl Refused {
 /// Posts `body` to `/v1/agents/tasks/ID/ATTEMPT/STEP`.
 pub(super) async fn call<T: DeserializeOwned>(
     context: &Context,
-    (id, attempt): (TaskId, u32),
+    key: AttemptKey,
     step: &str,
     body: &impl Serialize,
 ) -> Result<T, Refused> {
+    let AttemptKey { task: id, attempt } = key;
     // Plain fields always serialize.
     let body = rmp_serde::to_vec_named(body).unwrap_or_default();
     let mut backoff = BACKOFF;

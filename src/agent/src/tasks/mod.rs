@@ -12,8 +12,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::task::JoinSet;
 
 use self::attempt::Attempt;
-use crate::{context::Context, state::data_folder::names_in};
-use swell_model::ids::TaskId;
+use crate::{
+    context::Context,
+    state::{attempt_key::AttemptKey, data_folder::names_in},
+};
 
 /// Starts workers until the future is dropped. Their commands keep running after that, and the next
 /// agent adopts them.
@@ -21,15 +23,12 @@ pub(crate) async fn run(context: Arc<Context>) {
     let mut assigned = context.assigned_tasks.subscribe();
     let mut workers = JoinSet::new();
     let mut known = BTreeSet::new();
-    let folder_of = |name: &String| {
-        name.split_once('-')
-            .and_then(|(id, attempt)| Some((id.parse().ok()?, attempt.parse().ok()?)))
-    };
     let folders = names_in(&context.data_dir.join("tasks")).unwrap_or_default();
-    let mut wanted: BTreeSet<(TaskId, u32)> = folders.iter().filter_map(folder_of).collect();
+    let mut wanted: BTreeSet<AttemptKey> =
+        folders.iter().filter_map(|name| AttemptKey::from_folder_name(name)).collect();
 
     loop {
-        wanted.extend(assigned.borrow_and_update().iter().map(|task| (task.id, task.attempt)));
+        wanted.extend(assigned.borrow_and_update().iter().map(AttemptKey::of));
         for key in std::mem::take(&mut wanted).into_iter().filter(|key| known.insert(*key)) {
             let attempt = Attempt::new(Arc::clone(&context), key);
             workers.spawn(async move {

@@ -170,7 +170,8 @@ impl<'a> Traffic<'a> {
             usize::from(arm == Arm::Rest)
         };
         if self.scenario.noise == Noise::UnequalHosts && target == 0 {
-            (error_rate, latency_ms) = (3.0 * error_rate, 1.6 * latency_ms);
+            error_rate *= 3.0;
+            latency_ms *= 1.6;
         }
 
         latency_ms *= person.latency_factor * libm::exp(0.4 * bell(random));

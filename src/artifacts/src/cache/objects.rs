@@ -20,13 +20,15 @@ use swell_model::digest::Digest;
 /// The first bytes of every object.
 pub const MAGIC: &[u8] = b"swellca1";
 
-/// Minimum, average and maximum size of a chunk before compression, in bytes. Each chunk costs a
-/// request and a sync on several servers.
-const CHUNK_BYTES: (usize, usize, usize) = (256 << 10, 1 << 20, 4 << 20);
+/// Average size of a chunk before compression. Each chunk costs a request and a sync on several
+/// servers.
+const CHUNK_BYTES_AVERAGE: usize = 1 << 20;
+const CHUNK_BYTES_MIN: usize = 256 << 10;
+const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum size of an object, in bytes. It fits an incompressible chunk, or an index of 120,000
 /// chunks.
-pub const OBJECT_BYTES_MAX: usize = CHUNK_BYTES.2 + (64 << 10);
+pub const OBJECT_BYTES_MAX: usize = CHUNK_BYTES_MAX + (64 << 10);
 
 /// A fast level, because a build waits while its cache is compressed.
 const COMPRESSION_LEVEL: i32 = 1;
@@ -43,9 +45,11 @@ fn body(object: &[u8]) -> io::Result<&[u8]> {
 
 /// Cuts a stream into chunks, and encodes each chunk as an object.
 pub fn chunks(owner: Digest, stream: impl Read) -> impl Iterator<Item = io::Result<Vec<u8>>> {
-    StreamCDC::new(stream, CHUNK_BYTES.0, CHUNK_BYTES.1, CHUNK_BYTES.2).map(move |chunk| {
-        Ok([header(owner), zstd::bulk::compress(&chunk?.data, COMPRESSION_LEVEL)?].concat())
-    })
+    StreamCDC::new(stream, CHUNK_BYTES_MIN, CHUNK_BYTES_AVERAGE, CHUNK_BYTES_MAX).map(
+        move |chunk| {
+            Ok([header(owner), zstd::bulk::compress(&chunk?.data, COMPRESSION_LEVEL)?].concat())
+        },
+    )
 }
 
 /// Reassembles the stream that was cut into these objects.
@@ -62,7 +66,7 @@ impl<I: Iterator<Item = io::Result<Vec<u8>>>> Read for Joined<I> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.position() == self.chunk.get_ref().len() as u64 {
             let Some(object) = self.objects.next() else { break };
-            self.chunk = io::Cursor::new(zstd::bulk::decompress(body(&object?)?, CHUNK_BYTES.2)?);
+            self.chunk = io::Cursor::new(zstd::bulk::decompress(body(&object?)?, CHUNK_BYTES_MAX)?);
         }
         self.chunk.read(buffer)
     }

@@ -44,14 +44,13 @@ impl Read for Metered {
         }
 
         self.total += count as u64;
-        let left = self
-            .allowed
-            .get()
-            .checked_sub(count as u64)
-            .filter(|_| self.total <= CONTENT_BYTES_MAX);
-        self.allowed.set(left.ok_or_else(|| {
-            io::Error::other("the tar exceeds 64 GiB, or one of its headers 2 MiB")
-        })?);
+        match self.allowed.get().checked_sub(count as u64) {
+            Some(left) if self.total <= CONTENT_BYTES_MAX => self.allowed.set(left),
+            _ => {
+                let why = "the tar exceeds 64 GiB, or one of its headers exceeds 2 MiB";
+                return Err(io::Error::other(why));
+            }
+        }
         self.hash.update(&buffer[..count]);
         Ok(count)
     }

@@ -174,9 +174,10 @@ struct Writer {
 
 impl Writer {
     fn write(&mut self, path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
-        let Some(parent) = path.parent().filter(|_| hidden_by(path).is_none()) else {
+        if hidden_by(path).is_some() {
             return Ok(());
-        };
+        }
+        let Some(parent) = path.parent() else { return Ok(()) };
         fs::create_dir_all(parent)?;
 
         let kind = entry.header().entry_type();

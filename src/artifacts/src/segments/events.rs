@@ -141,7 +141,8 @@ impl EventsWriter {
             )));
         }
         if self.block_events == 0 {
-            (self.block_first, self.block_previous) = (event.seq, self.head);
+            self.block_first = event.seq;
+            self.block_previous = self.head;
         }
 
         let bare = Event { previous: Digest::default(), ..event.clone() };
@@ -161,8 +162,9 @@ impl EventsWriter {
         if self.count == 0 || event.at < self.first_at {
             self.first_at = event.at;
         }
-        (self.last, self.last_at, self.head) =
-            (event.seq, self.last_at.max(event.at), event.chain_hash());
+        self.last = event.seq;
+        self.last_at = self.last_at.max(event.at);
+        self.head = event.chain_hash();
         self.numbers.add(event.seq.index, event.seq.index);
         self.about.add(&event.subject);
         self.count += 1;
@@ -380,7 +382,8 @@ pub async fn events_before(
     roots: Vec<SegmentSummary>,
     before: EventSeq,
     (from, to): (Timestamp, Timestamp),
-    (wanted, limit): (Wanted<'_>, usize),
+    wanted: Wanted<'_>,
+    limit: usize,
 ) -> Result<Vec<Event>> {
     let may_hold = |segment: &SegmentSummary| {
         segment.may_overlap(from, to) && segment.numbers.min() <= Some(before.index)

@@ -27,13 +27,17 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let none = || SegmentError::Unwritable("there is no segment to list".to_owned());
     let kind = segments.first().ok_or_else(none)?.kind;
     let mut numbers = NumberRanges::default();
-    segments.iter().for_each(|segment| numbers.add_all(&segment.numbers));
+    for segment in segments.iter() {
+        numbers.add_all(&segment.numbers);
+    }
 
     let subjects =
         segments.iter().map(|segment| segment.subjects.as_ref()).collect::<Option<Vec<_>>>();
     let subjects = subjects.map(|all| {
         let mut subjects = SubjectRanges::default();
-        all.into_iter().for_each(|of_one| subjects.add_all(of_one));
+        for of_one in all {
+            subjects.add_all(of_one);
+        }
         subjects
     });
     let count = segments.iter().map(|segment| segment.count).sum();

@@ -396,7 +396,9 @@ impl<'s> Opened<'s> {
 
         places.truncate(limit);
         let mut blocks: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
-        places.iter().for_each(|(number, block)| blocks.entry(*block).or_default().push(*number));
+        for (number, block) in places.iter() {
+            blocks.entry(*block).or_default().push(*number);
+        }
         let mut found = Vec::new();
         for (block, numbers) in blocks {
             let records = self.block(reader, block as usize).await?;
@@ -485,26 +487,7 @@ pub async fn page<R: DeserializeOwned>(
 
         let opened = Opened::new(reader, segment).await?;
         // Read one extra record to learn whether more follow.
-        let records = match order {
-            Order::Number { pipeline: Some(pipeline), before } => {
-                opened
-                    .before_key(
-                        reader,
-                        Some(pipeline),
-                        Some((pipeline.as_str(), *before)),
-                        limit + 1,
-                    )
-                    .await?
-            }
-            Order::Number { pipeline: None, before } => {
-                opened.before_number(reader, *before, limit + 1).await?
-            }
-            Order::PipelineAndNumber { before } => {
-                let before = before.as_ref().map(|(pipeline, number)| (pipeline.as_str(), *number));
-                opened.before_key(reader, None, before, limit + 1).await?
-            }
-        };
-
+        let records = first_in_order(reader, &opened, order, limit + 1).await?;
         for record in records {
             let name = if in_order { String::new() } else { record.pipeline.to_string() };
             let new = Found { age: *age, segment: segment.digest, record };
@@ -522,11 +505,34 @@ pub async fn page<R: DeserializeOwned>(
 
     let has_more = found.len() > limit;
     let kept: Vec<Found> = found.into_values().take(limit).collect();
-    let last = kept.last().filter(|_| has_more).map(|found| &found.record);
+    let last = if has_more { kept.last().map(|found| &found.record) } else { None };
     let more_after = last.map(|record| (record.pipeline.clone(), record.number));
     let records =
         kept.into_iter().map(|found| found.record.decode(found.segment)).collect::<Result<_>>()?;
     Ok(RecordsRead { records, more_after })
+}
+
+/// The first `count` records of one segment in `order`.
+async fn first_in_order(
+    reader: &mut SegmentReader,
+    opened: &Opened<'_>,
+    order: &Order,
+    count: usize,
+) -> Result<Vec<ArchivedRecord>> {
+    match order {
+        Order::Number { pipeline: Some(pipeline), before } => {
+            opened
+                .before_key(reader, Some(pipeline), Some((pipeline.as_str(), *before)), count)
+                .await
+        }
+        Order::Number { pipeline: None, before } => {
+            opened.before_number(reader, *before, count).await
+        }
+        Order::PipelineAndNumber { before } => {
+            let before = before.as_ref().map(|(pipeline, number)| (pipeline.as_str(), *number));
+            opened.before_key(reader, None, before, count).await
+        }
+    }
 }
 
 /// A record and where it was found.

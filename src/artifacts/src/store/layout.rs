@@ -35,8 +35,10 @@ const PUT_PREFIX: &str = ".put-";
 pub(super) struct Layout {
     dir: PathBuf,
     options: EmbeddedOptions,
-    /// When the store was opened, by the wall clock and by the monotonic one.
-    opened: (SystemTime, Instant),
+    /// When the store was opened, by the wall clock.
+    opened_at: SystemTime,
+    /// The same moment by the monotonic clock.
+    opened_instant: Instant,
     /// This lock is held while an object is added or removed, which serializes leases and
     /// deletions. It is never held during a long operation.
     count: Mutex<Count>,
@@ -118,11 +120,11 @@ fn hash_file(
 
 impl Layout {
     pub(super) fn open(dir: &Path, options: EmbeddedOptions) -> Result<Self> {
-        let opened = (SystemTime::now(), Instant::now());
         let layout = Self {
             dir: dir.to_owned(),
             options,
-            opened,
+            opened_at: SystemTime::now(),
+            opened_instant: Instant::now(),
             count: Mutex::default(),
             damaged: AtomicU64::new(0),
         };
@@ -163,15 +165,14 @@ impl Layout {
     /// A number that changes whenever objects may have been lost: at each start, and each time a
     /// damaged object is found.
     pub(super) fn incarnation(&self) -> u64 {
-        let opened = self.opened.0.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let opened = self.opened_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         (opened.as_nanos() as u64).wrapping_add(self.damaged.load(Ordering::Relaxed))
     }
 
     /// The current time, computed as the wall time at opening plus the monotonic time since. A jump
     /// of the wall clock therefore does not suddenly age the objects.
     fn now(&self) -> SystemTime {
-        let (wall, monotonic) = self.opened;
-        wall + monotonic.elapsed()
+        self.opened_at + self.opened_instant.elapsed()
     }
 
     /// Time since a file was last modified, or zero if that time is in the future.
@@ -464,12 +465,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut layout = Layout::open(dir.path(), EmbeddedOptions::default()).unwrap();
         // The store was opened, and the object stored, before the clock jumped ahead by a year.
-        layout.opened.0 -= Duration::from_secs(365 * 86_400);
+        layout.opened_at -= Duration::from_secs(365 * 86_400);
         let digest = Digest::of(b"artifact");
         let partial = layout.put_file(0);
         fs::write(&partial, "artifact").unwrap();
         layout.publish(&partial, digest, 8).unwrap();
-        File::open(layout.object(digest)).unwrap().set_modified(layout.opened.0).unwrap();
+        File::open(layout.object(digest)).unwrap().set_modified(layout.opened_at).unwrap();
         assert!(matches!(layout.delete(digest, Millis(0)), Err(StoreError::Leased { .. })));
     }
 

@@ -117,7 +117,8 @@ impl Repair {
                         self.servers.backlog.send_modify(|backlog| backlog.missing_replicas = None);
                     }
                 }
-                (seen, passed_at) = (now, Instant::now());
+                seen = now;
+                passed_at = Instant::now();
             }
         }
     }
@@ -180,8 +181,9 @@ impl Repair {
 
         let last_copies = topology.is_leaving.then_some(last_copies);
         self.servers.backlog.send_modify(|backlog| {
-            (backlog.missing_replicas, backlog.last_copies, backlog.counted_for) =
-                (Some(missing_replicas), last_copies, Some(topology));
+            backlog.missing_replicas = Some(missing_replicas);
+            backlog.last_copies = last_copies;
+            backlog.counted_for = Some(topology);
         });
         Ok((has_work, took))
     }

@@ -119,7 +119,8 @@ impl S3Store {
             let left =
                 Some(if page.len() < PAGE { page.len() as u64 } else { counted.max(PAGE as u64) });
             self.servers.backlog.send_modify(|backlog| {
-                (backlog.missing_replicas, backlog.last_copies) = (left, left)
+                backlog.missing_replicas = left;
+                backlog.last_copies = left;
             });
 
             let page =

@@ -323,7 +323,9 @@ impl Servers {
         let was_leaving = self.is_leaving();
         self.backlog.send_modify(|backlog| {
             backlog.leaving_until = Some(Instant::now() + LEAVING_FOR);
-            backlog.last_copies = backlog.last_copies.filter(|_| was_leaving);
+            if !was_leaving {
+                backlog.last_copies = None;
+            }
         });
 
         let mut backlog = self.backlog.subscribe();

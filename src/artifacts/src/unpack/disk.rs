@@ -18,7 +18,10 @@ use nix::{
     unistd::{fsync, linkat, symlinkat, syncfs},
 };
 
-use super::{FileHeader, NO_FILE, NO_FOLDER, Place, Result, UnpackError, each_chunk, refused};
+use super::{
+    error::{Result, UnpackError, refused},
+    place::{FileHeader, NO_FILE, NO_FOLDER, Place, each_chunk},
+};
 use crate::tree::{Root, as_path};
 use swell_system::disk_space;
 

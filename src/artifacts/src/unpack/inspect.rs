@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, io::Read};
 
-use super::{FileHeader, NO_FILE, NO_FOLDER, Place, Result, UnpackError, each_chunk, refused};
+use super::{
+    error::{Result, UnpackError, refused},
+    place::{FileHeader, NO_FILE, NO_FOLDER, Place, each_chunk},
+};
 use crate::tree::as_path;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

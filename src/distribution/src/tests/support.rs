@@ -170,11 +170,10 @@ impl Source {
             let path = request.uri().path();
             let content =
                 contents.iter().find(|content| path.contains(&content.manifest.digest.hex()));
-            let Some(Content { bytes, manifest }) =
-                content.filter(|_| !request.uri().to_string().contains("stranger"))
-            else {
+            let Some(Content { bytes, manifest }) = content else { return status(403) };
+            if request.uri().to_string().contains("stranger") {
                 return status(403);
-            };
+            }
 
             let piece = match path.rsplit('/').next().unwrap() {
                 "manifest" => return whole(manifest.to_bytes().into()),

@@ -164,8 +164,7 @@ pub async fn earlier_events(
     let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
     loop {
         let roots = archive.roots().await?;
-        let events =
-            events_before(&mut archive.reader, roots, before, window, (wanted, limit)).await;
+        let events = events_before(&mut archive.reader, roots, before, window, wanted, limit).await;
         if let Some(answer) = archive.answer(events) {
             return answer;
         }

@@ -1,6 +1,5 @@
-//! Build caches. `steps` looks them up, restores them and saves them. `layers` stores them on this
-//! runner. `remote` transfers them to and from the servers.
+//! The storage of build caches. `layers` stores them on this runner. `remote` transfers them to and
+//! from the servers.
 
 pub(super) mod layers;
-mod remote;
-mod steps;
+pub(super) mod remote;

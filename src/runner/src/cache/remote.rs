@@ -36,7 +36,7 @@ const AT_ONCE: usize = 4;
 
 /// One attempt's client for the caches on the servers. Its calls fail after `deadline`, and once it
 /// is `stopped`.
-pub(super) struct Remote {
+pub(crate) struct Remote {
     pub cluster: Arc<dyn Cluster>,
     pub attempt: AttemptKey,
     pub deadline: Instant,

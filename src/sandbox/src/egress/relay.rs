@@ -42,6 +42,12 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// The pause after a socket failed.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// An allowed destination, and the bytes that were exchanged with it.
+struct Route {
+    destination: Destination,
+    traffic: Traffic,
+}
+
 struct Relay {
     upstream: Upstream,
     connections: Arc<Semaphore>,
@@ -76,7 +82,7 @@ pub(super) async fn serve(
     let routes: Vec<_> = spec
         .destinations
         .into_iter()
-        .map(|destination| Arc::new((destination, Traffic::default())))
+        .map(|destination| Arc::new(Route { destination, traffic: Traffic::default() }))
         .collect();
     for (listener, route) in sockets.listeners.into_iter().zip(&routes) {
         tokio::spawn(
@@ -87,7 +93,7 @@ pub(super) async fn serve(
     let mut control = UnixStream::from_std(control)?;
     control.read_u8().await.ok();
     let mut ledger = relay.ledger().clone();
-    for (destination, traffic) in routes.iter().map(|route| &**route) {
+    for Route { destination, traffic } in routes.iter().map(|route| &**route) {
         let sent_bytes = traffic.sent.load(Relaxed);
         let received_bytes = traffic.received.load(Relaxed);
         if (sent_bytes, received_bytes) != (0, 0) {
@@ -135,7 +141,7 @@ impl Relay {
         }
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, route: Arc<(Destination, Traffic)>) {
+    async fn accept(self: Arc<Self>, listener: TcpListener, route: Arc<Route>) {
         loop {
             let Ok((inside, _)) = listener.accept().await else {
                 sleep(RETRY_AFTER).await;
@@ -147,9 +153,11 @@ impl Relay {
             tokio::spawn(async move {
                 let mut inside = inside;
                 let _permit = permit;
-                if let Err(error) = relay.carry(&mut inside, &route.0, &route.1).await {
+                if let Err(error) =
+                    relay.carry(&mut inside, &route.destination, &route.traffic).await
+                {
                     if let RelayError::Refused(outcome) = error {
-                        relay.ledger().add(entry(&route.0, outcome));
+                        relay.ledger().add(entry(&route.destination, outcome));
                     }
                     // Reset the connection, so that an interrupted download does not look complete.
                     inside.set_zero_linger().ok();

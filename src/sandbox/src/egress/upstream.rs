@@ -62,15 +62,13 @@ impl Upstream {
             .iter()
             .find(|(name, _)| name.eq_ignore_ascii_case(&destination.host));
         let pinned = pinned.map(|(_, address)| *address);
-        match self
-            .settings
-            .proxy_for(&destination.host, destination.port)
-            .filter(|_| pinned.is_none())
-        {
-            Some(proxy) => timeout(CONNECT_WITHIN, self.through(proxy, destination))
-                .await
-                .unwrap_or(Err(EgressOutcome::ProxyFailed)),
-            None => timeout(CONNECT_WITHIN, self.directly(destination, pinned))
+        match self.settings.proxy_for(&destination.host, destination.port) {
+            Some(proxy) if pinned.is_none() => {
+                timeout(CONNECT_WITHIN, self.through(proxy, destination))
+                    .await
+                    .unwrap_or(Err(EgressOutcome::ProxyFailed))
+            }
+            _ => timeout(CONNECT_WITHIN, self.directly(destination, pinned))
                 .await
                 .unwrap_or(Err(EgressOutcome::Unreachable)),
         }

@@ -17,9 +17,9 @@ use nix::{
 };
 
 use super::{
+    inherited::reset_inherited,
     input,
     record::{CHILD_PID_FILE, Failure, Outcome, write_process},
-    reset_inherited,
     spec::ShimSpec,
 };
 use crate::egress::RelayProcess;
@@ -55,12 +55,15 @@ pub(super) fn start(
         .map(input::open)
         .transpose()
         .map_err(|errno| failure(format!("opening its input: {errno}")))?;
-    if let Some(terminal) = input.as_ref().filter(|_| spec.input != Some(Input::Pipe)) {
+    if spec.input != Some(Input::Pipe)
+        && let Some(terminal) = &input
+    {
         let copy = |end: &OwnedFd| {
             end.try_clone().map_err(|error| failure(format!("opening its terminal: {error}")))
         };
-        (stdout, child_stdout, child_stderr) =
-            (copy(&terminal.shim)?, copy(&terminal.command)?, copy(&terminal.command)?);
+        stdout = copy(&terminal.shim)?;
+        child_stdout = copy(&terminal.command)?;
+        child_stderr = copy(&terminal.command)?;
     }
 
     let (to_child, child_stdin) = input.map(|ends| (ends.shim, ends.command)).unzip();
@@ -76,7 +79,9 @@ pub(super) fn start(
                 env,
                 setup,
                 go_read,
-                (child_stdin.as_ref(), &child_stdout, &child_stderr),
+                child_stdin.as_ref(),
+                &child_stdout,
+                &child_stderr,
             ) {
                 Ok(never) => match never {},
                 Err(why) => why,
@@ -98,7 +103,9 @@ pub(super) fn start(
         nix::sys::wait::waitpid(pid, None).ok();
         return Err(failure(why));
     }
-    to_child.into_iter().for_each(|end| input::forward(dir, end));
+    if let Some(end) = to_child {
+        input::forward(dir, end);
+    }
     Ok(Child { pid, stdout, stderr, relay: None })
 }
 
@@ -135,7 +142,9 @@ fn become_command(
     env: &[(String, String)],
     setup: impl FnOnce() -> Result<(), String>,
     go: OwnedFd,
-    (stdin, stdout, stderr): (Option<&OwnedFd>, &OwnedFd, &OwnedFd),
+    stdin: Option<&OwnedFd>,
+    stdout: &OwnedFd,
+    stderr: &OwnedFd,
 ) -> Result<std::convert::Infallible, String> {
     if File::from(go).read(&mut [0]).map_err(|error| error.to_string())? == 0 {
         return Err("the shim ended first".to_owned());

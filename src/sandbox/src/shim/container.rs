@@ -41,19 +41,18 @@ use nix::{
 };
 
 use super::{
-    chain,
     child::Child,
     filters,
+    inherited::reset_inherited,
     oci::{self, ResolvedBind},
     private_root::{attach, copy_mounts},
     record::{CHILD_PID_FILE, Failure, write_process},
-    reset_inherited,
     secrets::{SECRETS_FOLDER, ShimSecrets, not_written},
     spec::{Bind, ContainerSpec, ImageSpec, ShimSpec},
 };
 use crate::egress::{RelayProcess, raise_loopback};
 use crate::overlay::Overlay;
-use swell_system::{files::FileError, removal::remove_tree};
+use swell_system::{error_chain::chain, files::FileError, removal::remove_tree};
 
 /// Directories that exist on every system. The staging tmpfs, which only the shim sees, is mounted
 /// on the first one that hides nothing that the shim needs.
@@ -241,10 +240,6 @@ enum StageError {
 }
 
 fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
-    let mounting = |what: &str| {
-        let what = what.to_owned();
-        move |errno| StageError::Mount(what, errno)
-    };
     unshare(CloneFlags::CLONE_NEWNS).map_err(mounting("making a mount namespace"))?;
 
     // With slave propagation, later unmounts on the host apply here too, so the shim keeps no disk
@@ -256,17 +251,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     // Open the sources before the tmpfs covers any path, and in the namespace in which they will be
     // bound.
     let sources = container.binds.iter().map(open_source).collect::<Result<Vec<_>, _>>()?;
-    let system = fs::canonicalize("/usr").unwrap_or_else(|_| "/usr".into());
-    let place = STAGING_PLACES
-        .iter()
-        .map(Path::new)
-        .find(|place| {
-            place.is_dir()
-                && !place.is_symlink()
-                && !dir.starts_with(place)
-                && !system.starts_with(place)
-        })
-        .ok_or(StageError::NoPlace)?;
+    let place = staging_place(dir).ok_or(StageError::NoPlace)?;
 
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("groundswell"), place, Some("tmpfs"), flags, Some("mode=0755,size=16m"))
@@ -288,12 +273,10 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
 
     for (index, (bind, source)) in container.binds.iter().zip(&sources).enumerate() {
         let point = held.join(index.to_string());
-        let is_dir = source.is_dir;
-        let file = |path: &Path| File::create(path).map(drop).map_err(filing("creating", path));
-        if is_dir {
-            make_dir(&point)?
+        if source.is_dir {
+            make_dir(&point)?;
         } else {
-            file(&point)?
+            make_file(&point)?;
         }
 
         let what = format!("binding {}", bind.source.display());
@@ -307,15 +290,9 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
 
         // Create the mount point if it is on the root file system. If it is below another bind, the
         // container's root creates it.
-        let inside = below(&root, &bind.destination);
-        if !container.binds[..index]
-            .iter()
-            .any(|other| bind.destination.starts_with(&other.destination))
-        {
-            make_dirs(&root, if is_dir { &inside } else { inside.parent().unwrap_or(&root) })?;
-            if !is_dir && !inside.exists() {
-                file(&inside)?;
-            }
+        let earlier = &container.binds[..index];
+        if !earlier.iter().any(|other| bind.destination.starts_with(&other.destination)) {
+            make_mount_point(&root, &bind.destination, source.is_dir)?;
         }
 
         binds.push(ResolvedBind {
@@ -333,6 +310,34 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     // Share the tmpfs, so that the mounts of `Staged::add_etc_dirs` reach the container.
     mount(none, place, none, MsFlags::MS_SHARED, none).map_err(mounting("sharing a tmpfs"))?;
     Ok(Staged { place, root: mounted, binds, etc_dirs })
+}
+
+/// A directory that a tmpfs can cover without hiding the shim's `dir` or the host's programs.
+fn staging_place(dir: &Path) -> Option<&'static Path> {
+    let system = fs::canonicalize("/usr").unwrap_or_else(|_| "/usr".into());
+    STAGING_PLACES.iter().map(Path::new).find(|place| {
+        place.is_dir()
+            && !place.is_symlink()
+            && !dir.starts_with(place)
+            && !system.starts_with(place)
+    })
+}
+
+fn make_mount_point(root: &Path, destination: &Path, is_dir: bool) -> Result<(), StageError> {
+    let inside = below(root, destination);
+    make_dirs(root, if is_dir { &inside } else { inside.parent().unwrap_or(root) })?;
+    if !is_dir && !inside.exists() {
+        make_file(&inside)?;
+    }
+    Ok(())
+}
+
+fn make_file(path: &Path) -> Result<(), StageError> {
+    File::create(path).map(drop).map_err(filing("creating", path))
+}
+
+fn mounting(what: &str) -> impl FnOnce(nix::Error) -> StageError {
+    move |errno| StageError::Mount(what.to_owned(), errno)
 }
 
 /// Creates the overlay's upper directory for an image. All mount points are created in it before

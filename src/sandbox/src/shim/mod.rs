@@ -33,6 +33,7 @@ mod container;
 mod credentials;
 mod filters;
 mod image_root;
+mod inherited;
 mod input;
 mod oci;
 mod output;
@@ -54,7 +55,7 @@ use std::{
 
 use nix::{
     fcntl::{Flock, FlockArg},
-    sys::{prctl, signal},
+    sys::prctl,
     unistd,
 };
 
@@ -68,6 +69,7 @@ pub use self::{
     child::DEFAULT_PATH,
     credentials::is_capability,
     filters::is_system_call,
+    inherited::ENVIRONMENT,
     input::INPUT_FILE,
     reap::{ReapError, reap},
     record::{
@@ -84,9 +86,6 @@ use swell_system::error_chain::chain;
 
 /// The line that the shim prints once `shim.pid` is written. The parent process waits for it.
 pub const READY_LINE: &str = "ready\n";
-/// The shim's environment, which turns off huge pages. They would cost the shim megabytes of
-/// memory, and 2.6 ms to clear and copy them.
-pub const ENVIRONMENT: [(&str, &str); 1] = [("MIMALLOC_ALLOW_THP", "0")];
 /// Maximum size of `shim.log`, in bytes.
 const LOG_BYTES_MAX: usize = 64 * 1024;
 
@@ -223,15 +222,6 @@ fn detach_stdio() -> nix::Result<()> {
     unistd::dup2_stdout(&null)?;
     unistd::dup2_stderr(&null)?;
     Ok(())
-}
-
-/// Resets the state that a command would otherwise inherit from the shim: the blocked signals, the
-/// ignored SIGPIPE of Rust programs, and the effect of [`ENVIRONMENT`].
-fn reset_inherited() -> nix::Result<()> {
-    prctl::set_thp_disable(false)?;
-    // SAFETY: restores the default disposition, installs no handler.
-    unsafe { signal::signal(signal::Signal::SIGPIPE, signal::SigHandler::SigDfl) }?;
-    signal::SigSet::empty().thread_set_mask()
 }
 
 /// Sends warnings from the shim and from libcontainer to `file`, up to the log's size limit.

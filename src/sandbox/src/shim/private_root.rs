@@ -127,12 +127,8 @@ pub(super) fn enter(
 /// The contents of the new root, parents first, so that a longer path overrides a shorter one.
 fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     let mut contents = Vec::from(TEMPORARY.map(|path| (Path::new(path), Content::Temporary)));
-    let system = SYSTEM
-        .iter()
-        .filter(|_| process.image.is_none())
-        .chain(KERNEL)
-        .map(Path::new)
-        .filter(|path| path.exists());
+    let of_host: &[&str] = if process.image.is_none() { SYSTEM } else { &[] };
+    let system = of_host.iter().chain(KERNEL).map(Path::new).filter(|path| path.exists());
     for path in
         system.chain(process.read_only.iter().chain(&process.release).map(|path| path.as_path()))
     {

@@ -22,7 +22,7 @@ use nix::{
 };
 
 use super::{
-    bare, chain,
+    bare,
     child::{Child, reap_ended},
     container,
     output::Output,
@@ -36,7 +36,7 @@ use crate::{
     spool::{FRAME_BYTES_MAX, SpoolWriter, Stream},
 };
 use swell_model::units::{Millis, Timestamp};
-use swell_system::files::failed;
+use swell_system::{error_chain::chain, files::failed};
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the pipes to close after everything is killed. Only an escaped process

@@ -41,7 +41,8 @@ fn fail_probes(world: &mut World, id: u64, count: u32) {
     else {
         panic!("is down")
     };
-    (*passing_since, *failures) = (None, count);
+    *passing_since = None;
+    *failures = count;
 }
 
 /// Takes steps and advances time until `until` holds. Asserts before each step that the old `api`
@@ -249,7 +250,8 @@ fn going_back_replaces_an_instance_with_a_revoked_secret_without_an_interruption
     world.reconcile();
     assert_eq!(world.steps, [Step::Return(OLD), Step::Fetch]);
 
-    (world.lacks_secrets, world.fetching) = (false, None);
+    world.lacks_secrets = false;
+    world.fetching = None;
     world.journal.instance_mut(OLD).unwrap().is_outdated = true;
     run_with_old_api_routed(&mut world, |world| world.journal.instance(3).is_some());
     assert_eq!(

@@ -54,7 +54,8 @@ async fn answer(
             service.call(request.map(s3s::Body::from)).await.unwrap().into_parts();
         let body = BodyExt::collect(body).await.unwrap().to_bytes();
         if !matches!(fault, Some(Fault::LoseAnswer)) {
-            (head, bytes) = (answered, body);
+            head = answered;
+            bytes = body;
         }
     }
 
