@@ -1,5 +1,5 @@
 //! Black-box tests of build attempts, with real repositories, shims, containers and kills. The
-//! tests need root, and print a notice when they are skipped.
+//! tests need root.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -489,20 +489,11 @@ fn isolation_level() -> Level {
     LEVEL.clone()
 }
 
-/// Whether this machine can create containers. If not, prints a notice, or fails in CI.
-fn permitted() -> bool {
-    let Level::None { why } = isolation_level() else { return true };
-    eprintln!("SKIPPED: this machine does not allow isolation: {why}");
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "skipped in CI: {why}");
-    false
-}
-
-macro_rules! needs_isolation {
-    () => {
-        if !permitted() {
-            return;
-        }
-    };
+/// Fails unless this machine can create containers.
+fn require_isolation() {
+    if let Level::None { why } = isolation_level() {
+        panic!("this test needs containers, which this machine does not allow: {why}");
+    }
 }
 
 #[path = "attempts/abuse.rs"]
@@ -523,7 +514,7 @@ fn failure(build: &Build) -> BuildFailure {
 
 #[tokio::test]
 async fn a_commit_becomes_the_same_artifact_each_time() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let first = place.build().await;
     assert_eq!(first.state, BuildState::ReadyToDeploy, "{:?}", first.attempts);
@@ -577,7 +568,7 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
 
 #[tokio::test]
 async fn a_phase_that_fails_says_which_and_why() {
-    needs_isolation!();
+    require_isolation();
     let script = |build: &str, test: &str, package: &str| {
         format!(
             "[build]\nrun = '''{build}'''\n[test]\nrun = '''{test}'''\n[package]\nrun = '''{package}'''\n"
@@ -640,7 +631,7 @@ async fn a_phase_that_fails_says_which_and_why() {
 
 #[tokio::test]
 async fn phases_that_are_not_given_are_skipped() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(
         "[package]\nrun = \"env | sort > $OUT/env; pwd >> $OUT/env; echo $HOME > $HOME/x\"\n",
     )
@@ -675,7 +666,7 @@ async fn phases_that_are_not_given_are_skipped() {
 
 #[tokio::test]
 async fn archive_with_other_owners_is_unpacked_by_plain_tar() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(
         "[package]\nrun = 'touch f; tar --owner=1000 -cf a.tar f; tar -xf a.tar -C $OUT'\n",
     )
@@ -688,7 +679,7 @@ async fn archive_with_other_owners_is_unpacked_by_plain_tar() {
 
 #[tokio::test]
 async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_is_lost() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new("[build]\nrun = \"make\"\nmemroy = \"1GiB\"\n").await;
     let wrong = place.build().await;
     let told = failure(&wrong);
@@ -737,7 +728,7 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
 
 #[tokio::test]
 async fn limits_end_a_phase_and_are_told_as_such() {
-    needs_isolation!();
+    require_isolation();
     let package = "[package]\nrun = \"true\"\n";
     // The timeout includes the checkout.
     let slow = Place::new(&format!(
@@ -779,7 +770,7 @@ async fn limits_end_a_phase_and_are_told_as_such() {
 
 #[tokio::test]
 async fn a_build_is_followed_live_and_canceled() {
-    needs_isolation!();
+    require_isolation();
     let place =
         Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
@@ -812,7 +803,7 @@ async fn a_build_is_followed_live_and_canceled() {
 
 #[tokio::test]
 async fn an_attempt_that_is_not_live_is_killed_and_removed() {
-    needs_isolation!();
+    require_isolation();
     let place =
         Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
@@ -860,7 +851,7 @@ impl Drop for Mounted {
 
 #[tokio::test]
 async fn leftover_that_cannot_be_removed_does_not_keep_runner_from_starting() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let leftover = place.root.join("runner/attempts/.removed-b9-1");
     // Mounts under another name first, because the runner that has just started may still be
@@ -881,7 +872,7 @@ async fn leftover_that_cannot_be_removed_does_not_keep_runner_from_starting() {
 
 #[tokio::test]
 async fn builds_go_on_while_no_server_leads() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     *place.state.deaf_for.lock().unwrap() = 5;
     let build = place.build().await;
@@ -934,7 +925,7 @@ fn child_command(place: &Place, build: BuildId, crash_at: Option<&str>) -> Comma
 
 #[tokio::test]
 async fn kill_9_at_any_point_leads_to_the_same_artifact() {
-    needs_isolation!();
+    require_isolation();
     let reference = Place::new(GOOD).await;
     let expected = reference.build().await.artifact.unwrap();
     let commit = reference.head();
@@ -1003,7 +994,7 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
 
 #[tokio::test]
 async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
-    needs_isolation!();
+    require_isolation();
     let script = "[build]\nrun = \"echo begun >> built; while ! test -f go; do sleep 0.05; done\"\n[package]\nrun = \"mkdir $OUT/bin; cp built $OUT/bin/app\"\n";
     let place = Place::new(script).await;
     for adopt in [true, false] {
@@ -1036,7 +1027,7 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
 
 #[tokio::test]
 async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
-    needs_isolation!();
+    require_isolation();
     let ends = [
         ("canceled", BuildState::Canceled),
         ("disk", BuildState::BuildFailed),
@@ -1090,7 +1081,7 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
 
 #[tokio::test]
 async fn a_clock_that_steps_while_a_phase_runs_costs_the_build_no_time() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(
         "[build]\nrun = \"true\"\ntimeout = \"5m\"\n[package]\nrun = \"echo x > $OUT/x\"\n",
     )
@@ -1112,7 +1103,7 @@ async fn a_clock_that_steps_while_a_phase_runs_costs_the_build_no_time() {
 
 #[tokio::test]
 async fn a_killed_shim_loses_the_attempt() {
-    needs_isolation!();
+    require_isolation();
     let place =
         Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
@@ -1142,7 +1133,7 @@ async fn a_killed_shim_loses_the_attempt() {
 /// the next task resumes the attempt.
 #[tokio::test]
 async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
     let mut max_wait = Duration::from_millis(1);

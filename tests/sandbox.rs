@@ -1,5 +1,5 @@
 //! Black-box tests of the sandbox and the shim, with real containers, processes and kills. The
-//! tests need root, and print a notice when they are skipped.
+//! tests need root.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -171,26 +171,16 @@ fn processes_with(mark: &str) -> Vec<i32> {
     .collect()
 }
 
-/// Whether this machine can create containers. If not, prints a notice, or fails in CI.
-fn permitted() -> bool {
-    let report = isolation::probe();
-    let Level::None { why } = report.level else { return true };
-    eprintln!("SKIPPED: this machine does not allow isolation: {why}");
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "skipped in CI: {:#?}", report.checks);
-    false
-}
-
-macro_rules! needs_isolation {
-    () => {
-        if !permitted() {
-            return;
-        }
-    };
+/// Fails unless this machine can create containers.
+fn require_isolation() {
+    if let Level::None { why } = isolation::probe().level {
+        panic!("this test needs containers, which this machine does not allow: {why}");
+    }
 }
 
 #[tokio::test]
 async fn a_container_compiles_and_runs_a_program() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let hello = "#include <stdio.h>\nint main(void) { puts(\"hello\"); fputs(\"oops\\n\", stderr); return 3; }\n";
     fs::write(place.workspace().join("hello.c"), hello).unwrap();
@@ -219,7 +209,7 @@ async fn a_container_compiles_and_runs_a_program() {
 
 #[tokio::test]
 async fn container_opens_its_output_by_name() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let record = place.run(&place.container("echo a > /dev/stdout && echo b > /dev/stderr")).await;
     assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
@@ -228,7 +218,7 @@ async fn container_opens_its_output_by_name() {
 
 #[tokio::test]
 async fn the_sandbox_is_closed() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let secret = place.root.path().join("secret");
     fs::write(&secret, "told").unwrap();
@@ -310,7 +300,7 @@ async fn the_sandbox_is_closed() {
 
 #[tokio::test]
 async fn calls_that_are_not_listed_fail_and_core_dumps_stay_off() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let program = r#"
         #include <assert.h>
@@ -340,7 +330,7 @@ async fn calls_that_are_not_listed_fail_and_core_dumps_stay_off() {
 
 #[tokio::test]
 async fn root_inside_is_nobody_outside() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     fs::write(place.workspace().join("given"), "x").unwrap();
     std::os::unix::fs::symlink("/etc/passwd", place.workspace().join("link")).unwrap();
@@ -365,7 +355,7 @@ async fn root_inside_is_nobody_outside() {
 
 #[tokio::test]
 async fn the_loopback_can_be_used_and_nothing_else() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let script = r#"perl -MIO::Socket::INET -e '
         my $s = IO::Socket::INET->new(Listen => 1, LocalAddr => "127.0.0.1") or die "listen: $!";
@@ -378,7 +368,7 @@ async fn the_loopback_can_be_used_and_nothing_else() {
 
 #[tokio::test]
 async fn an_out_of_memory_kill_is_told_with_its_peak() {
-    needs_isolation!();
+    require_isolation();
     for kind in ["container", "process"] {
         let place = Place::new();
         let script = "perl -e 'my $x = \"x\" x (300 << 20); print length $x'";
@@ -395,7 +385,7 @@ async fn an_out_of_memory_kill_is_told_with_its_peak() {
 
 #[tokio::test]
 async fn a_fork_bomb_is_bounded_and_removed() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     // The first shell forks only once, because it would exit if a second fork hit the limit.
     let mut spec = place.container("bomb() { bomb | bomb & }; bomb & while :; do :; done");
@@ -408,7 +398,7 @@ async fn a_fork_bomb_is_bounded_and_removed() {
 
 #[tokio::test]
 async fn the_time_limit_kills_daemonised_children_too() {
-    needs_isolation!();
+    require_isolation();
     for kind in ["container", "process", "bare"] {
         let place = Place::new();
         let mark = format!(
@@ -438,7 +428,7 @@ async fn the_time_limit_kills_daemonised_children_too() {
 
 #[tokio::test]
 async fn what_a_command_leaves_running_ends_with_it() {
-    needs_isolation!();
+    require_isolation();
     for kind in ["container", "process", "bare"] {
         let place = Place::new();
         let mark = format!("32{}", 2_000_000 + std::process::id());
@@ -455,7 +445,7 @@ async fn what_a_command_leaves_running_ends_with_it() {
 
 #[tokio::test]
 async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
-    needs_isolation!();
+    require_isolation();
     for kind in ["container", "process", "bare"] {
         let place = Place::new();
         let script = "trap 'echo bye; exit 7' TERM; echo up; while :; do sleep 0.05; done";
@@ -489,7 +479,7 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
 
 #[tokio::test]
 async fn end_by_a_real_time_signal_is_recorded() {
-    needs_isolation!();
+    require_isolation();
     for is_bare in [true, false] {
         let place = Place::new();
         let script = "kill -34 $$";
@@ -501,7 +491,7 @@ async fn end_by_a_real_time_signal_is_recorded() {
 
 #[tokio::test]
 async fn a_kill_is_immediate() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let shim = place.start(&place.container("trap '' TERM; echo up; sleep 600")).await;
     place.wait_for("up").await;
@@ -513,7 +503,7 @@ async fn a_kill_is_immediate() {
 
 #[tokio::test]
 async fn a_killed_shim_leaves_nothing_after_reap() {
-    needs_isolation!();
+    require_isolation();
     for kind in ["container", "process", "bare"] {
         let place = Place::new();
         let mark = format!("33{}", 3_000_000 + std::process::id());
@@ -545,7 +535,7 @@ async fn a_killed_shim_leaves_nothing_after_reap() {
 
 #[tokio::test]
 async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
-    needs_isolation!();
+    require_isolation();
     let points = [
         "before_pid",
         "before_spool",
@@ -610,7 +600,7 @@ async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
 
 #[tokio::test]
 async fn a_shim_outlives_its_parent_and_is_adopted() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let dir = place.dir();
     fs::create_dir(&dir).unwrap();
@@ -656,7 +646,7 @@ impl Drop for SmallDisk {
 
 #[tokio::test]
 async fn how_a_command_ended_is_kept_although_it_filled_the_disk() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let disk = place.workspace();
     let mounted = Command::new("mount")
@@ -680,7 +670,7 @@ async fn how_a_command_ended_is_kept_although_it_filled_the_disk() {
 
 #[tokio::test]
 async fn an_instance_runs_as_its_user_within_its_limits() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let script = "id -un; id -G; ulimit -n; echo $SECRET; env | sort | cut -d= -f1 | tr '\\n' ' '; echo; \
                   grep NoNewPrivs /proc/self/status; cat /proc/self/cgroup; pwd; echo up; sleep 600";
@@ -725,7 +715,7 @@ async fn an_instance_runs_as_its_user_within_its_limits() {
 
 #[tokio::test]
 async fn what_runs_already_is_neither_replaced_nor_harmed() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let shim = place.start(&place.process(None, "echo up; sleep 600")).await;
     place.wait_for("up").await;
@@ -756,7 +746,7 @@ async fn what_runs_already_is_neither_replaced_nor_harmed() {
 
 #[tokio::test]
 async fn what_cannot_start_says_why_and_what_to_do() {
-    needs_isolation!();
+    require_isolation();
     type MakeSpec = fn(&Place) -> ShimSpec;
     let cases: [(&str, MakeSpec, &str); 5] = [
         (
@@ -802,7 +792,7 @@ fn with(mut spec: ShimSpec, change: impl FnOnce(&mut ShimSpec)) -> ShimSpec {
 
 #[tokio::test]
 async fn endless_output_is_bounded_and_counted() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new();
     let mut spec = place.container("head -c 3000000 /dev/zero | tr '\\0' x");
     spec.output = OutputPolicy::Head { limit_bytes: 1_000_000 };

@@ -365,13 +365,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn server_exits_when_its_disk_is_full() {
         let dir = tempfile::tempdir().unwrap();
-        if let Err(error) =
-            mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=256m"))
-        {
-            assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
-            eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
-            return;
-        }
+        mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=256m"))
+            .expect("this test needs root, to mount a small disk");
 
         let disk = Disk(dir);
         let listen = "127.0.0.1:0".parse().unwrap();

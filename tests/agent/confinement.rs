@@ -83,26 +83,17 @@ async fn refusal(server: &FakeServer, number: u64) -> String {
     format!("{}; {}", failure.reason, failure.hint)
 }
 
-fn has_port_rules() -> bool {
-    let has = swell_sandbox::isolation::probe()
-        .checks
-        .iter()
-        .any(|check| check.name == "port rules" && check.ok);
-    if !has {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "these tests need Landlock, and in CI nothing is skipped"
-        );
-        eprintln!("SKIPPED: keeping services to their ports needs Landlock");
-    }
-    has
+fn require_port_rules() {
+    let checks = swell_sandbox::isolation::probe().checks;
+    assert!(
+        checks.iter().any(|check| check.name == "port rules" && check.ok),
+        "this test needs the port rules of Landlock, from Linux 6.7"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -158,28 +149,25 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
         "not permitted",
     );
     assert_says(evil, "unshare --user true", "not permitted");
-    if has_port_rules() {
-        // The attacker can bind neither the victim's current port at another address, nor the port
-        // of the victim's next release.
-        for port in ports {
-            assert_eq!(run(evil, &format!("./bind {port} 0")), "Permission denied");
-            assert_eq!(
-                run(evil, &format!("./bind {port} 262")),
-                "Protocol not supported",
-                "Multipath TCP"
-            );
-        }
-        assert_eq!(run(evil, "./bind $PORT 0; ./bind 0 0"), "okok");
+    require_port_rules();
+    // The attacker can bind neither the victim's current port at another address, nor the port
+    // of the victim's next release.
+    for port in ports {
+        assert_eq!(run(evil, &format!("./bind {port} 0")), "Permission denied");
+        assert_eq!(
+            run(evil, &format!("./bind {port} 262")),
+            "Protocol not supported",
+            "Multipath TCP"
+        );
     }
+    assert_eq!(run(evil, "./bind $PORT 0; ./bind 0 0"), "okok");
     assert_eq!(run(shop, "cat $DATA/state/secret"), "x");
     target.stop();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_serves_on() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let others = "[policy.grant.blog]\nusers = ['root', 'daemon']\nports = [8080]";
     let mut target = Target::in_folder(tempfile::tempdir().unwrap(), "data", &[&server], others);
@@ -232,9 +220,7 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn service_that_is_granted_more_has_exactly_that() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     let [shop, undeclared, plain, admin] = [(); 4].map(|()| free_port());
@@ -295,9 +281,8 @@ async fn service_that_is_granted_more_has_exactly_that() {
     }
 
     assert_says(shop, &format!("./call {} 0 0 0", nix::libc::SYS_bpf), "Function not implemented");
-    if has_port_rules() {
-        assert_eq!(run(shop, &format!("./bind {undeclared} 0")), "Permission denied");
-    }
+    require_port_rules();
+    assert_eq!(run(shop, &format!("./bind {undeclared} 0")), "Permission denied");
 
     assert_eq!(
         run(
@@ -312,9 +297,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
@@ -351,9 +334,7 @@ async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipeline_that_leaves_keeps_only_its_data_and_finds_it_again() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let [shop, blog] = free_ports();
@@ -396,9 +377,7 @@ async fn pipeline_that_leaves_keeps_only_its_data_and_finds_it_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn auto_port_passes_over_a_taken_one_and_follows_a_new_lease() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let leased = free_ports();

@@ -14,9 +14,7 @@ use super::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_byte() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -90,9 +88,7 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -146,9 +142,7 @@ async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn much_output_of_a_failure_is_kept_beside() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let script = "#!/bin/sh\ni=0; while [ $i -lt 3000 ]; do echo line $i of a long story; i=$((i+1)); done; echo $$; exit 7\n";
@@ -189,9 +183,7 @@ async fn much_output_of_a_failure_is_kept_beside() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_that_dies_is_started_again_also_with_no_server() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -239,9 +231,7 @@ async fn an_instance_that_dies_is_started_again_also_with_no_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_place_stops_the_old_one_first() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
@@ -278,9 +268,7 @@ async fn in_place_stops_the_old_one_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fixed_port_passes_to_a_renamed_service_and_back() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
@@ -309,9 +297,7 @@ async fn fixed_port_passes_to_a_renamed_service_and_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -359,9 +345,7 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_port_that_a_stranger_has_is_told_with_its_name() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
@@ -397,9 +381,7 @@ impl Drop for Mount {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_too_small_is_told_with_figures() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -447,9 +429,7 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -494,9 +474,7 @@ async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -529,9 +507,7 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_three_releases_stay_on_the_disk() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();

@@ -84,9 +84,8 @@ macro_rules! points {
     ($($name:ident $point:literal;)*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
-            if can_run() {
-                dies_at($point).await;
-            }
+            require_root();
+            dies_at($point).await;
         }
     )*};
 }
@@ -121,9 +120,7 @@ async fn after_the_folder_was_removed() {
 
 /// Tests a crash point that the agent passes only when no release is desired any more.
 async fn dies_while_stopping(point: &str) {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/web", WEB)]);
@@ -145,9 +142,7 @@ async fn dies_while_stopping(point: &str) {
 /// Here the shim of the new instance dies, and the agent lives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -177,9 +172,7 @@ async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
@@ -201,9 +194,7 @@ async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let kept = target.data_of("shop").join("kept");
@@ -244,9 +235,7 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_with_a_damaged_exit_record_is_started_again() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/web", WEB)]);

@@ -1,5 +1,5 @@
 //! Black-box tests of the agent: real instances under real shims, with a fake server. The tests
-//! need root, and print a notice when they are skipped.
+//! need root.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 

@@ -55,9 +55,7 @@ fn serving_ports(report: &Report) -> BTreeSet<u16> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn count_changes_without_a_restart_while_a_new_service_crashes() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/web", WEB)]);
@@ -88,9 +86,7 @@ async fn count_changes_without_a_restart_while_a_new_service_crashes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_directory_is_not_replaced_and_the_service_returns_with_it() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
@@ -129,9 +125,7 @@ async fn lost_directory_is_not_replaced_and_the_service_returns_with_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copied_data_is_used_after_the_command_in_the_hint() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
@@ -149,9 +143,7 @@ async fn copied_data_is_used_after_the_command_in_the_hint() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn second_environment_is_refused_the_user_port_and_directory_of_the_first() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     let fixed = free_port();
@@ -183,9 +175,7 @@ async fn second_environment_is_refused_the_user_port_and_directory_of_the_first(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_that_an_undeployed_pipeline_of_the_first_version_left_waits_for_its_environment() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let state = target.data_of("shop").with_file_name("shop").join("state");
@@ -216,9 +206,7 @@ async fn data_that_an_undeployed_pipeline_of_the_first_version_left_waits_for_it
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgraded_agent_keeps_the_instance_user_and_data_of_the_environment_that_ran() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let agent = target.data_dir.clone();

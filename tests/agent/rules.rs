@@ -13,9 +13,7 @@ use super::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_generation_is_refused_also_after_a_restart() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -51,9 +49,7 @@ async fn an_older_generation_is_refused_also_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_outlive_the_agent_and_are_found_again() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -85,9 +81,7 @@ async fn instances_outlive_the_agent_and_are_found_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let sick = target.data_dir.join("current/shop~test/sick");
@@ -134,9 +128,7 @@ impl Drop for Broken {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -182,9 +174,7 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_server_is_found_when_one_goes() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let first = FakeServer::start().await;
     let second = FakeServer::start().await;
     let mut target = Target::new(&[&first, &second]);
@@ -206,9 +196,7 @@ async fn another_server_is_found_when_one_goes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_reboot_everything_is_started_again_with_no_server() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -244,9 +232,7 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_root_it_says_so_or_runs_instances_bare() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let ports = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
@@ -277,9 +263,7 @@ async fn without_root_it_says_so_or_runs_instances_bare() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();

@@ -12,9 +12,7 @@ use super::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agent_that_is_known_is_told_and_says_nothing_again() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/web", WEB)]);
@@ -49,9 +47,7 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_agent_is_the_same_agent_in_another_incarnation() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     for incarnation in 1..=3 {
@@ -66,9 +62,7 @@ async fn restarted_agent_is_the_same_agent_in_another_incarnation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_agent_says_why_and_what_to_do_and_tries_again() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     server.answer_once(ServerToAgent::Refused(Refusal::NameInUse {
@@ -88,9 +82,7 @@ async fn refused_agent_says_why_and_what_to_do_and_tries_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_server_is_left_alone_as_long_as_it_asks() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     server.answer_once(ServerToAgent::Busy { retry_after: Millis(1_500) });

@@ -51,17 +51,9 @@ pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 const AGENT_CONFIG: &str = "SWELL_TEST_AGENT_CONFIG";
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Whether the tests can run here. If not, prints a notice, or fails in CI.
-pub fn can_run() -> bool {
-    if nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    assert!(
-        std::env::var_os("CI").is_none(),
-        "these tests need root, and in CI nothing is skipped"
-    );
-    eprintln!("SKIPPED: the agent's tests need root");
-    false
+/// Fails at once without root, instead of later with a timeout.
+pub fn require_root() {
+    assert!(nix::unistd::geteuid().is_root(), "the agent's tests need root");
 }
 
 /// A web server that answers `GET /` with its version. Environment variables select any other

@@ -57,9 +57,7 @@ fn tries(target: &Target) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let first = FakeServer::start().await;
     let second = FakeServer::start().await;
     let mut target = Target::new(&[&first, &second]);
@@ -110,9 +108,7 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -141,9 +137,7 @@ async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_reuses_instance_whose_departure_is_not_routed() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -173,9 +167,7 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_ends() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
@@ -230,9 +222,7 @@ async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_end
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_without_ports_leaves_once_its_departure_is_acknowledged() {
-    if !can_run() {
-        return;
-    }
+    require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);

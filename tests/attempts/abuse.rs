@@ -88,7 +88,7 @@ fn commit(place: &Place, settings: &str, script: &str) {
 
 #[tokio::test]
 async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
-    needs_isolation!();
+    require_isolation();
     let place =
         Place::new("[package]\nrun = 'touch /tmp/begun /dev/shm/begun $OUT/x begun; sleep 600'\n")
             .await;
@@ -147,7 +147,7 @@ async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
 
 #[tokio::test]
 async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     // The daemon's command line contains the test's directory, so `close` would find a survivor.
     let daemon = format!(
@@ -177,7 +177,7 @@ async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
 
 #[tokio::test]
 async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
-    needs_isolation!();
+    require_isolation();
     // Git writes zeros as sparse files, which do not fill the disk.
     for (byte, settings, reason) in [
         (1, "disk = '32MiB'", "ran out of disk"),
@@ -219,7 +219,7 @@ async fn build_as_fork(place: &Place) -> Build {
 
 #[tokio::test]
 async fn artifact_of_a_fork_is_packed_but_takes_no_space_on_servers() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new("[package]\nrun = 'touch $OUT/x'\n").await;
     let build = build_as_fork(&place).await;
     let log = place.log_text(&build).await;

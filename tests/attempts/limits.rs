@@ -42,7 +42,7 @@ async fn assert_contained(place: Place, point: &str, disk_mib: u64, reason: &str
 
 #[tokio::test]
 async fn tree_100000_deep_is_refused_as_an_artifact_and_removed() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(&file(
         "",
         DEEP,
@@ -54,7 +54,7 @@ async fn tree_100000_deep_is_refused_as_an_artifact_and_removed() {
 
 #[tokio::test]
 async fn five_million_files_end_at_the_cap_on_inodes() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(&file(
         "disk = '1TiB'",
         "perl -e 'open F, q(>), $_ or die $! for 1..5000000'",
@@ -72,7 +72,7 @@ async fn five_million_files_end_at_the_cap_on_inodes() {
 
 #[tokio::test]
 async fn sparse_terabyte_takes_no_space_and_is_not_packed() {
-    needs_isolation!();
+    require_isolation();
     let place =
         Place::new(&file("disk = '16MiB'", "truncate -s 1T hole", "truncate -s 1T $OUT/hole"))
             .await;
@@ -87,7 +87,7 @@ async fn sparse_terabyte_takes_no_space_and_is_not_packed() {
 
 #[tokio::test]
 async fn file_without_a_name_cannot_grow_beyond_the_disk() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(&file(
         "disk = '32MiB'",
         "exec 3>hidden; rm hidden; head -c 3G /dev/zero >&3",
@@ -100,7 +100,7 @@ async fn file_without_a_name_cannot_grow_beyond_the_disk() {
 
 #[tokio::test]
 async fn checkout_of_one_blob_under_many_names_ends_at_the_disk() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(&file("disk = '16MiB'", "true", "true")).await;
     let repository = place.root.join("repository");
     // The content is not zeros, which git would write as a sparse file.
@@ -115,7 +115,7 @@ async fn checkout_of_one_blob_under_many_names_ends_at_the_disk() {
 
 #[tokio::test]
 async fn runner_that_never_returns_leaves_no_loop_device() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     run_until_killed(&place, place.assign(&place.head()), "attempt::phase_started");
     eventually("the loop device is free", || place.loop_devices() == 0).await;
@@ -124,7 +124,7 @@ async fn runner_that_never_returns_leaves_no_loop_device() {
 
 #[tokio::test]
 async fn runner_that_is_short_of_space_keeps_some_and_does_not_blame_the_build() {
-    needs_isolation!();
+    require_isolation();
     for (script, others_fill_it) in
         [("head -c 3G /dev/zero > fat", false), ("touch begun; sleep 600", true)]
     {
@@ -173,7 +173,7 @@ fn group_limits(pid: i32, controller: &str, file: &str, file_v2: &str) -> [u64; 
 
 #[tokio::test]
 async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_its_own() {
-    needs_isolation!();
+    require_isolation();
     let settings = "cpu = 4\nmemory = '4GiB'\ndisk = '1TiB'\ntimeout = '7d'";
     let place = Place::new(&file(
         settings,
@@ -226,7 +226,7 @@ async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_it
 
 #[tokio::test]
 async fn success_counts_although_the_runner_restarted_before_its_phases_were_reported() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
     let before_reports = fs::read(&place.state.file).unwrap();
@@ -246,7 +246,7 @@ async fn success_counts_although_the_runner_restarted_before_its_phases_were_rep
 
 #[tokio::test]
 async fn success_is_reported_although_the_disk_is_too_full_to_record_it() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
     run_until_killed(&place, build, "attempt::upload_done");

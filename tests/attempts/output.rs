@@ -34,7 +34,7 @@ run = 'echo package has $(ls -A /run/secrets); mkfifo $OUT/$(cat /run/secrets/se
 
 #[tokio::test]
 async fn secret_is_read_only_in_the_phase_that_names_it_and_masked_in_all_across_a_restart() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(WITH_SECRETS).await;
     let build = place.assign(&place.head());
     let killed = child_command(&place, build, Some("attempt::phase_started"))
@@ -94,7 +94,7 @@ async fn build_without_isolation_has_its_secrets_in_memory_until_its_phase_ends(
 
 #[tokio::test]
 async fn reports_that_are_links_pipes_or_huge_are_named_and_fail_no_build() {
-    needs_isolation!();
+    require_isolation();
     let script = "echo '<testsuite><testcase/></testsuite>' > good.xml; ln -s good.xml link.xml; ln -s . loop; mkfifo pipe.xml; \
                   truncate -s 10G huge.xml; echo '<testsuite>' > cut.xml";
     let place = Place::new(&format!(
@@ -119,7 +119,7 @@ async fn reports_that_are_links_pipes_or_huge_are_named_and_fail_no_build() {
 
 #[tokio::test]
 async fn log_of_a_gibibyte_with_a_line_of_100_mebibytes_is_cut_and_says_so() {
-    needs_isolation!();
+    require_isolation();
     let script = "head -c 100M /dev/zero | tr '\\0' x; yes $(seq 300) | head -c 924M; exit 3";
     let place = Place::new(&format!("[package]\nrun = {script:?}")).await;
     let build = place.build().await;

@@ -20,7 +20,7 @@ pub(super) fn shell(place: &Place, script: &str) -> String {
 
 #[tokio::test]
 async fn submodules_and_lfs_files_are_checked_out_unless_the_commit_leaves_them_out() {
-    needs_isolation!();
+    require_isolation();
     let check = "git submodule update --init; git diff --exit-code; echo found $(cat vendor/lib/a.bin) $(head -c 7 vendor/lib/b.bin)";
     let place = Place::new(&format!("[package]\nrun = '{check}; touch $OUT/x'\n")).await;
     let script = "git init -q lib; cd lib; git lfs install --local; git lfs track '*.bin'; echo large > a.bin; echo huge > b.bin
@@ -39,7 +39,7 @@ async fn submodules_and_lfs_files_are_checked_out_unless_the_commit_leaves_them_
 
 #[tokio::test]
 async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let outside = tempfile::tempdir().unwrap();
     let first = place.head();
@@ -89,7 +89,7 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
 
 #[tokio::test]
 async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
-    needs_isolation!();
+    require_isolation();
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
     // This damaged file makes git abort its answer, like a forge that goes down.

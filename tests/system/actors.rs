@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    harness::{Conditions, isolation_is_here},
+    harness::{Conditions, require_root},
     push::{cluster_under, hurry},
 };
 
@@ -20,9 +20,7 @@ const SHARES: u32 = 3;
 
 /// Makes each kind of actor panic at the steps `first`, `first + SHARES`, and so on.
 fn share(first: u32) {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let steps = || (first..=STEPS).step_by(SHARES as usize);
     let planted: Vec<String> =
         KINDS.iter().flat_map(|kind| steps().map(move |step| format!("{kind}:{step}"))).collect();
@@ -81,9 +79,7 @@ fn share(first: u32) {
 
 #[test]
 fn a_rollout_whose_actor_keeps_failing_says_so_until_it_works_again() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let planted: Vec<String> = (1..=6).map(|step| format!("rollout:{step}")).collect();
     let conditions =
         Conditions { env: vec![("SWELL_PANIC_AT", planted.join(","))], ..Conditions::default() };
@@ -108,9 +104,7 @@ fn a_rollout_whose_actor_keeps_failing_says_so_until_it_works_again() {
 
 #[test]
 fn a_server_whose_root_actor_fails_ends_and_is_started_again() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let armed = tempfile::tempdir().unwrap();
     std::fs::write(armed.path().join("node"), "").unwrap();
 

@@ -6,14 +6,12 @@ mod on_call;
 
 use std::fs;
 
-use crate::{harness::isolation_is_here, servers::Setup};
+use crate::{harness::require_root, servers::Setup};
 use on_call::{OnCall, fill, small_disk};
 
 #[test]
 fn backup_that_fails_on_a_full_disk_is_reported_until_one_succeeds() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() });
     let client = cluster.client();
     let disk = small_disk(&cluster.servers, "backups");

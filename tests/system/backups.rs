@@ -5,7 +5,7 @@ use std::{fs, os::unix::process::ExitStatusExt as _, process::Command};
 use crate::{
     bucket::Bucket,
     faults::instances_below,
-    harness::{Repo, SWELL, example, isolation_is_here, text},
+    harness::{Repo, SWELL, example, require_root, text},
     push::{HOST, hurry},
     runners::assert_built_once,
     servers::{Servers, Setup},
@@ -47,9 +47,7 @@ pub fn finish_despite_crashes(servers: &Servers, server: u64, arguments: &[&str]
 
 #[test]
 fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { agents: 1, ..Setup::fleet() });
     let client = servers.at(1);
     let path = |name: &str| client.folder.path().join(name).display().to_string();
@@ -192,9 +190,7 @@ fn survivor_recovers_all_that_it_acknowledged_and_refuses_stale_servers() {
 
 #[test]
 fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let bucket = Bucket::start();
     let servers =
         Servers::start(Setup { server_config: bucket.server_config(), ..Setup::default() });

@@ -2,15 +2,13 @@
 //! `tests/attempts/limits.rs`.
 
 use crate::{
-    harness::{Dev, isolation_is_here, text},
+    harness::{Dev, require_root, text},
     runners::push_build,
 };
 
 #[test]
 fn full_disk_is_named_and_a_build_by_hand_is_scheduled_for_what_its_file_asks() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(1);
     let id = push_build(
         &dev,

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::{
-    harness::{Conditions, Dev, Repo, example, isolation_is_here},
+    harness::{Conditions, Dev, Repo, example, require_root},
     runners::{gate, wait_for_gate},
 };
 
@@ -62,9 +62,7 @@ impl Shop {
 
 #[test]
 fn cache_lies_unchanged_under_the_checkout_and_is_kept_from_other_branches() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut shop = Shop::on(Dev::start(1));
     let fill = "mkdir deps; awk 'BEGIN { srand(1); while (n++ < 2e6) print rand() }' > deps/big; echo main > deps/by; touch -d @7 deps/by; cksum deps/big > deps/sum";
     let intact = "grep main deps/by; test $(stat -c %u:%Y deps/by) = $(id -u):7; cksum deps/big | cmp - deps/sum";
@@ -138,9 +136,7 @@ fn cache_lies_unchanged_under_the_checkout_and_is_kept_from_other_branches() {
 
 #[test]
 fn cache_is_copied_without_mounts_saved_anew_when_lost_and_never_with_a_secret() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut shop =
         Shop::on(Dev::start_under(1, Conditions { user: Some(65534), ..Conditions::default() }));
     shop.build("main", "1", "miss", "mkdir deps; echo one > deps/by");

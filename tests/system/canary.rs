@@ -6,14 +6,12 @@ mod incidents;
 mod shop;
 
 use self::shop::{CANARY, FAILS_HALF, Shop, assert_all_get, instances, users};
-use crate::harness::isolation_is_here;
+use crate::harness::require_root;
 
 #[test]
 fn release_that_fails_half_of_its_requests_goes_back_and_a_good_one_can_be_rolled_back_without_a_restart()
  {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
     let first = instances(&dev);

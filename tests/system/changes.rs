@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use nix::sys::signal::Signal;
 
 use crate::{
-    harness::{Dev, SWELL, git, isolation_is_here, signal, text},
+    harness::{Dev, SWELL, git, require_root, signal, text},
     push::{HOST, cluster, hurry},
     traffic::{Traffic, ask},
 };
@@ -87,9 +87,7 @@ fn wait_until_serving(dev: &Dev, target: &str) {
 
 #[test]
 fn targets_come_go_and_are_renamed_without_a_failed_request() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, repo) = cluster(1);
     hurry(&repo);
     repo.push(&dev, "hello");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::{
     faults::{Dice, Victim, number_from},
-    harness::{Conditions, isolation_is_here},
+    harness::{Conditions, require_root},
     scene::Scene,
 };
 
@@ -25,9 +25,7 @@ const KILLED_WITHIN_MS: u64 = 9_000;
 
 #[test]
 fn pushes_end_right_and_users_notice_nothing_whatever_is_killed() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let first = number_from("SEED", 1);
     let seeds = number_from("SEEDS", SEEDS);
     let mut scene = Scene::set_up(

@@ -2,16 +2,14 @@
 //! keeps working, and the rest is reported.
 
 use crate::{
-    harness::{Conditions, isolation_is_here},
+    harness::{Conditions, require_root},
     push::{HOST, cluster_under, hurry},
     traffic::{Traffic, ask},
 };
 
 #[test]
 fn a_full_disk_on_one_target_turns_the_release_back_and_harms_nothing() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let conditions = Conditions { disks: vec![("web-2", "4m")], ..Conditions::default() };
     let (mut dev, repo) = cluster_under(3, conditions);
     hurry(&repo);
@@ -64,9 +62,7 @@ const ORDINARY: u32 = 65_534;
 
 #[test]
 fn an_ordinary_user_can_try_everything_and_is_told_loudly_what_is_missing() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, repo) =
         cluster_under(2, Conditions { user: Some(ORDINARY), ..Conditions::default() });
     hurry(&repo);

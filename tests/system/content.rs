@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, ffi::OsString};
 
 use crate::{
-    harness::{Repo, example, git, isolation_is_here, text},
+    harness::{Repo, example, git, require_root, text},
     runners::{assert_built_once, push_build},
     servers::{Servers, Setup},
 };
@@ -27,9 +27,7 @@ fn missing_counts(servers: &Servers, server: u64) -> Vec<u64> {
 
 #[test]
 fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_repaired() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup::default());
     let leader = servers.leader();
     let [victim, survivor] = servers.others(leader)[..] else { panic!("three servers run") };
@@ -111,9 +109,7 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
 
 #[test]
 fn build_waits_at_the_high_water_mark_until_there_is_space() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let server_config = "[content]\nhigh_water = '400MiB'\n".to_owned();
     let servers = Servers::start(Setup {
         servers: 1,

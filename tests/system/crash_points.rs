@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    harness::{Conditions, isolation_is_here},
+    harness::{Conditions, require_root},
     scene::Scene,
 };
 
@@ -104,9 +104,7 @@ fn collect_points(folder: &Path, points: &mut BTreeSet<String>) {
 
 #[test]
 fn pushes_end_right_and_users_notice_nothing_though_processes_die_at_every_crash_point() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let points = CrashPoints::new();
     let mut scene =
         Scene::set_up(PIPELINES as usize, points.conditions(), &["death at a crash point"]);

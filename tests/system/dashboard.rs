@@ -3,35 +3,27 @@
 
 use std::{env, path::Path, process::Command};
 
-use crate::harness::{SWELL, isolation_is_here};
+use crate::harness::{SWELL, require_root};
 
-/// Whether Chromium and the npm packages are installed. In CI they must be.
-fn browser_is_here(ui: &Path) -> bool {
+/// Fails unless Chromium and the npm packages are installed.
+fn require_browser(ui: &Path) {
     let chromium = env::var_os("CHROMIUM").unwrap_or_else(|| "chromium".into());
     let is_here = ui.join("node_modules/playwright-core").is_dir()
         && Command::new(chromium).arg("--version").output().is_ok();
-    assert!(
-        is_here || env::var_os("CI").is_none(),
-        "Chromium or ui/node_modules is missing: run `cargo xtask setup`"
-    );
-    if !is_here {
-        eprintln!(
-            "SKIPPED: this test needs Chromium and ui/node_modules, which `cargo xtask setup` installs"
-        );
-    }
-    is_here
+    assert!(is_here, "Chromium or ui/node_modules is missing: run `cargo xtask setup`");
 }
 
 fn run(name: &str) {
     let ui = Path::new(&env::var("CARGO_MANIFEST_DIR").unwrap()).join("ui");
-    if isolation_is_here() && browser_is_here(&ui) {
-        let mut node = Command::new("node");
-        node.arg("--test")
-            .arg(format!("tests/{name}.test.mjs"))
-            .current_dir(ui)
-            .env("SWELL_PROGRAM", SWELL);
-        assert!(node.status().unwrap().success(), "ui/tests/{name}.test.mjs failed");
-    }
+    require_root();
+    require_browser(&ui);
+
+    let mut node = Command::new("node");
+    node.arg("--test")
+        .arg(format!("tests/{name}.test.mjs"))
+        .current_dir(ui)
+        .env("SWELL_PROGRAM", SWELL);
+    assert!(node.status().unwrap().success(), "ui/tests/{name}.test.mjs failed");
 }
 
 #[test]

@@ -6,13 +6,14 @@ mod fleet;
 use swell_security::PeerKey;
 
 use self::fleet::{CANARY, Fleet, PEER_PORT, SIZE};
-use crate::{harness::isolation_is_here, network, servers::Setup};
+use crate::{harness::require_root, network, servers::Setup};
 
 const SERVED: &str = "swell_artifact_bytes_served_total";
 
-/// Moves this test into its own network namespace. Returns false if the test cannot run here.
-fn enter_network() -> bool {
-    isolation_is_here().then(network::enter).is_some()
+/// Moves this test into its own network namespace.
+fn enter_network() {
+    require_root();
+    network::enter();
 }
 
 fn one_server() -> Setup {
@@ -47,9 +48,7 @@ fn ask_for_piece(fleet: &Fleet, asking: &str, asked: &str, digest: &str) -> u16 
 
 #[test]
 fn artifact_spreads_during_the_bake_and_only_to_those_who_may_have_it() {
-    if !enter_network() {
-        return;
-    }
+    enter_network();
     let mut fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
     fleet.add("staging-1", "eu", "a", "--label=role=staging");
     fleet.swell("env create staging --select role=staging");
@@ -118,9 +117,7 @@ mod full {
 
     #[test]
     fn origin_sends_one_copy_to_each_region_and_later_waves_fetch_nothing() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let mut fleet = Fleet::start(one_server());
         let zones = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b")];
         let members = |(region, zone): (&'static str, &'static str)| {
@@ -169,9 +166,7 @@ mod full {
 
     #[test]
     fn half_of_the_peers_die_midway_and_keep_their_pieces() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let fleet = Fleet::of_one_zone(one_server(), 8, SLOWLY);
         let users = fleet.serve();
         let rollout = fleet.deploy("shop", SIZE, CANARY);
@@ -207,9 +202,7 @@ mod full {
 
     #[test]
     fn cache_dies_midway_and_only_the_seeds_turn_to_the_bucket() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let bucket = Bucket::start();
         let fleet = Fleet::of_one_zone(
             Setup { server_config: bucket.server_config(), ..one_server() },
@@ -236,9 +229,7 @@ mod full {
 
     #[test]
     fn leader_dies_midway() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let fleet = Fleet::of_one_zone(Setup::default(), 5, SLOWLY);
         let users = fleet.serve();
         let rollout = fleet.deploy("shop", SIZE, CANARY);
@@ -252,9 +243,7 @@ mod full {
 
     #[test]
     fn cache_that_sends_wrong_bytes_is_dropped_and_named() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
         let users = fleet.serve();
         // A malicious peer takes over the port and the key of the cache, whose agent stays
@@ -291,9 +280,7 @@ mod full {
 
     #[test]
     fn flood_of_the_peer_ports_disturbs_neither_users_nor_a_rollout() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
         let users = fleet.serve();
         let (keep_flooding, ended) = std::sync::mpsc::channel::<()>();
@@ -339,9 +326,7 @@ mod full {
 
     #[test]
     fn blocked_ports_only_slow_a_rollout_and_doctor_finds_them() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let fleet = Fleet::of_one_zone(one_server(), 5, "50MiB");
         let doctor = || crate::harness::text(&fleet.client().swell(&["doctor"]).stdout);
         let users = fleet.serve();
@@ -365,9 +350,7 @@ mod full {
 
     #[test]
     fn early_fetch_gives_a_nearly_full_disk_up_to_a_rollout_that_needs_it() {
-        if !enter_network() {
-            return;
-        }
+        enter_network();
         let mut fleet = Fleet::start(one_server());
         fleet.disk = Some("100m");
         (1..=4)

@@ -8,7 +8,7 @@ use std::{
 use swell_system::clock::unix_ms;
 
 use crate::{
-    harness::{Repo, SWELL, example, isolation_is_here, text},
+    harness::{Repo, SWELL, example, require_root, text},
     servers::{Servers, Setup},
 };
 
@@ -106,9 +106,7 @@ fn git_works_without_one_server_and_commands_answer_soon_without_any() {
 
 #[test]
 fn target_shows_what_it_runs_without_a_server() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, agents: 1, ..Setup::default() });
     let client = servers.at(1);
     let out = client.folder.path().join("out");

@@ -7,7 +7,7 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::Value;
 
 use crate::{
-    harness::{Client, Dev, isolation_is_here, mount, text},
+    harness::{Client, Dev, mount, require_root, text},
     runners::{assert_built_once, gate, push_build, wait_for_gate},
     servers::{Servers, Setup},
 };
@@ -25,9 +25,7 @@ allow = ['*:80', 'index.test', 'loopback.test', '*.site.test']
 
 #[test]
 fn build_reaches_what_it_lists_and_every_other_way_out_ends_nowhere() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let alone = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
         mount(&["--make-rslave", "/"]);

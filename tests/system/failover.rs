@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     client::WAIT_MAX,
-    harness::{Client, Dev, copy, isolation_is_here},
+    harness::{Client, Dev, copy, require_root},
     pusher::{Pusher, Version},
     runners::{assert_built_once, gate, push_build, wait_for_gate},
     servers::{Servers, Setup},
@@ -131,9 +131,7 @@ impl Drop for LogReader {
 
 #[test]
 fn build_and_rollout_end_once_and_users_notice_nothing_though_the_leader_is_killed_in_each() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup::default());
     let leader = servers.leader();
     let [first, second] = servers.others(leader)[..] else { panic!("not three servers") };
@@ -204,9 +202,7 @@ fn build_and_rollout_end_once_and_users_notice_nothing_though_the_leader_is_kill
 
 #[test]
 fn server_that_is_cut_off_sends_everybody_away_and_instances_wait_for_its_gateway() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { links: true, ..Setup::default() });
     let cut_off = servers.leader();
     let majority = servers.others(cut_off);

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::{
     faults::{instances_below, number_from},
-    harness::{Client, Dev, isolation_is_here},
+    harness::{Client, Dev, require_root},
     pusher::Version,
     runners::{gate, gate_processes, push_build, wait_for_gate},
     servers::{CLOCK_JUMPS_MS, Servers, Setup},
@@ -18,9 +18,8 @@ use crate::{
 };
 
 fn row(setup: Setup, disturb: impl FnOnce(&Workload, &Servers)) {
-    if isolation_is_here() {
-        Workload::run(setup, &[], |work| disturb(work, &work.servers));
-    }
+    require_root();
+    Workload::run(setup, &[], |work| disturb(work, &work.servers));
 }
 
 /// Waits until a target is switching to a new version of one pipeline, then pushes to the other

@@ -13,17 +13,9 @@ use nix::{sys::signal::Signal, unistd::Pid};
 
 pub use crate::client::{Client, SWELL, WAIT_MAX, text};
 
-/// Whether this machine lets tests run builds in containers. In CI it must.
-pub fn isolation_is_here() -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    assert!(
-        root || std::env::var_os("CI").is_none(),
-        "CI must run as root: containers and control groups are tested"
-    );
-    if !root {
-        eprintln!("SKIPPED: this test needs root, for containers and control groups");
-    }
-    root
+/// Fails at once without root, instead of later with a timeout.
+pub fn require_root() {
+    assert!(nix::unistd::geteuid().is_root(), "this test needs root, for containers and cgroups");
 }
 
 /// Unusual conditions under which a cluster runs.

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, process::Child};
 use serde_json::Value;
 
 use crate::{
-    harness::{Dev, Repo, example, isolation_is_here},
+    harness::{Dev, Repo, example, require_root},
     pusher::quick,
     traffic::{Traffic, ask},
 };
@@ -80,9 +80,7 @@ fn assert_says(said: &str, phrases: &[&str]) {
 
 #[test]
 fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = deployed();
     assert_says(&dev.ok(&["status", "r1"]), &["on 2 targets, all healthy"]);
     let all = dev.ok(&["logs", "b1"]);

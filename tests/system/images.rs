@@ -11,7 +11,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    harness::{Client, Dev, Repo, SWELL, example, free_port, isolation_is_here, text},
+    harness::{Client, Dev, Repo, SWELL, example, free_port, require_root, text},
     runners::{gate, gate_processes, push_build},
     servers::{Servers, Setup},
 };
@@ -98,9 +98,7 @@ fn log_of(client: &Client, id: &str, state: &str) -> String {
 
 #[test]
 fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_offline() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let temporary = tempfile::tempdir().unwrap();
     let address = free_port();
     let folder = temporary.path();

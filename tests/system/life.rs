@@ -20,7 +20,7 @@ use swell_raft::{Node, Options};
 
 use crate::{
     changes::{Running, shims},
-    harness::{Dev, Repo, example, isolation_is_here},
+    harness::{Dev, Repo, example, require_root},
     traffic::ask,
 };
 
@@ -297,9 +297,7 @@ async fn assert_no_content_is_named(server: &Path) {
 
 #[test]
 fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_data() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(TARGETS.len() as u16);
     dev.ok(&["env", "create", "prod"]);
     dev.ok(&["env", "rename", "prod", "production"]);

@@ -4,7 +4,7 @@
 use std::{fs, path::Path, process::Command};
 
 use crate::{
-    harness::{Dev, Repo, example, isolation_is_here, text},
+    harness::{Dev, Repo, example, require_root, text},
     runners::{gate, gate_processes},
     service_secrets::unpack_databases,
 };
@@ -101,9 +101,7 @@ fn assert_in_no_file(dev: &Dev, needles: &[String]) {
 
 #[test]
 fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let values = tempfile::tempdir().unwrap();
     dev.ok(&["env", "create", "production"]);

@@ -14,7 +14,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{SWELL, isolation_is_here, text},
+    harness::{SWELL, require_root, text},
     pusher::{Pusher, Version, host},
     servers::{Servers, Setup},
     traffic::Traffic,
@@ -197,9 +197,7 @@ fn server_is_not_removed_while_all_others_still_fetch_events() {
 
 #[test]
 fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { disk: Some("512m"), ..Setup::default() });
     let full = servers.leader();
     let other = servers.others(full)[0];
@@ -244,9 +242,7 @@ fn write_until(servers: &Servers, in_use: &Mutex<u64>, done: &mpsc::Receiver<()>
 
 #[test]
 fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let other = std::env::var_os("OTHER_SWELL").unwrap_or(SWELL.into());
     let servers = &Servers::start(Setup::fleet());
     let first = servers.at(1);
@@ -302,9 +298,7 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
 
 #[test]
 fn rolling_upgrade_to_the_next_protocol_version_keeps_the_fleet_working() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = &Servers::start(Setup::fleet());
     let first = servers.at(1);
     let mut pusher = Pusher::new(&first, "shop");

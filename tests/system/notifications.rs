@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::{
-    harness::{Repo, WAIT_MAX, example, isolation_is_here, text},
+    harness::{Repo, WAIT_MAX, example, require_root, text},
     lone_server::LoneServer,
 };
 
@@ -55,9 +55,7 @@ pub fn receive(stream: &TcpStream, status: u16) -> Delivery {
 
 #[test]
 fn failed_builds_reach_a_receiver_across_a_crash_while_another_never_answers() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let [silent, chat] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let secret = tempfile::NamedTempFile::new().unwrap();
     fs::write(&secret, SECRET).unwrap();

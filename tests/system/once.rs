@@ -4,16 +4,14 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use crate::{
-    harness::isolation_is_here,
+    harness::require_root,
     runners::{assert_built_once, push_build},
     servers::{Servers, Setup},
 };
 
 #[test]
 fn runner_with_once_builds_one_of_two_builds_exits_and_is_refused_afterward() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let client = servers.at(1);
     let script = "cpu = 1\nmemory = '128MiB'\nrun = 'echo last words'";

@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use crate::{
     faults::instances_below,
-    harness::{Dev, isolation_is_here},
+    harness::{Dev, require_root},
     push::{HOST, cluster, hurry},
     traffic::{Traffic, ask},
 };
 
 #[test]
 fn the_fleet_serves_and_mends_itself_without_a_server() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, repo) = cluster(3);
     hurry(&repo);
     repo.push(&dev, "hello");
@@ -53,9 +51,7 @@ fn the_fleet_serves_and_mends_itself_without_a_server() {
 
 #[test]
 fn an_agent_that_was_away_converges_to_the_present() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster(3);
     hurry(&repo);
     repo.push(&dev, "hello");

@@ -8,7 +8,7 @@ use std::{fs, process::Command, time::Duration};
 
 use crate::{
     faults::{Dice, Victim, number_from},
-    harness::{Client, Dev, Repo, example, isolation_is_here},
+    harness::{Client, Dev, Repo, example, require_root},
     runners::{gate, gate_processes},
     servers::{Servers, Setup},
 };
@@ -87,9 +87,7 @@ fn hold_in(servers: &Servers, id: &str, phase: &str) -> Option<i32> {
 
 #[test]
 fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, runners: 1, ..Setup::default() });
     let client = servers.at(1);
     let attempts = servers.data(RUNNER).join("attempts");

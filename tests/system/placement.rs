@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fs, process::Command};
 use serde_json::Value;
 
 use crate::{
-    harness::{Client, Dev, isolation_is_here},
+    harness::{Client, Dev, require_root},
     servers::{Servers, Setup},
     traffic::{Traffic, ask},
 };
@@ -127,9 +127,7 @@ impl Store {
 
 #[test]
 fn eight_instances_are_eight_and_scaling_draining_and_relabeling_fail_no_request() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(4);
     dev.ok(&["env", "create", "production", "--select", "role=web"]);
     let store = Store::create(&dev);
@@ -162,9 +160,7 @@ fn eight_instances_are_eight_and_scaling_draining_and_relabeling_fail_no_request
 
 #[test]
 fn data_stays_on_a_drained_target_until_a_person_moves_it() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers =
         Servers::start(Setup { servers: 1, agents: 2, gateway: true, ..Setup::default() });
     let store = Store::with_rows(&servers.at(1));

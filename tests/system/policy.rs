@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use crate::{harness::isolation_is_here, push::cluster};
+use crate::{harness::require_root, push::cluster};
 
 const WORKER: &str = r#"
 [build]
@@ -21,9 +21,7 @@ health = { command = ["test", "-e", "${data}/state/up"], interval = "500ms", min
 
 #[test]
 fn agents_of_one_machine_give_out_different_ids_and_status_names_a_refusal() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, repo) = cluster(2);
     repo.write("swell.toml", WORKER).commit("a worker");
     repo.push(&dev, "hello");

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use swell_model::digest::Digest;
 
 use crate::{
-    harness::{Client, Repo, isolation_is_here, text},
+    harness::{Client, Repo, require_root, text},
     servers::{Servers, Setup},
 };
 
@@ -65,9 +65,7 @@ fn assert_build(client: &Client, mut request: Value, expected: &str) {
 
 #[test]
 fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| folder.path().join(name).display().to_string();
     fs::write(file("token"), TOKEN).unwrap();

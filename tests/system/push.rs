@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    harness::{Conditions, Dev, Repo, example, isolation_is_here},
+    harness::{Conditions, Dev, Repo, example, require_root},
     traffic::Traffic,
 };
 
@@ -45,9 +45,7 @@ fn sizes(rollout: &Value) -> Vec<u64> {
 
 #[test]
 fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_request() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, repo) = cluster(6);
     let said = repo.push(&dev, "hello");
     assert!(said.contains("pipeline hello considers this push"), "{said}");
@@ -144,9 +142,7 @@ fn fetched_bytes(dev: &Dev) -> u64 {
 
 #[test]
 fn the_same_commit_built_twice_gives_the_same_digest() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster(1);
     repo.push(&dev, "hello");
     let first = dev.ended_build(&dev.newest_build("hello", 0));
@@ -159,9 +155,7 @@ fn the_same_commit_built_twice_gives_the_same_digest() {
 
 #[test]
 fn fast_forward_and_reset_are_deployed_and_the_reset_reuses_its_artifact() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster(1);
     let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
     let push = |commit: &str, branch: &str| {

@@ -2,7 +2,7 @@
 //! code, and lose no data.
 
 use crate::{
-    harness::{Conditions, Dev, Repo, example, isolation_is_here, text},
+    harness::{Conditions, Dev, Repo, example, require_root, text},
     push::cluster,
     runners::{gate, wait_for_gate},
 };
@@ -38,9 +38,7 @@ fn a_pipeline_file_is_refused_at_the_line_that_is_wrong() {
 
 #[test]
 fn a_pushed_file_that_is_wrong_fails_its_build_with_the_same_words() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster(1);
     repo.write("swell.toml", "[build]\nrun = \"make\"\nmemoy = \"1GiB\"\n").commit("a typo");
     repo.push(&dev, "hello");
@@ -51,9 +49,7 @@ fn a_pushed_file_that_is_wrong_fails_its_build_with_the_same_words() {
 
 #[test]
 fn what_does_not_exist_is_said_to_be_so() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, _) = cluster(1);
     let missing = format!("https://{}/no-such-repository", crate::harness::free_port());
     dev.ok(&["pipeline", "create", "elsewhere", "--url", &missing]);
@@ -73,9 +69,7 @@ fn what_does_not_exist_is_said_to_be_so() {
 
 #[test]
 fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster(1);
     repo.push(&dev, "hello");
     dev.ended_rollout("hello", 0);
@@ -99,9 +93,7 @@ fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
 
 #[test]
 fn a_port_that_another_program_has_fails_the_target_and_names_the_port() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let agent_config = format!("[policy.grant.hello]\nports = [{port}]\n");
@@ -143,9 +135,7 @@ fn the_default_port_that_is_taken_is_told_with_the_way_out() {
 
 #[test]
 fn a_truncated_database_file_is_named_and_not_repaired() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(1);
     dev.ok(&["repo", "create", "kept"]);
     dev.stop();

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::{
     client::WAIT_MAX,
-    harness::{Client, Dev, isolation_is_here, text},
+    harness::{Client, Dev, require_root, text},
 };
 
 /// A service that does nothing, and is healthy after a second.
@@ -181,9 +181,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 #[test]
 fn failing_migration_changes_no_target_and_a_command_gets_the_release_and_a_terminal() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = dev_with_production(1);
     let ledger = Ledger::start();
     let shop = Project::create(&dev, "shop");

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::harness::{Dev, Repo, SWELL, git, isolation_is_here, text};
+use crate::harness::{Dev, Repo, SWELL, git, require_root, text};
 
 const FILE: &str = "[package]\nrun = \"touch $OUT/x\"\n";
 
@@ -52,9 +52,7 @@ fn is_served(stream: &TcpStream) -> bool {
 
 #[test]
 fn hostile_sources_and_slow_fetches_harm_nobody() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster();
     let trap = dev.folder.path().join("trap").display().to_string();
     repo.git(&["init", "--bare", &trap]);
@@ -114,9 +112,7 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
 
 #[test]
 fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster();
     repo.commit("second");
     repo.git(&["clone", "--depth=1", "--no-local", ".", "../shallow"]);
@@ -168,9 +164,7 @@ fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
 
 #[test]
 fn default_branch_is_built_before_500_that_were_pushed_earlier() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster();
     let main = repo.write("swell.toml", FILE).commit("build");
     let branch = |number| {

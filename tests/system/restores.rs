@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::{
     backups::finish_despite_crashes,
-    harness::{Client, isolation_is_here, text},
+    harness::{Client, require_root, text},
     servers::{Servers, Setup},
     traffic::{Traffic, ask},
 };
@@ -176,9 +176,7 @@ impl Site {
 
 #[test]
 fn restore_fails_no_request_removes_no_pipeline_and_asks_before_a_migration() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let site = Site::start();
     site.deploy("shop", 1, &format!("{DEPLOY}{JOB}"));
     site.back_up();

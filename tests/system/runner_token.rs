@@ -27,7 +27,7 @@ use swell_session::{Client, Credential, Session};
 use tokio::{runtime::Runtime, sync::watch, time::timeout};
 
 use crate::{
-    harness::{Dev, WAIT_MAX, example, isolation_is_here},
+    harness::{Dev, WAIT_MAX, example, require_root},
     runners::{TOO_LARGE_FOR_DEV, push_build},
 };
 
@@ -170,9 +170,7 @@ impl Intruder {
 
 #[test]
 fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let [owner, other] = ["owner", "other"]
         .map(|name| Intruder::new(&dev, dev.create_token(&[name, "--role", "runner"])));

@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::{Client, Dev, Repo, example, isolation_is_here, text};
+use crate::harness::{Client, Dev, Repo, example, require_root, text};
 
 /// Asks for more than the runner of `swell dev` has, so that the build goes to a runner of the
 /// test.
@@ -99,9 +99,7 @@ pub fn assert_built_once(dev: &Client, id: &str) -> Value {
 
 #[test]
 fn build_beside_a_server_is_followed_through_kills_of_runner_and_server_and_ends_once() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(1);
     let id = push_build(
         &dev,
@@ -151,9 +149,7 @@ fn build_beside_a_server_is_followed_through_kills_of_runner_and_server_and_ends
 
 #[test]
 fn build_of_a_lost_runner_is_finished_by_another_which_waits_for_a_server_that_is_away() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(1);
     let first = OwnRunner::start(&dev, "first");
     let id = push_build(
@@ -205,9 +201,7 @@ fn build_of_a_lost_runner_is_finished_by_another_which_waits_for_a_server_that_i
 
 #[test]
 fn build_replaces_the_manifest_that_the_content_store_lost() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let first = assert_built_once(&dev, &push_build(&dev, "shop", ""));
     let artifact = format!("/v1/artifacts/{}", first["artifact"].as_str().unwrap());

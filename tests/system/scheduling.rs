@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _};
 use serde_json::Value;
 
 use crate::{
-    harness::{Client, Repo, example, isolation_is_here, mount, text},
+    harness::{Client, Repo, example, mount, require_root, text},
     runners::{assert_built_once, push_build},
     servers::{Servers, Setup},
 };
@@ -67,9 +67,7 @@ fn wait_for(client: &Client, path: &str, field: &str, value: &str) {
 
 #[test]
 fn second_runner_reproduces_an_artifact_or_says_that_it_differs_and_dependents_are_built() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, runners: 2, ..Setup::default() });
     let client = servers.at(1);
     let random =
@@ -129,9 +127,7 @@ fn second_runner_reproduces_an_artifact_or_says_that_it_differs_and_dependents_a
 
 #[test]
 fn pool_serves_its_label_with_the_hotfix_first_and_grows_and_shrinks_with_the_queue() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, runners: 1, ..Setup::default() });
     let client = servers.at(1);
     let repo = monorepo(&client, &[("early", file("", "echo")), ("urgent", file("", "sleep 900"))]);
@@ -254,9 +250,7 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
 
 #[test]
 fn runner_with_a_full_disk_frees_what_it_can_and_gets_no_build_until_it_has_space() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let client = servers.at(1);
     let disk = servers.data("runner-1");

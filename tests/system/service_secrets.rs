@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     faults::instances_below,
-    harness::{Client, isolation_is_here, text},
+    harness::{Client, require_root, text},
     servers::{Servers, Setup},
     vault::Vault,
 };
@@ -181,9 +181,7 @@ fn start_fleet(vault: &Vault) -> Servers {
 
 #[test]
 fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_no_file() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let vault = Vault::start();
     vault.store.lock().unwrap().versions.push(KEYS[0].to_owned());
     let servers = start_fleet(&vault);

@@ -14,7 +14,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    harness::{Client, Dev, Repo, isolation_is_here, text},
+    harness::{Client, Dev, Repo, require_root, text},
     traffic::{Traffic, ask, ask_with},
 };
 
@@ -141,9 +141,7 @@ fn assert_undisturbed(users: Traffic) {
 
 #[test]
 fn program_behind_a_wrapper_is_probed_like_a_visitor_gets_its_values_and_finishes_its_requests() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let file = format!(
@@ -176,9 +174,7 @@ fn program_behind_a_wrapper_is_probed_like_a_visitor_gets_its_values_and_finishe
 
 #[test]
 fn build_has_its_tags_is_not_root_and_may_name_its_own_folder() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let package = r#"test $(id -u) != 0 && cp -r . $OUT && git describe --tags > $OUT/version && python3 -m venv --without-pip $OUT/venv &&
@@ -209,9 +205,7 @@ fn build_has_its_tags_is_not_root_and_may_name_its_own_folder() {
 
 #[test]
 fn static_site_is_served_after_init_and_browsers_drop_a_page_that_was_rolled_back() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let repo = shop.repo(&[("index.html", "good")]);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::{
-    harness::{isolation_is_here, text},
+    harness::{require_root, text},
     push::cluster,
     service_secrets::with_value,
 };
@@ -33,9 +33,7 @@ const SEARCH: &str = "cat $STATE/../../*/state/rows /proc/*/environ /proc/*/root
 
 #[test]
 fn staging_and_production_on_one_target_cannot_read_each_others_data_or_secrets() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, _repo) = cluster(1);
     dev.ok(&["env", "create", "staging"]);
     fs::create_dir(dev.folder.path().join("out")).unwrap();

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::{
     faults::{Ledger, number_from},
-    harness::{Dev, copy, example, isolation_is_here, text},
+    harness::{Dev, copy, example, require_root, text},
     pusher::{assert_serves, host, quick},
     traffic::Traffic,
 };
@@ -122,9 +122,7 @@ fn time(rollout: &Value, name: &str) -> u64 {
 
 #[test]
 fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_their_midst() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let wanted = number_from("MOMENTS", MOMENTS);
     let away = Duration::from_secs(number_from("AWAY_S", AWAY_S));
     let mut dev = Dev::start(3);

@@ -14,7 +14,7 @@ use serde_json::Value;
 use swell_security::{Identity, JoinToken, ServerIdentity};
 
 use crate::{
-    harness::{Client, Dev, Repo, SWELL, WAIT_MAX, example, git, isolation_is_here, text},
+    harness::{Client, Dev, Repo, SWELL, WAIT_MAX, example, git, require_root, text},
     pusher::{host, quick},
     runners::{assert_built_once, gate, wait_for_gate},
     servers::{Servers, Setup},
@@ -134,9 +134,7 @@ fn wait_until_served(client: &Client, version: &str) {
 
 #[test]
 fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, agents: 1, ..Setup::fleet() });
     let first = servers.at(1);
     let second = servers.at(2);
@@ -227,9 +225,7 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
 
 #[test]
 fn api_port_serves_others_than_loopback_only_over_tls_with_the_right_certificate() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     // This thread and its processes get their own network namespace, so that a non-loopback address
     // cannot reach another machine.
     let alone = std::thread::spawn(|| {

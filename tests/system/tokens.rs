@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use serde_json::Value;
 
 use crate::{
-    harness::{Dev, free_port, isolation_is_here, text},
+    harness::{Dev, free_port, require_root, text},
     push::{HOST, cluster, hurry},
     traffic::ask,
 };
@@ -61,9 +61,7 @@ fn is_connected(dev: &Dev, target: &str) -> bool {
 
 #[test]
 fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let token = dev.create_token(&words("lab-1 --role agent --zone lab"));
     let agent =
@@ -104,9 +102,7 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
 
 #[test]
 fn gateway_gets_only_the_routes_of_its_environments() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, repo) = cluster(1);
     hurry(&repo);
     repo.push(&dev, "hello");
@@ -155,9 +151,7 @@ fn gateway_gets_only_the_routes_of_its_environments() {
 
 #[test]
 fn revoked_first_token_is_replaced_on_the_disk_and_the_chain_holds_across_a_restart() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(1);
     let verified = dev.ok(&["audit", "verify"]);
     let checkpoint = verified.split_whitespace().last().unwrap();

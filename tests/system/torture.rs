@@ -12,7 +12,7 @@ use std::{
 
 use crate::{
     faults::{Dice, number_from},
-    harness::isolation_is_here,
+    harness::require_root,
     placement::Store,
     pusher::Version,
     servers::{CLOCK_JUMPS_MS, Servers, Setup},
@@ -175,9 +175,7 @@ fn inject(work: &Workload, faults: &[Fault], mut dice: Dice, end: Instant, recov
 
 #[test]
 fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let seed = number_from("SEED", 1);
     let length = Duration::from_secs(60 * number_from("MINUTES", 2));
     let faults = SERVER_FAULTS.iter().chain(FLEET_FAULTS).map(|(name, _)| *name);

@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
@@ -20,7 +20,7 @@ use swell_security::hook_signatures::verify;
 use crate::{
     faults::{Dice, number_from},
     forges::{Forges, HOOK_SECRET, PROVIDERS, TOKEN, deliver, push_event},
-    harness::{Client, git, isolation_is_here},
+    harness::{Client, git, require_root},
     servers::{Servers, Setup},
 };
 
@@ -84,21 +84,10 @@ fn all_builds(server: &Client) -> Vec<Value> {
 }
 
 #[test]
-fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_says() {
-    let named = std::env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-    let folder = named
-        .clone()
-        .unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/testdata"));
-    let Some(folder) = [folder.join("webhooks"), folder]
-        .into_iter()
-        .find(|folder| folder.join("index.json").exists())
-    else {
-        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no webhooks/index.json");
-        eprintln!(
-            "SKIPPED: there is no ../shared/testdata/webhooks, and GROUNDSWELL_TESTDATA is not set"
-        );
-        return;
-    };
+#[ignore = "needs GROUNDSWELL_TESTDATA"]
+fn corpus_of_deliveries_is_accepted_or_refused_as_its_index_says() {
+    let data = std::env::var_os("GROUNDSWELL_TESTDATA").expect("GROUNDSWELL_TESTDATA is not set");
+    let folder = PathBuf::from(data).join("webhooks");
 
     let index: Value =
         serde_json::from_slice(&fs::read(folder.join("index.json")).unwrap()).unwrap();
@@ -174,9 +163,7 @@ fn is_understood(event: &str, answer: &Value) -> bool {
 
 #[test]
 fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let forges = Forges::start();
     let servers = cluster(1, &forges);
     let server = servers.at(1);
@@ -265,9 +252,7 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
 
 #[test]
 fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deliveries_and_kills() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let total = number_from("DELIVERIES", 140);
     let mut dice = Dice::new(number_from("SEED", 1));
     let forges = Forges::start();

@@ -4,7 +4,7 @@
 use std::{path::Path, process::Command};
 
 use crate::{
-    harness::{Dev, Repo, example, isolation_is_here, text},
+    harness::{Dev, Repo, example, require_root, text},
     traffic::ask,
 };
 
@@ -70,9 +70,7 @@ tar -xf lighttpd_*.orig.tar.xz --strip-components=1 -C lighttpd
 
 #[test]
 fn an_upstream_server_builds_passes_its_tests_and_runs_beside_another_pipeline() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut dev = Dev::start(2);
     let upstream = tempfile::tempdir().unwrap();
     dev.ok(&["env", "create", "production"]);

@@ -105,8 +105,8 @@ impl Server {
 
 /// Mounts an in-memory file system of `bytes` bytes. It is reachable only through the returned
 /// path, and disappears when the descriptor is closed. Its mount namespace ends with the thread
-/// that created it. Without permission to mount, prints a message and returns `None`.
-pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
+/// that created it.
+pub fn small_disk(bytes: u64) -> (OwnedFd, PathBuf) {
     use nix::{fcntl, mount, sched};
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_owned();
@@ -129,15 +129,7 @@ pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
         )
     });
 
-    match mounted.join().unwrap() {
-        Ok(folder) => {
-            let path = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
-            Some((folder, path))
-        }
-        Err(error) => {
-            assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
-            eprintln!("SKIPPED: a full disk cannot be tried here, mounting needs root: {error}");
-            None
-        }
-    }
+    let folder = mounted.join().unwrap().expect("this test needs root, to mount a small disk");
+    let path = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    (folder, path)
 }

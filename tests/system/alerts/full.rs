@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::on_call::{OnCall, fill, small_disk};
 use crate::{
-    harness::{Client, Dev, Repo, example, free_port, isolation_is_here},
+    harness::{Client, Dev, Repo, example, free_port, require_root},
     push::{HOST, hurry},
     servers::Setup,
     traffic::{Traffic, ask},
@@ -66,9 +66,7 @@ fn deployment(client: &Client) -> Value {
 
 #[test]
 fn drained_service_is_down_and_its_refused_requests_count() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = small_cluster();
     let client = cluster.client();
     cluster.servers.add_agent_with(2, &["--label=role=jobs"], None);
@@ -89,9 +87,7 @@ fn drained_service_is_down_and_its_refused_requests_count() {
 
 #[test]
 fn lost_gateways_are_reported_until_they_return_or_are_removed() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = small_cluster();
     let client = cluster.client();
     cluster.servers.add_gateway_at("edge-2", free_port(), None);
@@ -115,9 +111,7 @@ fn lost_gateways_are_reported_until_they_return_or_are_removed() {
 
 #[test]
 fn rollout_does_not_wait_for_a_gateway_that_is_removed_or_revoked_during_its_bake() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = small_cluster();
     let client = cluster.client();
     cluster.servers.add_gateway_at("removed", free_port(), None);
@@ -146,9 +140,7 @@ fn rollout_does_not_wait_for_a_gateway_that_is_removed_or_revoked_during_its_bak
 
 #[test]
 fn lost_server_is_notified_once_across_a_change_of_leader() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = OnCall::start(Setup { runners: 1, ..Setup::default() });
     let servers = &cluster.servers;
     let lost = servers.leader();
@@ -177,9 +169,7 @@ fn lost_server_is_notified_once_across_a_change_of_leader() {
 
 #[test]
 fn full_disk_of_a_target_is_reported_and_explains_a_failed_start() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = OnCall::start(Setup { agents: 0, ..Setup::fleet() });
     let servers = &cluster.servers;
     let client = cluster.client();
@@ -208,9 +198,7 @@ fn full_disk_of_a_target_is_reported_and_explains_a_failed_start() {
 
 #[test]
 fn repository_whose_objects_are_gone_is_reported_until_it_is_removed() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() });
     let client = cluster.client();
     client.ok(&["repo", "create", "hello"]);
@@ -228,9 +216,7 @@ fn repository_whose_objects_are_gone_is_reported_until_it_is_removed() {
 
 #[test]
 fn deploys_and_restarts_notify_nobody() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = small_cluster();
     let client = cluster.client();
     let users = Traffic::start(client.gateway, HOST, 1);
@@ -260,9 +246,7 @@ fn deploys_and_restarts_notify_nobody() {
 
 #[test]
 fn broken_bodies_fail_a_deployment_and_the_hint_promotes_their_fix() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let cluster = small_cluster();
     let client = cluster.client();
     let repo = pipeline(&client);

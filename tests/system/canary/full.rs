@@ -12,7 +12,7 @@ use super::shop::{
     instances, users,
 };
 use crate::{
-    harness::{Client, free_port, isolation_is_here},
+    harness::{Client, free_port, require_root},
     servers::{Servers, Setup},
     traffic::{Traffic, ask, ask_with},
 };
@@ -21,9 +21,7 @@ const BLUE_GREEN: &str = "strategy = \"blue-green\"\nbake = \"15s\"";
 
 #[test]
 fn releases_that_fail_a_tenth_or_take_three_times_as_long_go_back_in_the_first_step() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
     shop.assert_rolled_back(
@@ -38,9 +36,7 @@ fn releases_that_fail_a_tenth_or_take_three_times_as_long_go_back_in_the_first_s
 
 #[test]
 fn one_target_is_enough_for_a_canary_and_the_old_release_stops_after_its_warm_time() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(1);
     let users = users(dev.gateway);
     shop.assert_rolled_back(&dev, &users, FAILS_HALF, CANARY, "failed");
@@ -58,9 +54,7 @@ fn one_target_is_enough_for_a_canary_and_the_old_release_stops_after_its_warm_ti
 
 #[test]
 fn six_targets_behind_two_gateways_end_right_though_the_leader_is_killed_during_each_canary() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup::default());
     let [one, other] = servers.others(servers.leader())[..] else { panic!("not three servers") };
     let second = free_port();
@@ -104,9 +98,7 @@ fn six_targets_behind_two_gateways_end_right_though_the_leader_is_killed_during_
 
 #[test]
 fn blue_green_switches_back_by_itself_on_abort_and_on_rollback() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
     assert_all_get(&dev, &users, "shop 1");
@@ -142,9 +134,7 @@ fn page_of(client: &Client, id: u32) -> String {
 
 #[test]
 fn user_changes_release_once_and_only_testers_choose_theirs() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     shop.push(&dev, GOOD, "sticky = { header = \"x-user-id\" }");
 
@@ -189,9 +179,7 @@ fn user_changes_release_once_and_only_testers_choose_theirs() {
 
 #[test]
 fn silent_gateway_pauses_the_rollout_and_is_named() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup {
         servers: 1,
         runners: 1,
@@ -225,9 +213,7 @@ fn silent_gateway_pauses_the_rollout_and_is_named() {
 
 #[test]
 fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
     shop.push(&dev, GOOD, "");
@@ -261,9 +247,7 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
 #[test]
 fn releases_that_cannot_be_judged_deploy_and_say_so_and_one_that_fails_its_users_later_is_degraded()
 {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(1);
     let assert_unjudged = |rollout: Value, why: &str| {
         assert!(

@@ -1,7 +1,7 @@
 //! Tests what the person on call does around a canary, and what happens to its machines meanwhile.
 
 use super::shop::{GOOD, Shop, assert_all_get, users};
-use crate::harness::{Client, isolation_is_here};
+use crate::harness::{Client, require_root};
 
 /// A bake that no test waits for.
 const LONG_BAKE: &str = "bake = '1h'";
@@ -12,9 +12,7 @@ fn wait_for(shop: &Shop, client: &Client, code: &str) {
 
 #[test]
 fn abort_holds_pushes_through_an_urgent_fix_until_a_person_lifts_the_hold() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
     shop.push(&dev, GOOD, LONG_BAKE);
@@ -49,9 +47,7 @@ mod full {
 
     #[test]
     fn hung_instances_of_both_releases_are_restarted_during_a_paused_rollout() {
-        if !isolation_is_here() {
-            return;
-        }
+        require_root();
         let impatient = |file: String| {
             file.replace(r#"timeout = "5s""#, "timeout = '2s', restart_after = '2s'")
                 .replace(r#"drain = "1s""#, "drain = '1s', timeout = '2s'")
@@ -77,9 +73,7 @@ mod full {
 
     #[test]
     fn why_names_the_failing_probe_long_before_its_timeout() {
-        if !isolation_is_here() {
-            return;
-        }
+        require_root();
         let (dev, mut shop) = Shop::on_targets(1);
         shop.push_changed(&dev, GOOD, LONG_BAKE, |file| {
             file.replace(r#""/healthz""#, "'/', start_timeout = '1h'")

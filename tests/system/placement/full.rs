@@ -9,7 +9,7 @@ use std::{
 
 use super::Store;
 use crate::{
-    harness::{isolation_is_here, text},
+    harness::{require_root, text},
     servers::{Servers, Setup},
     workload::Finally,
 };
@@ -184,9 +184,7 @@ fn restore(servers: &Servers) {
 
 #[test]
 fn postgres_and_redis_keep_their_rows_and_no_client_reaches_an_empty_one() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let client = servers.at(1);
     let databases = Databases {

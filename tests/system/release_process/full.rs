@@ -32,9 +32,7 @@ fn with_restarts(servers: &Servers, test: impl FnOnce()) {
 
 #[test]
 fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { agents: 1, ..Setup::default() });
     let ledger = Ledger::start();
     let client = servers.at(1);
@@ -101,9 +99,7 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
 
 #[test]
 fn scheduled_job_runs_once_for_each_due_time_on_six_targets_across_a_change_of_leader() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { agents: 6, ..Setup::default() });
     let ledger = Ledger::start();
     let leader = servers.leader();
@@ -133,9 +129,7 @@ fn scheduled_job_runs_once_for_each_due_time_on_six_targets_across_a_change_of_l
 
 #[test]
 fn release_that_fails_only_in_the_second_region_never_reaches_the_third_and_all_return() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let client = servers.at(1);
     client.ok(&["env", "create", "production"]);
@@ -166,9 +160,7 @@ fn release_that_fails_only_in_the_second_region_never_reaches_the_third_and_all_
 
 #[test]
 fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_it() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start_under(
         1,
         Conditions {
@@ -252,9 +244,7 @@ while True:
 
 #[test]
 fn openfeature_sdk_sees_changes_keeps_its_value_without_servers_and_reads_only_its_own_flags() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, agents: 1, ..Setup::default() });
     let client = servers.at(1);
     let out = servers.at(1).folder.path().join("out");

@@ -5,7 +5,7 @@ use std::{fs, process::Stdio};
 use super::{BLOG, DEPLOY, JOB, SHOP, Site};
 use crate::{
     backups::finish_despite_crashes,
-    harness::isolation_is_here,
+    harness::require_root,
     traffic::{Traffic, ask},
 };
 
@@ -31,9 +31,7 @@ fn wait_for_some(site: &Site, version: u32) {
 
 #[test]
 fn aborted_first_deploy_and_a_reboot_return_to_the_lost_release_with_its_secrets() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let site = Site::start();
     site.deploy("shop", 1, DEPLOY);
     site.back_up();
@@ -74,9 +72,7 @@ fn aborted_first_deploy_and_a_reboot_return_to_the_lost_release_with_its_secrets
 
 #[test]
 fn absent_and_unknown_targets_keep_their_traffic_and_their_data() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let site = Site::start();
     site.deploy("shop", 1, DEPLOY);
     site.back_up();
@@ -119,9 +115,7 @@ fn absent_and_unknown_targets_keep_their_traffic_and_their_data() {
 
 #[test]
 fn unchanged_deployment_attaches_and_a_task_that_the_backup_lacks_may_finish() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let site = Site::start();
     site.deploy("shop", 1, &format!("{DEPLOY}{JOB}"));
     site.back_up();
@@ -149,9 +143,7 @@ fn unchanged_deployment_attaches_and_a_task_that_the_backup_lacks_may_finish() {
 
 #[test]
 fn recovery_during_a_canary_ends_the_rollout_and_keeps_both_releases() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let site = Site::start();
     site.deploy("shop", 1, DEPLOY);
     let rollout = start_canary(&site, 2);

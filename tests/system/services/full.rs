@@ -30,9 +30,7 @@ fn targets_of(client: &Client, service: &str) -> Vec<String> {
 
 #[test]
 fn frozen_instances_serve_again_without_a_person_and_one_after_the_other() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(3);
     let shop = Shop::create(&dev);
     let quick = QUICK.replace("timeout = '5s'", "timeout = '2s', restart_after = '5s'");
@@ -59,9 +57,7 @@ fn frozen_instances_serve_again_without_a_person_and_one_after_the_other() {
 
 #[test]
 fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let quick = QUICK.replace("http = '/up'", "port = 'http', restart_after = '2s'");
@@ -79,9 +75,7 @@ fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects(
 
 #[test]
 fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_lost_one() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let servers = Servers::start(Setup { servers: 1, gateway: true, ..Setup::default() });
     (1..=4).for_each(|number| {
         servers.add_agent_with(
@@ -136,9 +130,7 @@ fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_los
 
 #[test]
 fn test_phase_starts_a_database() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let test = "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; initdb -D /tmp/db -A trust && pg_ctl -D /tmp/db -o '-k /tmp' -w start && \

@@ -229,18 +229,10 @@ mod tests {
 
     use super::*;
 
-    /// The id of the user `nobody`, which every machine has. Returns 0 without root, because only
-    /// root can change owners.
+    /// The id of the user `nobody`, which every machine has.
     fn nobody() -> u32 {
-        if geteuid().is_root() {
-            return User::from_name("nobody").unwrap().unwrap().uid.as_raw();
-        }
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "these tests need root, and in CI nothing is skipped"
-        );
-        eprintln!("SKIPPED: giving directories away needs root");
-        0
+        assert!(geteuid().is_root(), "this test needs root, to change the owners of directories");
+        User::from_name("nobody").unwrap().unwrap().uid.as_raw()
     }
 
     fn user(id: u32) -> Owner {
@@ -254,9 +246,6 @@ mod tests {
     #[test]
     fn missing_data_dir_is_made_for_the_user_and_found_again() {
         let nobody = nobody();
-        if nobody == 0 {
-            return;
-        }
 
         let root = tempfile::tempdir().unwrap();
         // An administrator's link is followed, such as one to a larger disk.
@@ -286,9 +275,6 @@ mod tests {
     #[test]
     fn data_dir_of_another_owner_is_refused() {
         let nobody = nobody();
-        if nobody == 0 {
-            return;
-        }
 
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("etc");
@@ -310,9 +296,6 @@ mod tests {
     #[test]
     fn link_of_a_service_in_place_of_its_data_dir_is_refused() {
         let nobody = nobody();
-        if nobody == 0 {
-            return;
-        }
 
         let root = tempfile::tempdir().unwrap();
         let victim = root.path().join("victim");

@@ -147,18 +147,10 @@ fn is_met(case: &Value) -> Option<bool> {
 }
 
 #[test]
-fn cases_of_kayenta_get_their_expected_results() {
-    let named = std::env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-    let folder = named.clone().unwrap_or_else(|| {
-        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata")
-    });
-    let Ok(files) = fs::read_dir(folder.join("kayenta")) else {
-        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no directory kayenta");
-        eprintln!(
-            "SKIPPED: there is no ../shared/testdata/kayenta, and GROUNDSWELL_TESTDATA is not set"
-        );
-        return;
-    };
+#[ignore = "needs GROUNDSWELL_TESTDATA"]
+fn corpus_of_kayenta_gets_its_expected_results() {
+    let data = std::env::var_os("GROUNDSWELL_TESTDATA").expect("GROUNDSWELL_TESTDATA is not set");
+    let files = fs::read_dir(PathBuf::from(data).join("kayenta")).unwrap();
 
     let mut tried = 0;
     let mut wrong = Vec::new();

@@ -427,7 +427,7 @@ async fn water_marks_are_reported() {
 
 #[tokio::test]
 async fn full_disk_is_reported_and_leaves_nothing() {
-    let Some((_disk, path)) = testing::small_disk(4 << 20) else { return };
+    let (_disk, path) = testing::small_disk(4 << 20);
     let store = store(&path.join("store")).await;
     let small = store.put(stream_of("small"), None).await.unwrap();
     let chunks: Vec<_> = testing::noise(8 << 20)

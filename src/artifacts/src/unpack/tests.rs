@@ -297,7 +297,7 @@ fn many_files_are_unpacked() {
 
 #[test]
 fn full_disk_is_reported_with_figures() {
-    let Some((_disk, path)) = testing::small_disk(1 << 20) else { return };
+    let (_disk, path) = testing::small_disk(1 << 20);
     let large = archive(&[entry(EntryType::Regular, "large", "", 0o644, &testing::noise(3 << 20))]);
     let tar = zstd::decode_all(&large[..]).unwrap();
     let foreseen = Limits { expected: Some((Digest::of(&tar), tar.len() as u64)), ..LIMITS };

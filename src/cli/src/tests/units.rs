@@ -31,19 +31,13 @@ fn systemd_units_start_existing_roles_and_pass_verification() {
         // The program need not be installed for its unit to be checked.
         let path = folder.path().join(&name);
         fs::write(&path, unit.replace("/usr/bin/swell", "/bin/true")).unwrap();
-        match Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output() {
-            Ok(output) => {
-                let said = String::from_utf8_lossy(&output.stderr);
-                let ours = said.lines().any(|line| line.contains("swell"));
-                assert!(output.status.success() && !ours, "systemd-analyze verify {name}: {said}");
-            }
-            Err(error) => {
-                assert!(
-                    std::env::var_os("CI").is_none(),
-                    "in CI nothing is skipped: systemd-analyze: {error}"
-                );
-                eprintln!("SKIPPED: what systemd says of {name}: systemd-analyze: {error}");
-            }
-        }
+        let output = Command::new("systemd-analyze")
+            .args(["verify", "--man=no"])
+            .arg(&path)
+            .output()
+            .expect("this test needs systemd-analyze: run `cargo xtask setup`");
+        let said = String::from_utf8_lossy(&output.stderr);
+        let ours = said.lines().any(|line| line.contains("swell"));
+        assert!(output.status.success() && !ours, "systemd-analyze verify {name}: {said}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{
     env, fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -68,17 +68,10 @@ async fn only_one_chunked_is_a_transfer_coding() {
 }
 
 #[tokio::test]
-async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
-    let named = env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-    let folder = named
-        .clone()
-        .unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata"));
-    let Ok(text) = fs::read_to_string(folder.join("http_desync/cases.json")) else {
-        assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no directory http_desync");
-        return eprintln!(
-            "SKIPPED: there is no ../shared/testdata/http_desync, and GROUNDSWELL_TESTDATA is not set"
-        );
-    };
+#[ignore = "needs GROUNDSWELL_TESTDATA"]
+async fn corpus_of_heads_is_forwarded_or_refused_and_never_split() {
+    let data = env::var_os("GROUNDSWELL_TESTDATA").expect("GROUNDSWELL_TESTDATA is not set");
+    let text = fs::read_to_string(PathBuf::from(data).join("http_desync/cases.json")).unwrap();
 
     let all: Value = serde_json::from_str(&text).unwrap();
     let check = async |case: &Value| {

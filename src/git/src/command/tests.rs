@@ -126,11 +126,10 @@ async fn assert_confined(git: &Git) {
 async fn git_that_was_taken_over_reaches_only_its_repository() {
     let dir = tempfile::tempdir().unwrap();
     let git = Git::with_config_in(dir.path()).await.unwrap();
-    if !git.confinement.has_landlock || git.confinement.jail.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "CI must run as root on a kernel with Landlock");
-        eprintln!("SKIPPED: this test needs root and Landlock");
-        return;
-    }
+    assert!(
+        git.confinement.has_landlock && git.confinement.jail.is_some(),
+        "this test needs root and Landlock"
+    );
     let mut landlock_alone = git.clone();
     let mut jail_alone = git.clone();
     Arc::make_mut(&mut landlock_alone.confinement).jail = None;

@@ -56,10 +56,7 @@ fn malformed() -> QueryError {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::{
-        env, fs,
-        path::{Path, PathBuf},
-    };
+    use std::{env, fs, path::PathBuf};
 
     use super::*;
 
@@ -128,19 +125,11 @@ mod tests {
     }
 
     #[test]
-    fn recorded_answers_are_read_as_their_cases_say() {
-        let named = env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-        let folder = named.unwrap_or_else(|| {
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata")
-        });
-        let folder = folder.join("prometheus_answers");
-        let Ok(entries) = fs::read_dir(&folder) else {
-            eprintln!(
-                "SKIPPED: there is no {}; GROUNDSWELL_TESTDATA names the directory above it",
-                folder.display()
-            );
-            return;
-        };
+    #[ignore = "needs GROUNDSWELL_TESTDATA"]
+    fn corpus_of_answers_is_read_as_its_cases_say() {
+        let data = env::var_os("GROUNDSWELL_TESTDATA").expect("GROUNDSWELL_TESTDATA is not set");
+        let folder = PathBuf::from(data).join("prometheus_answers");
+        let entries = fs::read_dir(&folder).unwrap();
 
         let mut count = 0;
         let mut wrong = Vec::new();

@@ -74,21 +74,12 @@ async fn state_that_lost_its_tail_catches_up_from_the_log() {
 struct Disk(TempDir);
 
 impl Disk {
-    fn new(mebibytes: u32) -> Option<Self> {
+    fn new(mebibytes: u32) -> Self {
         let dir = TempDir::new().unwrap();
         let size = format!("size={mebibytes}m");
-        match mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(size.as_str()))
-        {
-            Ok(()) => Some(Self(dir)),
-            Err(error) => {
-                assert!(
-                    std::env::var_os("CI").is_none(),
-                    "in CI nothing is skipped: mount: {error}"
-                );
-                eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
-                None
-            }
-        }
+        mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(size.as_str()))
+            .expect("this test needs root, to mount a small disk");
+        Self(dir)
     }
 }
 
@@ -119,7 +110,7 @@ fn large() -> Proposal {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_stops_the_server_until_there_is_space() {
-    let Some(disk) = Disk::new(256) else { return };
+    let disk = Disk::new(256);
     let dir = disk.0.path().join("data");
     let node = started(&dir).await;
     let mut kept = Vec::new();

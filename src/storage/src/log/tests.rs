@@ -35,13 +35,7 @@ async fn writer_has_the_priority_of_consensus() {
         swell_system::priority::raise();
         niceness()
     });
-    if raised.join().unwrap() != "-10" {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "in CI nothing is skipped: a priority cannot be raised"
-        );
-        return eprintln!("SKIPPED: this test needs the right to raise a priority");
-    }
+    assert_eq!(raised.join().unwrap(), "-10", "this test needs root, to raise a priority");
 
     let dir = TempDir::new().unwrap();
     let log = RaftLog::open(dir.path()).unwrap();

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::{
     canary::shop::{Behavior, FAILS_HALF, GOOD, Shop, id},
-    harness::{Client, free_port, isolation_is_here},
+    harness::{Client, free_port, require_root},
     servers::{Servers, Setup},
 };
 
@@ -68,9 +68,7 @@ fn verdicts(rollout: &Value) -> Vec<String> {
 
 #[test]
 fn http_and_prometheus_gates_fail_and_pass_a_release_without_users() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let listen = free_port();
     let server_config = format!("prometheus = \"http://{listen}\"\n");
     let servers = Servers::start(Setup {

@@ -206,9 +206,7 @@ fn assert_no_way_around(client: &Client, repo: &Repo, waiting: &str) {
 
 #[test]
 fn django_goes_through_staging_an_approval_one_migration_and_a_canary() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let postgres = Postgres::start();
     let (chat_port, messages) = chat();
     let webhook = format!(

@@ -116,9 +116,7 @@ fn serving_shop(setup: Setup) -> (Servers, Shop) {
 
 #[test]
 fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (servers, shop) = serving_shop(Setup::default());
     let client = &shop.client;
     let [http, https] = [(); 2].map(|()| free_port().port());
@@ -201,9 +199,7 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
 
 #[test]
 fn gateway_restarts_behind_its_socket_without_a_failed_request() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (servers, _shop) = serving_shop(Setup { servers: 1, ..Setup::default() });
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap();

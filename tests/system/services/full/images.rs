@@ -40,9 +40,7 @@ fn start(agents: u16) -> (Dev, Shop) {
 
 #[test]
 fn ready_image_is_deployed_with_a_canary_and_rolled_back() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (dev, shop) = start(4);
     let import = |version: &str| {
         shop.sh(&format!("echo -n {version} > more/srv/version"));
@@ -92,9 +90,7 @@ fn ready_image_is_deployed_with_a_canary_and_rolled_back() {
 
 #[test]
 fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_inside() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut dev, shop) = start(1);
     dev.stop();
     // Hides Python only from this thread and from the cluster that it starts.

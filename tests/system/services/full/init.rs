@@ -6,12 +6,9 @@ use crate::harness::{copy, example};
 
 /// Serves the project that `make` puts into its repository, and asserts that `path` has `content`.
 /// Returns what `swell init` said.
-fn assert_served(
-    make: impl FnOnce(&Shop, &Repo),
-    path: &str,
-    content: &str,
-) -> Option<(Dev, String)> {
-    let dev = isolation_is_here().then(|| Dev::start(1))?;
+fn assert_served(make: impl FnOnce(&Shop, &Repo), path: &str, content: &str) -> (Dev, String) {
+    require_root();
+    let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let repo = shop.repo(&[]);
     make(&shop, &repo);
@@ -22,16 +19,13 @@ fn assert_served(
     assert!(said.matches("check line").count() <= 1, "{said}");
     shop.push(&repo);
     assert!(shop.get(path).contains(content), "{}", shop.get(path));
-    Some((dev, said))
+    (dev, said)
 }
 
 #[test]
 fn django_is_served_and_its_early_answers_arrive() {
-    let Some((dev, said)) =
-        assert_served(|_, repo| copy(&example("django"), &repo.path), "/", "Hello from Django")
-    else {
-        return;
-    };
+    let (dev, said) =
+        assert_served(|_, repo| copy(&example("django"), &repo.path), "/", "Hello from Django");
     assert!(said.contains("add the host name that your users will type"), "{said}");
 
     // Django refuses a POST without its CSRF cookie, and does not read the request's body.

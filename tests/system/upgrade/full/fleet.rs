@@ -13,7 +13,7 @@ use swell_model::fleet::TARGET_GRACE;
 
 use super::{assert_ends, first_program, offline, run, words};
 use crate::{
-    harness::{Client, Repo, SWELL, isolation_is_here, text},
+    harness::{Client, Repo, SWELL, require_root, text},
     pusher::QUICK_BAKE,
     servers::{Servers, Setup},
     traffic::{Traffic, ask},
@@ -242,9 +242,7 @@ fn wait_until_shop_is_attached(site: &Site) {
 
 #[test]
 fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let (mut site, shop) = first_version();
     let processes = site.shop_processes();
     assert_eq!(processes.len(), 5);
@@ -291,9 +289,7 @@ fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
 
 #[test]
 fn backup_of_the_first_version_is_restored_before_its_fleet_is_upgraded() {
-    if !isolation_is_here() {
-        return;
-    }
+    require_root();
     let mut site = first_version().0;
     let processes = site.shop_processes();
 
