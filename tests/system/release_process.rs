@@ -240,3 +240,22 @@ fn failing_migration_changes_no_target_and_a_command_gets_the_release_and_a_term
     assert_eq!(as_developer(&dev, "eve", "task logs j5").0, 8);
     ledger.assert_no_call();
 }
+
+#[test]
+fn protected_environment_changes_no_target_until_its_approver_approves() {
+    require_root();
+    let dev = dev_with_production(1);
+    let shop = Project::create(&dev, "shop");
+    dev.ok(&["env", "protect", "production", "--approver=bob"]);
+    let rollout = shop.deploy(IDLE);
+    assert_reaches(&dev, &rollout, "approval");
+
+    let approve = format!("approve {rollout}");
+    let (status, said) = as_developer(&dev, "eve", &approve);
+    assert_eq!(status, 8, "{said}");
+    assert_eq!(changed(&assert_reaches(&dev, &rollout, "approval")), 0);
+
+    let (status, said) = as_developer(&dev, "bob", &approve);
+    assert_eq!(status, 0, "{said}");
+    assert_reaches(&dev, &rollout, "deployed");
+}

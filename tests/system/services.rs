@@ -1,6 +1,7 @@
 //! Tests services as teams really run them: behind wrappers, with strict host checks, in images, on
 //! chosen targets, and behind HTTPS.
 
+mod acme;
 mod full;
 
 use std::{
@@ -231,4 +232,49 @@ fn static_site_is_served_after_init_and_browsers_drop_a_page_that_was_rolled_bac
     assert_eq!(revisit(), (304, String::new()));
     dev.ok(&["rollback", "shop", "--why", "a test"]);
     assert_eq!(revisit(), (200, "good".to_owned()));
+}
+
+/// Creates the OCI layout `oci`, with a web server that serves the image's whole file system.
+const BUSYBOX_IMAGE: &str = "
+    mkdir -p root/bin; cp /bin/busybox root/bin; echo -n image | tee root/up > root/index.html
+    umoci init --layout oci; umoci new --image oci:web; umoci insert --image oci:web root /
+    umoci config --image oci:web --config.entrypoint /bin/busybox --config.cmd sh \
+        --config.cmd -c --config.cmd 'exec /bin/busybox httpd -f -p $PORT -h /'";
+
+#[test]
+fn service_runs_the_entry_point_of_its_image_and_sees_no_program_of_the_target() {
+    require_root();
+    let dev = Dev::start(1);
+    let shop = Shop::create(&dev);
+    shop.sh(BUSYBOX_IMAGE);
+    dev.ok(&["image", "import", "oci", "--name", "web"]);
+
+    shop.assert_deployed(&shop.deploy(&format!("[service.web]\nimage = 'web'\n{QUICK}")));
+    assert_eq!(shop.get("/"), "image");
+    assert_eq!(ask(dev.gateway, HOST, "/usr/bin/git").unwrap().0, 404);
+}
+
+#[test]
+fn flag_changes_at_the_endpoint_of_a_service_without_a_rollout() {
+    require_root();
+    let dev = Dev::start(1);
+    let shop = Shop::create(&dev);
+    shop.assert_deployed(
+        &shop.deploy(&format!("[service.web]\ncommand = ['python3', 'app.py']\n{QUICK}")),
+    );
+
+    let endpoint = shop.get("/env/OFREP_ENDPOINT");
+    let evaluate = || -> Value {
+        let url = format!("{endpoint}ofrep/v1/evaluate/flags/checkout");
+        let body = r#"{"context":{"targetingKey":"ada"}}"#;
+        let answer = shop.sh(&format!("curl -s --noproxy '*' -d '{body}' '{url}'"));
+        serde_json::from_str(&answer).unwrap()
+    };
+    dev.wait_until("the flag is unknown", |_| evaluate()["errorCode"] == "FLAG_NOT_FOUND");
+
+    for (switch, value) in [("--on", true), ("--off", false)] {
+        dev.ok(&["flag", "set", "shop", "checkout", switch]);
+        dev.wait_until(&format!("the flag is {value}"), |_| evaluate()["value"] == value);
+    }
+    assert_eq!(dev.get("/v1/rollouts")["items"].as_array().unwrap().len(), 1);
 }

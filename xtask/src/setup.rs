@@ -114,6 +114,8 @@ const TEST_NEEDS: &[Need] = &[
         why: "the shell of the images of tests",
         sign: Sign::File(&["/usr/share/doc"], "busybox-static"),
     },
+    Need { package: "pebble", why: "the ACME authority of tests", sign: Sign::Program("pebble") },
+    Need { package: "umoci", why: "makes images that tests deploy", sign: Sign::Program("umoci") },
     Need { package: "systemd", why: "checks the units", sign: Sign::Program("systemd-analyze") },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "perl", why: "runs scripts of tests", sign: Sign::Program("perl") },
@@ -162,8 +164,6 @@ const FULL_TEST_NEEDS: &[Need] = &[
         why: "a service that tests deploy",
         sign: Sign::File(&["/usr/bin"], "redis-check-rdb"),
     },
-    Need { package: "pebble", why: "the ACME authority of tests", sign: Sign::Program("pebble") },
-    Need { package: "umoci", why: "makes images that tests deploy", sign: Sign::Program("umoci") },
     Need {
         package: "golang-go",
         why: "builds a project that tests deploy",
@@ -208,7 +208,7 @@ const HELPS: &[Help] = &[
     Help {
         need: Need {
             package: "python3-venv",
-            why: "brings cargo-deny and cargo-nextest prebuilt",
+            why: "brings cargo-deny, cargo-nextest and typos prebuilt",
             sign: Sign::File(
                 &["/usr/lib/python3*/ensurepip", "/usr/local/lib/python3*/ensurepip"],
                 "__init__.py",
@@ -228,9 +228,11 @@ impl Sign {
             }
             Sign::File(folders, beginning) => {
                 // Also searches `LIBCLANG_PATH`, as the binding generator does.
-                let named = env::var_os("LIBCLANG_PATH")
-                    .filter(|_| *beginning == "libclang.so")
-                    .map(PathBuf::from);
+                let named = if *beginning == "libclang.so" {
+                    env::var_os("LIBCLANG_PATH").map(PathBuf::from)
+                } else {
+                    None
+                };
                 let folders = folders.iter().flat_map(|pattern| expand(pattern)).chain(named);
                 folders
                     .into_iter()

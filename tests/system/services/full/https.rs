@@ -4,115 +4,15 @@
 use std::{
     net::{SocketAddr, TcpListener},
     os::{fd::AsRawFd as _, unix::process::CommandExt as _},
-    process::{Child, Stdio},
+    process::Stdio,
     sync::mpsc,
 };
 
 use super::*;
-use crate::harness::free_port;
-
-const NAME: &str = "shop.example.test";
-
-/// A running pebble with its DNS server. Both are stopped on drop.
-struct Authority {
-    processes: [Child; 2],
-    directory: SocketAddr,
-    management: SocketAddr,
-    dns_management: SocketAddr,
-}
-
-impl Authority {
-    /// Starts an authority whose certificates last 40 seconds. It validates a new challenge on
-    /// `http_port` for every order.
-    fn start(shop: &Shop, http_port: u16) -> Self {
-        let [directory, management, dns, dns_management] = [(); 4].map(|()| free_port());
-        shop.sh("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -keyout pebble.key -out pebble.pem \
-                 -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE");
-        let config = serde_json::json!({ "pebble": {
-            "listenAddress": directory, "managementListenAddress": management, "certificate": "pebble.pem", "privateKey": "pebble.key",
-            "httpPort": http_port, "tlsPort": 1, "certificateValidityPeriod": 40,
-        }});
-        fs::write(shop.client.folder.path().join("pebble.json"), config.to_string()).unwrap();
-
-        let start = |line: String| {
-            let mut command = Command::new("env");
-            let log = shop.client.open_log("pebble");
-            command
-                .args(line.split(' '))
-                .current_dir(shop.client.folder.path())
-                .stdout(log.try_clone().unwrap())
-                .stderr(log)
-                .spawn()
-                .unwrap()
-        };
-
-        let processes = [
-            format!(
-                "pebble-challtestsrv -dns01={dns} -management={dns_management} -http01= -https01= -tlsalpn01= -defaultIPv6="
-            ),
-            format!(
-                "PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver {dns}"
-            ),
-        ];
-
-        let authority =
-            Self { processes: processes.map(start), directory, management, dns_management };
-        shop.client.wait_until("pebble listens", |_| {
-            [directory, management, dns_management]
-                .iter()
-                .all(|port| TcpStream::connect(port).is_ok())
-        });
-        authority
-    }
-
-    /// Makes every DNS name resolve to `gateway`.
-    fn point_to(&self, shop: &Shop, gateway: SocketAddr) {
-        shop.sh(&format!(
-            r#"curl -sf --noproxy '*' -d '{{"ip":"{}"}}' http://{}/set-default-ipv4"#,
-            gateway.ip(),
-            self.dns_management
-        ));
-    }
-}
-
-impl Drop for Authority {
-    fn drop(&mut self) {
-        self.processes
-            .iter_mut()
-            .for_each(|process| _ = process.kill().and_then(|()| process.wait()));
-    }
-}
-
-/// Makes a request over a new connection, verified by `root`. Returns the certificate.
-fn visit(root: &str, gateway: SocketAddr) -> reqwest::Result<Vec<u8>> {
-    let client = reqwest::Client::builder().no_proxy().tls_info(true).resolve(NAME, gateway);
-    let client =
-        client.tls_certs_only([reqwest::Certificate::from_pem(root.as_bytes())?]).build()?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let answer = client
-            .get(format!("https://{NAME}:{}/up", gateway.port()))
-            .send()
-            .await?
-            .error_for_status()?;
-        assert_eq!(answer.version(), reqwest::Version::HTTP_2);
-        Ok(answer
-            .extensions()
-            .get::<reqwest::tls::TlsInfo>()
-            .unwrap()
-            .peer_certificate()
-            .unwrap()
-            .to_vec())
-    })
-}
-
-fn serving_shop(setup: Setup) -> (Servers, Shop) {
-    let servers = Servers::start(Setup { agents: 1, gateway: true, ..setup });
-    let shop = Shop::create(&servers.at(1));
-    shop.assert_deployed(
-        &shop.deploy(&format!("[service.web]\ncommand = ['python3', 'app.py']\n{QUICK}")),
-    );
-    (servers, shop)
-}
+use crate::{
+    harness::free_port,
+    services::acme::{Authority, NAME, serving_shop, visit},
+};
 
 #[test]
 fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() {
@@ -142,12 +42,8 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
         );
     }
     let authority = Authority::start(&shop, http);
-    let root =
-        shop.sh(&format!("curl -sfk --noproxy '*' https://{}/roots/0", authority.management));
-    let add = format!(
-        "cert add {NAME} --env production --authority https://{}/dir --authority-ca pebble.pem",
-        authority.directory
-    );
+    let root = authority.root(&shop);
+    let add = authority.order_command();
     let add = Vec::from_iter(add.split(' '));
 
     authority.point_to(&shop, at(5, http));
