@@ -31,7 +31,7 @@ mod transport;
 
 pub use config::{GatewayConfig, Limits, Listener};
 pub use routes::table::TableHandle;
-pub use server::listen::{Gateway, GatewayError};
+pub use server::{error::GatewayError, gateway::Gateway};
 pub use swell_system::metrics::Metric;
 pub use telemetry::metrics::METRICS;
 

@@ -75,15 +75,14 @@ impl Keeper {
         let data_dir = config.data_dir.clone();
         let serves_any_host =
             config.listeners.iter().any(|listener| listener.tls && listener.service.is_some());
-        let (good, thumbprints, problems) = Default::default();
         let mut keeper = Self {
             live,
             files,
             data_dir,
             serves_any_host,
-            good,
-            thumbprints,
-            problems,
+            good: BTreeMap::new(),
+            thumbprints: HashMap::new(),
+            problems: BTreeMap::new(),
             is_unsaved: false,
             offered_in: load_generations(config.data_dir.as_deref()),
             outdated: BTreeMap::new(),
@@ -94,8 +93,11 @@ impl Keeper {
             .inspect_err(|error| tracing::warn!(error, "starting without the saved certificates"))
             .unwrap_or_default();
         for (source, pem) in saved {
-            if !matches!(&source, Source::File(path) if !keeper.files.iter().any(|(chain, _)| chain == path))
-            {
+            let is_configured = match &source {
+                Source::Cluster(_) => true,
+                Source::File(path) => keeper.files.iter().any(|(chain, _)| chain == path),
+            };
+            if is_configured {
                 keeper.accept(source, pem).ok();
             }
         }
@@ -103,7 +105,9 @@ impl Keeper {
         keeper.refresh();
         let unusable = keeper.problems.iter().find(|(source, _)| !keeper.good.contains_key(source));
         match unusable {
-            Some((source, why)) => Err(format!("the certificate {}: {why}", name_of(source))),
+            Some((source, why)) => {
+                Err(format!("failed to load the certificate {}: {why}", name_of(source)))
+            }
             None => Ok(keeper),
         }
     }
@@ -116,7 +120,10 @@ impl Keeper {
             {
                 tracing::debug!(error, "failed to ask for certificates, serving the last ones");
             }
-            let refreshed = tokio::task::spawn_blocking(move || (self.refresh(), self).1);
+            let refreshed = tokio::task::spawn_blocking(move || {
+                self.refresh();
+                self
+            });
             let Ok(keeper) = refreshed.await else {
                 return tracing::error!(
                     "certificates are no longer renewed; please report this defect"
@@ -154,17 +161,18 @@ impl Keeper {
             .filter_map(|offer| Some((offer.host.to_string(), offer.thumbprint.clone()?)))
             .collect();
         if !wanted.is_empty() {
-            let answer = ask(servers, &wanted).await?;
-            if answer.0 != generation {
-                return Err("the cluster was just restored".to_owned());
+            let (later_generation, with_keys) = ask(servers, &wanted).await?;
+            if later_generation != generation {
+                return Err("the cluster was restored from a backup during the request".to_owned());
             }
-            offers = answer.1;
+            offers = with_keys;
         }
 
         self.drop_removed(generation, &offers);
         for (host, pem) in offers.into_iter().filter_map(|offer| Some((offer.host, offer.pem?))) {
             if self.is_renewed_since(generation, &host, &pem) {
-                self.outdated.insert(host, Digest::of(pem.0.as_bytes()));
+                let (chain, _) = pem;
+                self.outdated.insert(host, Digest::of(chain.as_bytes()));
             } else {
                 self.accept(Source::Cluster(host), pem)?;
             }
@@ -198,8 +206,7 @@ impl Keeper {
         let Some((_, own)) = self.good.get(&Source::Cluster(host.clone())) else { return false };
         let limit = own.not_before.min(Timestamp(generation.saturating_mul(1000)));
         Timestamp(unix_ms()) < own.not_after
-            && SiteCertificate::parse(&pem.0, &pem.1)
-                .is_ok_and(|offered| offered.not_before < limit)
+            && parse(pem).is_ok_and(|offered| offered.not_before < limit)
     }
 
     /// Accepts `pem` as the certificate of `source`, unless it cannot be parsed. An expired or not
@@ -210,12 +217,11 @@ impl Keeper {
             return Ok(());
         }
 
-        let certificate =
-            SiteCertificate::parse(&pem.0, &pem.1).map_err(|error| error.to_string())?;
+        let certificate = parse(&pem)?;
         let is_valid =
             |one: &SiteCertificate| (one.not_before..one.not_after).contains(&Timestamp(unix_ms()));
         if !is_valid(&certificate) && before.is_some_and(|(_, before)| is_valid(before)) {
-            return Err("it has expired, or is not valid yet".to_owned());
+            return Err("the certificate has expired, or is not valid yet".to_owned());
         }
 
         tracing::info!(
@@ -236,13 +242,17 @@ impl Keeper {
             let source = Source::File(chain.clone());
             let accepted =
                 read(&chain).and_then(|chain| self.accept(source.clone(), (chain, read(&key)?)));
-            problems.extend(accepted.err().map(|why| (source, why)));
+            if let Err(why) = accepted {
+                problems.insert(source, why);
+            }
         }
 
         for (source, (_, SiteCertificate { not_before, not_after, .. })) in &self.good {
             if not_after.since(now) <= ENDS_SOON.min(Millis(not_after.since(*not_before).0 / 4)) {
                 let end = jiff::Timestamp::from_millisecond(not_after.0 as i64).unwrap_or_default();
-                problems.entry(source.clone()).or_insert(format!("it expires at {end}"));
+                problems
+                    .entry(source.clone())
+                    .or_insert(format!("the certificate expires at {end}"));
             }
         }
         for (source, problem) in
@@ -310,6 +320,11 @@ impl Keeper {
             .map_err(|error| chain(&error))?;
         rmp_serde::from_slice(&plain).map_err(|error| chain(&error))
     }
+}
+
+fn parse(pem: &Pem) -> Result<SiteCertificate, String> {
+    let (chain, key) = pem;
+    SiteCertificate::parse(chain, key).map_err(|error| error.to_string())
 }
 
 fn load_generations(data: Option<&Path>) -> BTreeMap<HostName, u64> {

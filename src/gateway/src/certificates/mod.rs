@@ -80,3 +80,21 @@ impl ResolvesServerCert for Certificates {
         )
     }
 }
+
+#[cfg(test)]
+impl Certificates {
+    /// A self-signed certificate for `host`, as if the account with `thumbprint` had ordered it.
+    pub fn ordered_for(host: &str, thumbprint: &str) -> Arc<Self> {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let params = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+        let chain = params.self_signed(&key).unwrap().pem();
+        let certificate =
+            swell_security::site::SiteCertificate::parse(&chain, &key.serialize_pem()).unwrap();
+
+        Arc::new(Self(ArcSwap::from_pointee(Live {
+            by_name: HashMap::from([(host.to_owned(), certificate.key)]),
+            thumbprints: HashMap::from([(host.to_owned(), thumbprint.to_owned())]),
+            ..Live::default()
+        })))
+    }
+}

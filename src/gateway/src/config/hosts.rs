@@ -26,23 +26,27 @@ impl Hosts {
     /// A message that says what is wrong and how to correct it.
     pub fn name(&mut self, host: &str, service: &str) -> Result<(), String> {
         let (name, path) = host.split_at(host.find('/').unwrap_or(host.len()));
-        let (Ok(name), true) =
-            (name.parse::<HostName>(), is_plain(path) && !path.contains(['*', '?', '%', ' ']))
-        else {
-            return Err(format!(
-                "`{host}` is not a host name; write one such as shop.example.com or shop.example.com/api, without scheme, port or `*`"
-            ));
+        let invalid = || {
+            format!(
+                "`{host}` is not a host name; write one such as shop.example.com or \
+                 shop.example.com/api, without scheme, port or `*`"
+            )
         };
+        let name = name.parse::<HostName>().map_err(|_| invalid())?;
+        if !is_plain(path) || path.contains(['*', '?', '%', ' ']) {
+            return Err(invalid());
+        }
 
-        let service =
-            service.parse().map_err(|error| format!("the host {host} leads nowhere: {error}"))?;
+        let service = service
+            .parse()
+            .map_err(|error| format!("the service for the host {host} is invalid: {error}"))?;
         match self
             .named
             .entry(name.to_string())
             .or_default()
             .insert(path.trim_end_matches('/').to_owned(), service)
         {
-            Some(_) => Err(format!("the host {host} is named twice; remove one")),
+            Some(_) => Err(format!("the host {host} is configured twice; remove one entry")),
             None => Ok(()),
         }
     }

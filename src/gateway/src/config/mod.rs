@@ -132,7 +132,9 @@ impl GatewayConfig {
             }
             (None, false) => {
                 return Err(
-                    "hosts are named, but `service` takes every request; remove one of them".into(),
+                    "`service` takes every request, so `host` and `env` would have no effect; \
+                     remove either `service` or those settings"
+                        .into(),
                 );
             }
             _ => {}
@@ -140,12 +142,12 @@ impl GatewayConfig {
 
         if !self.certificate_files.is_empty() && !self.listeners.iter().any(|listener| listener.tls)
         {
-            return Err(
-                "certificates are named, but no address serves HTTPS; add --https 0.0.0.0:443 (`https` in the file)".into()
-            );
+            return Err("certificates are configured, but no address serves HTTPS; \
+                 add --https 0.0.0.0:443 (`https` in the file)"
+                .into());
         }
         if self.limits.header_bytes_max.0 < 8 << 10 {
-            return Err("`header_bytes_max` is below 8 KiB, the least".into());
+            return Err("`header_bytes_max` must be at least 8 KiB".into());
         }
         Ok(())
     }

@@ -111,11 +111,15 @@ mod tests {
         let budget = RetryBudget::new(1);
         let spend_all = |now_ms| (0..10_000).take_while(|_| budget.spend(now_ms)).count();
         assert_eq!(spend_all(1), 100);
-        (0..1000).for_each(|_| budget.earn());
+        for _ in 0..1000 {
+            budget.earn();
+        }
         assert_eq!(spend_all(1), 200);
         assert_eq!(spend_all(1001), 10);
         assert_eq!(spend_all(9_000_000), 100, "what a quiet time adds is bounded");
-        (0..1_000_000).for_each(|_| budget.earn());
+        for _ in 0..1_000_000 {
+            budget.earn();
+        }
         assert_eq!(spend_all(9_000_000), 1000);
     }
 }

@@ -32,7 +32,7 @@ pub enum BodyError {
     #[error("the body stalled for too long; send faster or raise `idle_timeout`")]
     Stalled,
     /// The sender closed the connection or sent invalid data.
-    #[error("the body broke off: its sender closed the connection or sent invalid data")]
+    #[error("the body is incomplete: its sender closed the connection or sent invalid data")]
     BrokenOff,
 }
 

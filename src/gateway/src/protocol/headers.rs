@@ -96,12 +96,12 @@ impl Peer {
     fn parse_host(&self, text: &str) -> Result<Host, &'static str> {
         const INVALID: &str = "an invalid `Host` field";
         if text.len() > HOST_BYTES_MAX {
-            return Err("a host that is longer than any name");
+            return Err("a host name that is too long");
         }
 
         let authority: Authority = text.parse().map_err(|_| INVALID)?;
         if text.contains('@') {
-            return Err("a host with user information");
+            return Err("a user name (`user@`) in its host");
         }
 
         Ok(Host {
@@ -145,7 +145,7 @@ pub fn upgrade_wanted<B>(request: &Request<B>) -> Option<HeaderValue> {
     let refused = protocol.to_str().map_or(true, |p| {
         p.split(',').any(|p| p.trim().get(..2).is_some_and(|h| h.eq_ignore_ascii_case("h2")))
     });
-    (asked && one && !refused).then(|| protocol.clone())
+    if asked && one && !refused { Some(protocol.clone()) } else { None }
 }
 
 /// Whether a request has either no transfer coding, or exactly one `chunked` and no length.

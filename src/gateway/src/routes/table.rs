@@ -215,17 +215,17 @@ impl TableHandle {
             has_other_hosts |= live.set(key, service);
         }
 
-        (live.state_version, live.hash) = (source.routes.state_version, source.routes.hash());
+        live.state_version = source.routes.state_version;
+        live.hash = source.routes.hash();
         if has_other_hosts {
             live.examples = examples(&live.hosts, &source.routes);
         }
 
         let state_version = live.state_version;
         self.0.live.store(Arc::new(live));
-        changed
-            .iter()
-            .filter_map(|key| before.service(key))
-            .for_each(|service| service.is_replaced.store(true, SeqCst));
+        for service in changed.iter().filter_map(|key| before.service(key)) {
+            service.is_replaced.store(true, SeqCst);
+        }
         drop(before);
         source.note_unsaved(changed, is_whole);
         source.forget_unused(&self.0.meters);
@@ -375,7 +375,7 @@ impl TableHandle {
                 instances.iter().filter(|instance| instance.state == InstanceState::Serving)
             {
                 let Some(endpoint) = endpoint_at(instance.address, release, endpoints) else {
-                    tracing::warn!(target_name = %instance.target, address = %instance.address, "instance left out, its address cannot be in a URI");
+                    tracing::warn!(target_name = %instance.target, address = %instance.address, "instance ignored, its address is not valid in a URI");
                     continue;
                 };
                 let release = Arc::clone(&shared);

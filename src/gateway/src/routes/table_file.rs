@@ -51,7 +51,7 @@ pub fn load(path: &Path) -> Result<Option<SavedTable>, Error> {
             // before starting a new file of changes.
             Ok(_) | Err(UpdateError::Outdated { .. }) => {}
             Err(error) => {
-                tracing::warn!(%error, "saved changes of routes left out");
+                tracing::warn!(%error, "failed to apply a saved route change, ignoring the rest");
                 break;
             }
         }

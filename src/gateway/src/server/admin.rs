@@ -61,7 +61,7 @@ impl Admin {
             },
             _ => problem(
                 StatusCode::NOT_FOUND,
-                "no such admin endpoint; there are /livez, /readyz, /metrics and /routes",
+                "no such admin endpoint; use /livez, /readyz, /metrics or /routes",
             ),
         }
     }
@@ -74,7 +74,7 @@ impl Admin {
         if state_version == StateVersion::default() {
             return problem(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the gateway has no routes yet, it waits for a server",
+                "the gateway has no routes yet and is waiting for a server",
             );
         }
 
@@ -108,11 +108,10 @@ impl Admin {
 fn without_secrets(table: &RouteTable) -> RouteTable {
     let services = table.services().iter().map(|(key, route)| {
         let mut route = Arc::clone(route);
-        if route.split.is_some() {
-            Arc::make_mut(&mut route)
-                .split
-                .iter_mut()
-                .for_each(|split| Arc::make_mut(split).secret = Digest::default());
+        if route.split.is_some()
+            && let Some(split) = &mut Arc::make_mut(&mut route).split
+        {
+            Arc::make_mut(split).secret = Digest::default();
         }
         (key.clone(), route)
     });

@@ -71,6 +71,25 @@ pub struct Identity {
     pub serves: ServedServices,
 }
 
+impl Identity {
+    /// The first message of a session. `saved` is the state version of the table on disk.
+    fn hello(&self, table: &TableHandle, saved: Option<StateVersion>) -> GatewayHello {
+        let live = table.load();
+        GatewayHello {
+            version: PROTOCOL_VERSION,
+            gateway: self.gateway.clone(),
+            name: self.name.clone(),
+            region: self.region.clone(),
+            zone: self.zone.clone(),
+            addresses: self.addresses.clone(),
+            serves: self.serves.clone(),
+            state_version: live.state_version,
+            hash: live.hash,
+            saved,
+        }
+    }
+}
+
 /// Keeps a session with one of the servers until `stop`, trying them in turn with exponential
 /// backoff. `saved` gives the state version of the table on disk.
 pub async fn keep(
@@ -140,22 +159,8 @@ async fn one_session(
 ) -> Result<std::convert::Infallible, SessionEnd> {
     let mut session = servers.connect::<ServerToGateway, GatewayToServer>(&Client::GATEWAY).await?;
     let server = &servers.url(session.server());
-    let (state_version, hash) = {
-        let held = table.load();
-        (held.state_version, held.hash)
-    };
-    let hello = GatewayHello {
-        version: PROTOCOL_VERSION,
-        gateway: identity.gateway.clone(),
-        name: identity.name.clone(),
-        region: identity.region.clone(),
-        zone: identity.zone.clone(),
-        addresses: identity.addresses.clone(),
-        serves: identity.serves.clone(),
-        state_version,
-        hash,
-        saved: *saved.borrow_and_update(),
-    };
+    let hello = identity.hello(table, *saved.borrow_and_update());
+    let state_version = hello.state_version;
     session.send(&GatewayToServer::Hello(hello)).await?;
     tracing::info!(%server, %state_version, "session opened");
 

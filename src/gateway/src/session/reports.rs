@@ -39,7 +39,9 @@ mod tests {
     fn message_of_full_reports_is_far_smaller_than_a_frame() {
         let shares = Shares { weight: Weight(500_000), paired: Weight::ALL };
         let mut baseline = Totals::default();
-        (0..1000).for_each(|_| baseline.record(Outcome { failed: false, latency_us: Some(1) }));
+        for _ in 0..1000 {
+            baseline.record(Outcome { failed: false, latency_us: Some(1) });
+        }
         let began_ms = 1_800_000_000_000;
         let mut recorder = Recorder::new(shares, Limits::default(), 0, baseline, began_ms);
         for request in 0..20_000_u64 {

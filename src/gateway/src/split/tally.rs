@@ -63,7 +63,8 @@ impl Tally {
 
     /// Starts the clock of an attempt.
     pub fn begin(&mut self, instance: Arc<Candidate>, now: Instant) {
-        (self.instance, self.began) = (Some(instance), Some(now));
+        self.instance = Some(instance);
+        self.began = Some(now);
     }
 
     /// Ends the attempt and the request, when the response headers have arrived.
@@ -95,13 +96,17 @@ impl Tally {
             return;
         }
         instance.meter.broken(!self.is_tester && !self.outcome.failed);
-        if let Some((trial, user)) = self.judged.as_ref().filter(|_| !self.outcome.failed) {
+        if !self.outcome.failed
+            && let Some((trial, user)) = &self.judged
+        {
             trial.record_broken(*user, unix_ms());
         }
     }
 
     fn end_attempt(&mut self, now_ms: u64, ending: impl FnOnce(u64) -> Ending) {
-        let (Some(instance), Some(began)) = (&self.instance, self.began.take()) else { return };
+        let Some(began) = self.began.take() else { return };
+        let Some(instance) = &self.instance else { return };
+
         let waited_us = self.upload.as_ref().map_or(0, |upload| upload.waited_us());
         let ending = ending((began.elapsed().as_micros() as u64).saturating_sub(waited_us));
         instance.meter.count(now_ms / 1000, ending, self.is_tester);

@@ -85,7 +85,7 @@ pub struct AccessLog {
 impl AccessLog {
     /// Appends to the file at `path`, or writes to standard output if `path` is `-`.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        let file = (path != Path::new("-")).then(|| append(&path)).transpose()?;
+        let file = if path == Path::new("-") { None } else { Some(append(&path)?) };
         let (lines, waiting) = sync_channel(WAITING_MAX);
         let dropped = Arc::<AtomicU64>::default();
         let counted = Arc::clone(&dropped);

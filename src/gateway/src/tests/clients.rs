@@ -51,7 +51,8 @@ async fn stalled_upload_is_not_the_fault_of_the_instance() {
     })
     .await;
     let mut config = config();
-    (config.limits.response_timeout, config.limits.idle_timeout) = (Millis(1500), Millis(3000));
+    config.limits.response_timeout = Millis(1500);
+    config.limits.idle_timeout = Millis(3000);
 
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[upstream.address])).unwrap();

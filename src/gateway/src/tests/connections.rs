@@ -56,8 +56,8 @@ async fn ask(
 ) -> (Running, Arc<Connections>) {
     let (address, connections) = counting().await;
     let mut config = config();
-    (config.limits.upstream_idle_max, config.limits.upstream_idle_timeout) =
-        (idle_max, idle_timeout);
+    config.limits.upstream_idle_max = idle_max;
+    config.limits.upstream_idle_timeout = idle_timeout;
 
     let gateway = Running::with(config).await;
     let client = client();

@@ -20,15 +20,15 @@ async fn mirror() -> Upstream {
     Upstream::start(|request| async move {
         let (parts, body) = request.into_parts();
         let mut seen = format!("{} {}\n", parts.method, parts.uri);
-        parts.headers.iter().for_each(|(name, value)| {
-            seen.push_str(&format!("{name}: {}\n", value.to_str().unwrap()))
-        });
+        for (name, value) in &parts.headers {
+            seen.push_str(&format!("{name}: {}\n", value.to_str().unwrap()));
+        }
         let body = body.collect().await.unwrap();
         let trailers = body.trailers().cloned().unwrap_or_default();
         seen.push_str(&format!("\n{}", String::from_utf8_lossy(&body.to_bytes())));
-        trailers.iter().for_each(|(name, value)| {
-            seen.push_str(&format!("\ntrailer {name}: {}", value.to_str().unwrap()))
-        });
+        for (name, value) in &trailers {
+            seen.push_str(&format!("\ntrailer {name}: {}", value.to_str().unwrap()));
+        }
         reply(seen)
     })
     .await
@@ -81,7 +81,7 @@ async fn request_is_routed_by_host() {
     assert!(
         status == 404
             && body.contains(
-                "no service has the host nobody.example; known: blog.example, web.blog.prod, web.idle.prod, web.shop.prod"
+                "no service has the host nobody.example; known hosts: blog.example, web.blog.prod, web.idle.prod, web.shop.prod"
             ),
         "{status} {body}"
     );

@@ -46,8 +46,8 @@ async fn pinned() -> (Running, Upstream, Arc<Mutex<Vec<String>>>) {
     .await;
 
     let mut config = config();
-    (config.listeners[0].service, config.hosts) =
-        (Some(SERVICE.parse().unwrap()), Default::default());
+    config.listeners[0].service = Some(SERVICE.parse().unwrap());
+    config.hosts = Default::default();
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[upstream.address])).unwrap();
     (gateway, upstream, paths)

@@ -90,7 +90,9 @@ async fn no_request_fails_while_tables_are_swapped() {
             .into_iter()
             .map(|address| instance(address, "a"))
             .collect();
-        instances.iter_mut().take(2).for_each(|old| old.state = InstanceState::Draining);
+        for old in instances.iter_mut().take(2) {
+            old.state = InstanceState::Draining;
+        }
         let both = table(swap + 2, vec![route(SERVICE, instances)]);
         gateway.table.apply(&both).unwrap();
         load.reaches(8).await;

@@ -58,9 +58,15 @@ struct Connection {
 }
 
 #[derive(Debug)]
+struct IdleConnection {
+    connection: Connection,
+    since: Instant,
+}
+
+#[derive(Debug)]
 struct IdleConnections {
-    /// The idle connections, oldest first, each with the time at which it became idle.
-    by_address: Mutex<HashMap<SocketAddr, Vec<(Connection, Instant)>>>,
+    /// The idle connections, oldest first.
+    by_address: Mutex<HashMap<SocketAddr, Vec<IdleConnection>>>,
     /// Maximum idle connections per address.
     count_max: usize,
     timeout: Duration,
@@ -220,8 +226,9 @@ impl Upstream {
 }
 
 impl IdleConnections {
-    fn is_usable(&self, (connection, since): &(Connection, Instant), now: Instant) -> bool {
-        connection.sender.is_ready() && now.saturating_duration_since(*since) < self.timeout
+    fn is_usable(&self, idle: &IdleConnection, now: Instant) -> bool {
+        idle.connection.sender.is_ready()
+            && now.saturating_duration_since(idle.since) < self.timeout
     }
 
     /// Takes the connection that was used last, so that surplus ones time out.
@@ -230,7 +237,7 @@ impl IdleConnections {
         let connections = by_address.get_mut(&address)?;
         std::iter::from_fn(|| connections.pop())
             .find(|kept| self.is_usable(kept, now))
-            .map(|(connection, _)| connection)
+            .map(|kept| kept.connection)
     }
 
     /// Returns a connection to the pool once its response has ended. A short response has already
@@ -251,7 +258,7 @@ impl IdleConnections {
         let mut by_address = lock(&self.by_address);
         let connections = by_address.entry(address).or_default();
         if connections.len() < self.count_max {
-            connections.push((connection, Instant::now()));
+            connections.push(IdleConnection { connection, since: Instant::now() });
         }
     }
 }

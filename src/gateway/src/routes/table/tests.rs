@@ -3,6 +3,7 @@
 use super::*;
 use crate::tests::support::{instance, route, table};
 use std::collections::BTreeMap;
+use swell_model::routing::table::Instance;
 
 fn handle() -> TableHandle {
     TableHandle::new(Place::default(), Default::default(), Arc::default())
@@ -12,8 +13,10 @@ fn handle() -> TableHandle {
 fn change(
     handle: &TableHandle,
     index: u64,
-    (key, route): (ServiceKey, Arc<ServiceRoute>),
+    service: &str,
+    instances: Vec<Instance>,
 ) -> RouteUpdate {
+    let (key, route) = route(service, instances);
     let mut after = handle.routes();
     let from = handle.state_version();
     after.insert(key.clone(), Arc::clone(&route));
@@ -59,7 +62,7 @@ fn update_keeps_services_that_did_not_change() {
 
     let before = Arc::clone(&handle.load());
     let shop: ServiceKey = "shop/prod/web".parse().unwrap();
-    handle.update(change(&handle, 2, route("shop/prod/web", vec![at(3)]))).unwrap();
+    handle.update(change(&handle, 2, "shop/prod/web", vec![at(3)])).unwrap();
     let now = handle.load();
     let same = |key: &str| {
         let key = key.parse().unwrap();
@@ -146,8 +149,8 @@ fn changes_to_save_lead_from_the_saved_routes_to_those_in_force() {
 
     assert_eq!(handle.changes_to_save(), None, "nothing was saved");
     let mut saved = handle.routes_to_save();
-    handle.update(change(&handle, 2, route("shop/prod/web", vec![at(3)]))).unwrap();
-    handle.update(change(&handle, 3, route("shop/prod/web", vec![at(4)]))).unwrap();
+    handle.update(change(&handle, 2, "shop/prod/web", vec![at(3)])).unwrap();
+    handle.update(change(&handle, 3, "shop/prod/web", vec![at(4)])).unwrap();
 
     let changes = handle.changes_to_save().unwrap();
     assert_eq!(changes.services.len(), 1);

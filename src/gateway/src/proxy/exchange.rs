@@ -1,0 +1,78 @@
+//! The state of one request, which each stage leaves for the later ones.
+
+use std::sync::Arc;
+
+use hyper::{Response, Version, body::Incoming, header::HeaderValue, upgrade::OnUpgrade};
+
+use super::{inbound::Inbound, state::Proxy};
+use crate::{
+    instances::{balance::Candidate, endpoint::InFlight},
+    routes::table::LiveService,
+    split::{tally::Tally, visitor::Visitor},
+    telemetry::access_log::Line,
+    transport::{outgoing::Outgoing, response_body::ResponseBody},
+};
+
+/// A response on its way to the client.
+pub type ProxyResponse = Response<ResponseBody>;
+
+/// What is known about one request, from its arrival until its response headers are ready.
+///
+/// Every request pays for the size of this struct, so box a large field that few requests use.
+pub struct Exchange<'a> {
+    pub proxy: &'a Proxy,
+    pub inbound: &'a Arc<Inbound>,
+    /// The HTTP version that the client speaks.
+    pub version: Version,
+    /// The unfinished line of the access log, if the gateway keeps one.
+    pub log_line: Option<Box<Line>>,
+    pub visitor: Visitor,
+    /// The date of the client's cached copy, from `If-Modified-Since`.
+    pub cached_date: Option<HeaderValue>,
+    /// Whether the request has a body that was not read to its end.
+    pub is_uploading: bool,
+    /// Whether the gateway refused the request as malformed.
+    pub is_malformed: bool,
+    pub upgrade: Option<Upgrade>,
+    /// The service, once forwarding to it has succeeded or failed.
+    pub service: Option<Arc<LiveService>>,
+    /// The instance of the last attempt that has ended.
+    pub instance: Option<Arc<Candidate>>,
+}
+
+impl<'a> Exchange<'a> {
+    pub fn new(proxy: &'a Proxy, inbound: &'a Arc<Inbound>, version: Version) -> Self {
+        Self {
+            proxy,
+            inbound,
+            version,
+            log_line: None,
+            visitor: Visitor::default(),
+            cached_date: None,
+            is_uploading: false,
+            is_malformed: false,
+            upgrade: None,
+            service: None,
+            instance: None,
+        }
+    }
+}
+
+/// A client's request to change the protocol.
+pub struct Upgrade {
+    pub protocol: HeaderValue,
+    pub client_side: OnUpgrade,
+}
+
+/// A request that is ready to be sent to an instance of `service`.
+pub struct Routed {
+    pub service: Arc<LiveService>,
+    pub outgoing: Outgoing,
+}
+
+/// An instance's response, of which only the headers have been read.
+pub struct Answered {
+    pub response: Response<Incoming>,
+    pub in_flight: InFlight,
+    pub tally: Tally,
+}

@@ -1,0 +1,43 @@
+//! The state that all requests on one client connection share.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::{protocol::headers::Peer, telemetry::measure::Meters};
+use swell_model::routing::table::ServiceKey;
+
+/// A client's connection, counted while it or its tunnel is open.
+#[derive(Debug)]
+pub struct Inbound {
+    pub peer: Peer,
+    /// Whether its last request has a body that was not read to its end.
+    pub is_uploading: Arc<AtomicBool>,
+    /// The service that gets every request, or `None` to route by host.
+    pub pinned: Option<Arc<ServiceKey>>,
+    meters: Arc<Meters>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Inbound {
+    /// A connection from `peer` to a listener that serves `pinned`, or any service if that is
+    /// `None`. The connection holds `permit` until it ends.
+    pub fn new(
+        peer: Peer,
+        pinned: Option<Arc<ServiceKey>>,
+        meters: Arc<Meters>,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        meters.connections.fetch_add(1, Relaxed);
+        Self { peer, is_uploading: Arc::default(), pinned, meters, _permit: permit }
+    }
+}
+
+impl Drop for Inbound {
+    fn drop(&mut self) {
+        self.meters.connections.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,233 @@
+//! Chooses an instance, sends the request, and retries it if that is safe. Each attempt is counted
+//! for its instance and its release.
+
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use hyper::{Response, StatusCode, body::Incoming};
+use tokio::time::Instant;
+
+use crate::{
+    clock::now_ms,
+    config::Limits,
+    instances::{
+        balance::Candidate,
+        pools::Wanted,
+        retry::{self, Failure},
+    },
+    protocol::body::BodyError,
+    proxy::{
+        exchange::{Answered, Exchange, Routed},
+        own_answer::OwnAnswer,
+    },
+    routes::table::LiveService,
+    split::tally::Tally,
+    transport::outgoing::Outgoing,
+};
+use swell_model::routing::table::ServiceKey;
+
+/// Sends a request to one instance after another until one answers or another attempt is not safe.
+pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<Answered, OwnAnswer> {
+    let proxy = exchange.proxy;
+    let Routed { service, outgoing } = routed;
+    let mut tried: Vec<SocketAddr> = Vec::new();
+    service.budget.earn();
+
+    // Use the current table. It may have changed while the body was read, or since the last
+    // attempt.
+    let (assignment, mut instance) =
+        proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
+    let wanted = assignment.wanted;
+    let mut tally = Tally::new(
+        assignment,
+        instance.as_ref().map(|(candidate, _)| &**candidate),
+        outgoing.body.upload().cloned(),
+    );
+
+    while let Some((candidate, in_flight)) = instance {
+        let now = Instant::now();
+        tally.begin(Arc::clone(&candidate), now.into_std());
+        let sent = proxy.upstream.send(&candidate.endpoint, outgoing, now).await;
+        let candidate = exchange.instance.insert(candidate);
+
+        let failure = match sent {
+            Ok(response)
+                if response.status() == StatusCode::SWITCHING_PROTOCOLS
+                    && exchange.upgrade.is_none() =>
+            {
+                Failure::Garbled
+            }
+            Ok(response) => {
+                count_response(candidate, &response, &mut tally);
+                return Ok(Answered { response, in_flight, tally });
+            }
+            Err(failure) => failure,
+        };
+
+        drop(in_flight);
+        count_failure(service, candidate, failure, outgoing.is_grpc, &mut tally);
+        let address = candidate.endpoint.address;
+        tried.push(address);
+        tracing::debug!(
+            service = %service.key,
+            release = %candidate.release,
+            %address,
+            ?failure,
+            attempt = tried.len(),
+            "attempt failed"
+        );
+
+        let may_retry = tried.len() < proxy.limits.attempts_max
+            && retry::may_retry(failure, &outgoing.method, outgoing.body.left())
+            && service.budget.spend(now_ms());
+        if !may_retry {
+            return Err(gave_up(failure, &service.key, outgoing, &proxy.limits));
+        }
+        proxy.meters.retries.fetch_add(1, Relaxed);
+        (_, instance) =
+            proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
+    }
+
+    // A request with a failed attempt has already counted against that release.
+    if tried.is_empty() && wanted != Wanted::Preview {
+        proxy.meters.unserved(&service.key);
+    }
+    Err(no_instance(&service.key, wanted))
+}
+
+/// Counts an answered attempt for its instance and its release.
+fn count_response(candidate: &Candidate, response: &Response<Incoming>, tally: &mut Tally) {
+    let status = response.status();
+    tally.answered(status);
+    candidate.endpoint.answered_in(response.version());
+    if matches!(status.as_u16(), 502..=504) {
+        candidate.endpoint.failed(now_ms());
+    } else {
+        candidate.endpoint.succeeded();
+    }
+}
+
+/// Counts an attempt without an answer against its instance and its release, unless the client is
+/// to blame.
+fn count_failure(
+    service: &LiveService,
+    candidate: &Candidate,
+    failure: Failure,
+    is_grpc: bool,
+    tally: &mut Tally,
+) {
+    // Any client can label its request as gRPC, so a protocol mismatch is not the instance's fault.
+    // An instance that has not responded yet is assumed to speak the same protocol as the others.
+    let others_speak_http1 =
+        || service.pools.iter().any(|other| other.endpoint.speaks_only_http1() == Some(true));
+    let is_wrong_protocol = is_grpc
+        && matches!(failure, Failure::Reset | Failure::Garbled)
+        && candidate.endpoint.speaks_only_http1().unwrap_or_else(others_speak_http1);
+    if failure == Failure::Client || is_wrong_protocol {
+        return tally.excused();
+    }
+
+    tally.unanswered();
+    if candidate.endpoint.failed(now_ms()) {
+        let address = candidate.endpoint.address;
+        tracing::warn!(release = %candidate.release, %address, ?failure, "instance ejected");
+    }
+}
+
+fn no_instance(key: &ServiceKey, wanted: Wanted) -> OwnAnswer {
+    let detail = match wanted {
+        Wanted::Preview => {
+            format!(
+                "the new release of {key} has no instance to preview yet; try again once its first wave is healthy"
+            )
+        }
+        _ => format!("no instance of {key} is serving; try again in a second"),
+    };
+    OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
+}
+
+/// The answer to a request whose last attempt ended in `failure`.
+fn gave_up(failure: Failure, key: &ServiceKey, outgoing: &Outgoing, limits: &Limits) -> OwnAnswer {
+    match failure {
+        Failure::Client => {
+            OwnAnswer::for_body(outgoing.body.failure().unwrap_or(BodyError::BrokenOff), limits)
+        }
+        Failure::NotConnected => {
+            let detail = format!(
+                "no instance of {key} could be reached and nothing was sent; try again in a second"
+            );
+            OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
+        }
+        Failure::TimedOut => {
+            let limit = limits.response_timeout;
+            OwnAnswer::refusal(
+                StatusCode::GATEWAY_TIMEOUT,
+                format!("the instance of {key} did not answer within {limit}"),
+            )
+        }
+        Failure::Reset => {
+            let detail = format!(
+                "the instance of {key} closed the connection before answering; the request may have had an effect"
+            );
+            OwnAnswer::refusal(StatusCode::BAD_GATEWAY, detail)
+        }
+        Failure::Garbled => OwnAnswer::refusal(
+            StatusCode::BAD_GATEWAY,
+            format!("the instance of {key} answered with invalid HTTP"),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Method;
+
+    use super::*;
+    use crate::{
+        proxy::testing::{Fixture, bare_outgoing},
+        tests::support,
+    };
+
+    fn routed_to(fixture: &Fixture, addresses: &[SocketAddr]) -> Routed {
+        fixture.proxy.table.apply(&support::to(1, addresses)).unwrap();
+        let table = fixture.proxy.table.load();
+        let service = Arc::clone(table.services().next().unwrap());
+        Routed { service, outgoing: bare_outgoing(Method::GET) }
+    }
+
+    #[tokio::test]
+    async fn exchange_names_the_instance_that_answered() {
+        let fixture = Fixture::local();
+        let mut exchange = fixture.exchange();
+        let instance = support::Upstream::named("shop").await;
+        let mut routed = routed_to(&fixture, &[instance.address]);
+
+        let answered = send(&mut exchange, &mut routed).await.unwrap();
+        assert_eq!(answered.response.status(), 200);
+        assert_eq!(exchange.instance.unwrap().endpoint.address, instance.address);
+    }
+
+    #[tokio::test]
+    async fn unreachable_instance_is_retried_up_to_the_limit() {
+        let mut fixture = Fixture::local();
+        fixture.proxy.limits.attempts_max = 2;
+        // Nothing can listen on port 0.
+        let mut routed = routed_to(&fixture, &[([127, 0, 0, 1], 0).into()]);
+
+        let answer = send(&mut fixture.exchange(), &mut routed).await.err().unwrap();
+        assert_eq!(answer.status(), 503);
+        assert_eq!(fixture.proxy.meters.retries.load(Relaxed), 1);
+    }
+
+    #[tokio::test]
+    async fn request_without_an_instance_counts_against_the_service() {
+        let fixture = Fixture::local();
+        let mut routed = routed_to(&fixture, &[]);
+
+        let answer = send(&mut fixture.exchange(), &mut routed).await.err().unwrap();
+        assert_eq!(answer.status(), 503);
+        assert_eq!(fixture.proxy.meters.recent()[0].totals.errors, 1);
+    }
+}

@@ -1,0 +1,64 @@
+//! Turns the gateway's own answers into responses. Every refusal of a stage passes through here.
+
+use hyper::{StatusCode, header};
+
+use crate::proxy::{
+    exchange::{Exchange, ProxyResponse},
+    own_answer::OwnAnswer,
+    problem::{problem, text},
+};
+
+/// Builds the response for `answer`, and counts it if it is a refusal.
+pub fn render(exchange: &mut Exchange<'_>, answer: OwnAnswer) -> ProxyResponse {
+    let status = answer.status();
+    match answer {
+        OwnAnswer::Refusal { detail, .. } => {
+            exchange.is_malformed = matches!(
+                status,
+                StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
+            );
+            exchange.proxy.meters.refused(status.as_u16());
+            problem(status, &detail)
+        }
+        OwnAnswer::Redirect { location } => {
+            let mut response = text(status, "text/plain", String::new());
+            response.headers_mut().insert(header::LOCATION, location);
+            response
+        }
+        OwnAnswer::Content { media_type, body } => text(status, media_type, body),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::header::HeaderValue;
+
+    use super::*;
+    use crate::proxy::testing::Fixture;
+
+    #[test]
+    fn refusal_is_counted_and_sent_as_problem_details() {
+        let fixture = Fixture::local();
+        for (code, is_malformed) in [(400, true), (431, true), (404, false), (503, false)] {
+            let mut exchange = fixture.exchange();
+            let status = StatusCode::from_u16(code).unwrap();
+            let response = render(&mut exchange, OwnAnswer::refusal(status, "refused"));
+
+            assert_eq!(response.status(), status);
+            assert_eq!(response.headers()["content-type"], "application/problem+json");
+            assert_eq!(exchange.is_malformed, is_malformed);
+            assert_eq!(fixture.proxy.meters.refusals()[&code], 1);
+        }
+    }
+
+    #[test]
+    fn redirect_is_not_counted_as_a_refusal() {
+        let fixture = Fixture::local();
+        let location = HeaderValue::from_static("https://shop.example/");
+        let response = render(&mut fixture.exchange(), OwnAnswer::Redirect { location });
+
+        assert_eq!(response.status(), 308);
+        assert_eq!(response.headers()["location"], "https://shop.example/");
+        assert!(fixture.proxy.meters.refusals().is_empty());
+    }
+}

@@ -1,0 +1,85 @@
+//! Negotiates an upgrade, such as to WebSocket, between the client and the instance.
+//! `transport::upgrade` then carries the bytes.
+
+use std::sync::Arc;
+
+use hyper::{
+    Request, Response, StatusCode, Version,
+    header::{self, HeaderValue},
+};
+
+use crate::{
+    protocol::headers,
+    proxy::exchange::{Answered, Exchange, ProxyResponse, Upgrade},
+    transport::{outgoing::Outgoing, response_body::ResponseBody, upgrade},
+};
+
+/// Notes an upgrade that the client asks for, before the hop-by-hop fields are removed.
+pub fn note_wanted<B>(exchange: &mut Exchange<'_>, request: &mut Request<B>) {
+    if let Some(protocol) = headers::upgrade_wanted(request) {
+        exchange.upgrade = Some(Upgrade { protocol, client_side: hyper::upgrade::on(request) });
+    }
+}
+
+/// Asks the instance for the same upgrade.
+pub fn offer(exchange: &Exchange<'_>, outgoing: &mut Outgoing) {
+    if let Some(upgrade) = &exchange.upgrade {
+        outgoing.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+        outgoing.headers.insert(header::UPGRADE, upgrade.protocol.clone());
+    }
+}
+
+/// Returns the client's upgrade if the instance has agreed to it.
+pub fn accepted<B>(exchange: &mut Exchange<'_>, response: &Response<B>) -> Option<Upgrade> {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        exchange.upgrade.take()
+    } else {
+        None
+    }
+}
+
+/// Starts the tunnel, and returns the response that tells the client to switch protocols.
+pub fn open(exchange: &Exchange<'_>, upgrade: Upgrade, answered: Answered) -> ProxyResponse {
+    let Answered { mut response, in_flight, .. } = answered;
+    let instance_side = hyper::upgrade::on(&mut response);
+    let idle = exchange.proxy.limits.idle();
+    // The request and the client's connection stay counted until the tunnel ends.
+    let guards = (in_flight, Arc::clone(exchange.inbound));
+    exchange.proxy.tunnels.spawn(upgrade::tunnel(upgrade.client_side, instance_side, idle, guards));
+
+    let fields = response.headers_mut();
+    let protocol = fields.get(header::UPGRADE).cloned();
+    headers::strip_hop_by_hop(fields);
+    fields.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    if let Some(protocol) = protocol {
+        fields.insert(header::UPGRADE, protocol);
+    }
+
+    *response.version_mut() = Version::HTTP_11;
+    response.map(|_| ResponseBody::Own(None))
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Method;
+
+    use super::*;
+    use crate::proxy::testing::{Fixture, bare_outgoing, get, page};
+
+    #[test]
+    fn upgrade_is_offered_to_the_instance_and_needs_its_agreement() {
+        let fixture = Fixture::local();
+        let mut exchange = fixture.exchange();
+        let mut request = get("/", &[("connection", "upgrade"), ("upgrade", "websocket")]);
+        let mut outgoing = bare_outgoing(Method::GET);
+        note_wanted(&mut exchange, &mut request);
+        offer(&exchange, &mut outgoing);
+        assert_eq!(outgoing.headers["connection"], "upgrade");
+        assert_eq!(outgoing.headers["upgrade"], "websocket");
+
+        let mut response = page();
+        assert!(accepted(&mut exchange, &response).is_none());
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        assert!(accepted(&mut exchange, &response).is_some());
+    }
+}

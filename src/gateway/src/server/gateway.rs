@@ -1,0 +1,266 @@
+//! The top level of a gateway: its start, its background tasks and its shutdown.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use tokio::{
+    net::TcpListener,
+    runtime::Handle,
+    sync::{Semaphore, watch},
+    task::JoinSet,
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    admin::Admin,
+    error::GatewayError,
+    front::Front,
+    listen::{Bound, accept, listen, open_listeners, serve_admin},
+    workers::Workers,
+};
+use crate::{
+    certificates::{Certificates, keeper::Keeper},
+    config::GatewayConfig,
+    instances::balance::Place,
+    proxy::{Https, Proxy, SecureListener},
+    routes::{saving, table::TableHandle},
+    session::{self, Identity},
+    telemetry::{access_log::AccessLog, measure::Meters},
+    transport::{upgrade::Tunnels, upstream::Upstream},
+};
+use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
+
+/// A gateway whose addresses are bound. It answers requests once `run` is called.
+pub struct Gateway {
+    id: GatewayId,
+    config: GatewayConfig,
+    listeners: Vec<Bound>,
+    certificates: Arc<Certificates>,
+    /// `None` if there is no HTTPS listener.
+    keeper: Option<Keeper>,
+    access_log: Option<AccessLog>,
+    admin: Option<(TcpListener, SocketAddr)>,
+    table: TableHandle,
+    /// Signals changes of the current state version since the saved table was loaded.
+    unsaved: watch::Receiver<StateVersion>,
+    /// State version of the table on the disk, if there is one.
+    saved: watch::Sender<Option<StateVersion>>,
+    meters: Arc<Meters>,
+    workers: Workers,
+}
+
+impl Gateway {
+    /// Binds the addresses, starts the threads and loads the saved table. A damaged table is
+    /// ignored with a warning.
+    ///
+    /// # Errors
+    /// When an address cannot be bound, a thread cannot be started, or the configuration cannot be
+    /// used.
+    pub async fn bind(config: GatewayConfig) -> Result<Self, GatewayError> {
+        config.check().map_err(GatewayError::Configured)?;
+        let meters = Arc::new(Meters::default());
+        let place = Place { region: config.region.clone(), zone: config.zone.clone() };
+        let table = TableHandle::new(place, config.hosts.clone(), Arc::clone(&meters));
+        let saved = match config.table_file.clone() {
+            Some(path) => saving::load(path).await,
+            None => None,
+        };
+
+        if let Some(saved) = &saved {
+            match table.apply(&saved.table) {
+                Ok(()) => {
+                    tracing::info!(state_version = %saved.table.state_version, "routing by the saved table")
+                }
+                Err(error) => tracing::warn!(%error, "failed to apply the saved routing table"),
+            }
+        }
+
+        let (on_disk, _) = watch::channel(saved.as_ref().map(|saved| saved.table.state_version));
+        let id = saved.map_or_else(new_id, |saved| saved.gateway);
+        let unsaved = table.watch();
+        let certificates = Arc::new(Certificates::default());
+        let has_tls = config.listeners.iter().any(|listener| listener.tls);
+        let keeper = if has_tls {
+            Some(
+                Keeper::open(&config, Arc::clone(&certificates))
+                    .map_err(GatewayError::Configured)?,
+            )
+        } else {
+            None
+        };
+
+        let listeners = open_listeners(&config, &certificates)?;
+        let unwritable =
+            |error| GatewayError::Configured(format!("failed to open the access log: {error}"));
+        let access_log =
+            config.access_log.clone().map(AccessLog::open).transpose().map_err(unwritable)?;
+        let admin = match config.admin {
+            Some(address) => Some(listen(address)?),
+            None => None,
+        };
+        let workers = Workers::start().await.map_err(GatewayError::Threads)?;
+
+        Ok(Self {
+            id,
+            config,
+            listeners,
+            certificates,
+            keeper,
+            access_log,
+            admin,
+            table,
+            unsaved,
+            saved: on_disk,
+            meters,
+            workers,
+        })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn table_handle(&self) -> TableHandle {
+        self.table.clone()
+    }
+
+    /// The counts of requests.
+    pub fn meters(&self) -> Arc<Meters> {
+        Arc::clone(&self.meters)
+    }
+
+    /// Addresses that accept requests, in the order of the configuration.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.listeners.iter().map(|bound| bound.address).collect()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn admin_address(&self) -> Option<SocketAddr> {
+        self.admin.as_ref().map(|(_, address)| *address)
+    }
+
+    /// Serves until `shutdown`. The gateway then stops accepting connections, gives requests in
+    /// flight [`crate::Limits::drain_timeout`] to finish, and closes the remaining connections. The
+    /// admin endpoints answer until the end.
+    pub async fn run(mut self, shutdown: CancellationToken) {
+        let identity = self.identity();
+        let tunnels = Tunnels::default();
+        let accepting = self.start_accepting(&tunnels, &shutdown);
+
+        let stopping = Arc::new(AtomicBool::new(false));
+        let until_end = CancellationToken::new();
+        let mut background = JoinSet::new();
+        if let Some((listener, _)) = self.admin {
+            let admin = Admin {
+                table: self.table.clone(),
+                meters: self.meters,
+                certificates: self.certificates,
+                access_log: self.access_log,
+                stopping: Arc::clone(&stopping),
+            };
+            background.spawn(serve_admin(listener, admin, until_end.clone()));
+        }
+        if let Some(keeper) = self.keeper {
+            let renewing = keeper.run(self.config.servers.clone(), self.table.clone());
+            let renewing = shutdown.clone().run_until_cancelled_owned(renewing);
+            background.spawn(async { renewing.await.unwrap_or_default() });
+        }
+        if let Some(servers) = self.config.servers {
+            let table = self.table.clone();
+            let saved = self.saved.subscribe();
+            background.spawn(session::keep(servers, identity, table, saved, shutdown.clone()));
+        }
+        if let Some(path) = self.config.table_file {
+            background.spawn(saving::save_tables(
+                path,
+                self.id,
+                self.table,
+                self.unsaved,
+                self.saved,
+                until_end.clone(),
+            ));
+        }
+
+        shutdown.cancelled().await;
+        stopping.store(true, Relaxed);
+        let drain_deadline = Instant::now() + self.config.limits.drain_timeout.as_duration();
+        accepting.join_all().await;
+        tunnels.close(drain_deadline).await;
+        self.workers.stop().await;
+        until_end.cancel();
+        background.join_all().await;
+    }
+
+    fn identity(&self) -> Identity {
+        Identity {
+            gateway: self.id.clone(),
+            name: self.config.name.clone(),
+            region: self.config.region.clone(),
+            zone: self.config.zone.clone(),
+            addresses: self.addresses(),
+            serves: self.config.serves(),
+        }
+    }
+
+    /// Moves each listener into a task that accepts its connections until `shutdown`.
+    fn start_accepting(&mut self, tunnels: &Tunnels, shutdown: &CancellationToken) -> JoinSet<()> {
+        let proxies: Vec<_> = self
+            .workers
+            .runtimes()
+            .iter()
+            .map(|runtime| (runtime.clone(), self.start_proxy(runtime, tunnels)))
+            .collect();
+        let permits = Arc::new(Semaphore::new(self.config.limits.connections_max));
+        let drain_timeout = self.config.limits.drain_timeout.as_duration();
+
+        let mut accepting = JoinSet::new();
+        for Bound { listener, entrance, .. } in self.listeners.drain(..) {
+            let front = |(runtime, proxy)| Arc::new(Front::new(runtime, proxy, entrance.clone()));
+            let fronts = proxies.iter().cloned().map(front).collect();
+            let permits = Arc::clone(&permits);
+            accepting.spawn(accept(listener, fronts, permits, drain_timeout, shutdown.clone()));
+        }
+        accepting
+    }
+
+    /// Creates the proxy for the thread of `runtime`.
+    fn start_proxy(&self, runtime: &Handle, tunnels: &Tunnels) -> Arc<Proxy> {
+        let upstream = Upstream::new(self.config.limits.clone(), self.workers.runtimes().len());
+        runtime.spawn(upstream.sweep());
+
+        Arc::new(Proxy {
+            table: self.table.clone(),
+            limits: self.config.limits.clone(),
+            trust_forwarded: self.config.trust_forwarded,
+            meters: Arc::clone(&self.meters),
+            upstream,
+            tunnels: tunnels.clone(),
+            https: Https {
+                certificates: Arc::clone(&self.certificates),
+                redirects: self.redirects(),
+            },
+            access_log: self.access_log.clone(),
+        })
+    }
+
+    fn redirects(&self) -> Vec<SecureListener> {
+        if !self.config.redirects {
+            return Vec::new();
+        }
+        self.listeners
+            .iter()
+            .filter(|bound| bound.entrance.tls.is_some())
+            .map(|bound| SecureListener {
+                pinned: bound.entrance.service.clone(),
+                port: bound.address.port(),
+            })
+            .collect()
+    }
+}
+
+fn new_id() -> GatewayId {
+    GatewayId(format!("{:032x}", fastrand::u128(..)))
+}
