@@ -331,7 +331,7 @@ async fn invalid_pipeline_file_is_shown_with_caret() {
     std::fs::write(&file, "[build]\nmemroy = \"4GiB\"\n").unwrap();
     let said = typed("http://127.0.0.1:9", &["validate", file.to_str().unwrap()]).run().await;
     assert_eq!(said.exit, Exit::Usage);
-    assert!(said.out.contains("2 | memroy = \"4GiB\"\n   | ^^^^^^\n"), "{}", said.out);
+    assert!(said.out.contains("2 | memroy = \"4GiB\"\n  | ^^^^^^\n"), "{}", said.out);
     assert!(said.out.contains("did you mean `memory`?"), "{}", said.out);
     let said =
         typed("http://127.0.0.1:9", &["validate", "--json", file.to_str().unwrap()]).run().await;

@@ -1,7 +1,6 @@
 //! Describes the problems found in a pipeline file, and renders them with their source lines.
 
-use std::fmt::Write as _;
-
+use annotate_snippets::{AnnotationKind, Element, Level, Origin, Renderer, Snippet};
 use serde::Serialize;
 
 /// One problem in a pipeline file.
@@ -29,63 +28,55 @@ impl Diagnostic {
     ///
     /// ```text
     /// error[unknown_key]: unknown key `memroy` in `build`
-    ///   --> swell.toml:4:1
-    ///    |
-    ///  4 | memroy = "4GiB"
-    ///    | ^^^^^^
-    ///    = help: did you mean `memory`?
+    ///  --> swell.toml:4:1
+    ///   |
+    /// 4 | memroy = "4GiB"
+    ///   | ^^^^^^
+    ///   |
+    ///   = help: did you mean `memory`?
     /// ```
     ///
     /// Plain text, ends with a line break. `text` must be what was parsed.
     pub fn render(&self, file_name: &str, text: &str) -> String {
-        let mut out = format!("error[{}]: {}\n", self.code, self.message);
-        let source_line =
-            self.line.checked_sub(1).and_then(|index| text.lines().nth(index as usize));
-        // Writing to a String cannot fail.
-        let mut put = |line: std::fmt::Arguments<'_>| out.write_fmt(line).unwrap_or_default();
-        match source_line {
-            Some(source_line) => {
-                let number = self.line.to_string();
-                let margin = " ".repeat(number.len() + 1);
-                let (shown, pad) = clip(source_line, self.column);
-                let width = (self.end_column.saturating_sub(self.column))
-                    .clamp(1, SHOWN_COLUMNS_MAX as u32) as usize;
-                let width =
-                    width.min(shown.chars().count().saturating_sub(pad.chars().count()).max(1));
-                put(format_args!(
-                    "{margin}--> {file_name}:{}:{}\n{margin} |\n",
-                    self.line, self.column
-                ));
-                put(format_args!(" {number} | {shown}\n{margin} | {pad}{}\n", "^".repeat(width)));
-                if let Some(help) = &self.help {
-                    put(format_args!("{margin} = help: {help}\n"));
-                }
-            }
-            None => {
-                put(format_args!("  --> {file_name}\n"));
-                if let Some(help) = &self.help {
-                    put(format_args!("  = help: {help}\n"));
-                }
-            }
-        }
-        out
+        let line = self.line.checked_sub(1).and_then(|index| text.lines().nth(index as usize));
+        let place = match line {
+            Some(line) => self.snippet(file_name, line),
+            None => Origin::path(file_name).into(),
+        };
+        let help = self.help.as_deref().map(|help| Level::HELP.message(help));
+        let title = Level::ERROR.primary_title(self.message.as_str()).id(self.code);
+
+        // The line is already cut, and no character takes more than the four columns of a tab.
+        let renderer = Renderer::plain().term_width(4 * SHOWN_COLUMNS_MAX);
+        renderer.render(&[title.element(place).elements(help)]) + "\n"
+    }
+
+    fn snippet<'a>(&self, file_name: &'a str, line: &str) -> Element<'a> {
+        let start = self.column.saturating_sub(1) as usize;
+        let end = (self.end_column.saturating_sub(1) as usize).max(start + 1);
+        let shown = clip(line, start);
+        let offset =
+            |chars: usize| shown.char_indices().nth(chars).map_or(shown.len(), |(at, _)| at);
+        let marked = AnnotationKind::Primary.span(offset(start)..offset(end));
+        Snippet::source(shown)
+            .path(file_name)
+            .line_start(self.line as usize)
+            .annotation(marked)
+            .into()
     }
 }
 
-/// Maximum number of columns shown of a line. A longer line is cut to the part around the problem.
+/// Maximum number of characters shown of a line.
 const SHOWN_COLUMNS_MAX: usize = 160;
 
-/// Returns the part of the line to show, and the padding that leads up to the column. Tabs are
-/// kept, so that the caret lines up with any tab width. Other control characters are replaced.
-fn clip(line: &str, column: u32) -> (String, String) {
-    let column = (column.max(1) - 1) as usize;
-    let skipped =
-        if column > SHOWN_COLUMNS_MAX * 3 / 4 { column - SHOWN_COLUMNS_MAX / 4 } else { 0 };
+/// Cuts a line to the part around the character at `start`, and replaces control characters. The
+/// text before that part becomes spaces, which the renderer counts for the column but leaves out.
+fn clip(line: &str, start: usize) -> String {
+    let skipped = if start > SHOWN_COLUMNS_MAX * 3 / 4 { start - SHOWN_COLUMNS_MAX / 4 } else { 0 };
     let visible = |c: char| if c.is_control() && c != '\t' { '\u{fffd}' } else { c };
-    let shown: String = line.chars().skip(skipped).take(SHOWN_COLUMNS_MAX).map(visible).collect();
-    let pad =
-        shown.chars().take(column - skipped).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
-    (shown, pad)
+    let mut shown = " ".repeat(skipped);
+    shown.extend(line.chars().skip(skipped).take(SHOWN_COLUMNS_MAX).map(visible));
+    shown
 }
 
 /// Renders all problems, followed by their count.

@@ -328,11 +328,12 @@ fn a_problem_is_shown_with_its_line() {
     let found = PipelineFile::parse(text).unwrap_err();
     let expected = [
         "error[unknown_key]: unknown key `memroy` in `build`",
-        "  --> swell.toml:2:2",
-        "   |",
-        " 2 | \tmemroy = \"4GiB\" # é",
-        "   | \t^^^^^^",
-        "   = help: did you mean `memory`?",
+        " --> swell.toml:2:2",
+        "  |",
+        "2 |     memroy = \"4GiB\" # é",
+        "  |     ^^^^^^",
+        "  |",
+        "  = help: did you mean `memory`?",
         "",
     ];
     assert_eq!(found[0].render("swell.toml", text), expected.join("\n"));
@@ -352,13 +353,12 @@ fn a_long_line_is_cut_around_the_problem() {
 
 #[test]
 fn line_is_cut_40_columns_before_a_problem_that_more_than_120_precede() {
-    for (before, shown_before) in [(120, 120), (121, 40)] {
-        let text = format!("{}biuld = 1", " ".repeat(before));
+    // The value has 17 characters before it, and 3 between it and the problem.
+    for (before, shown_of_value) in [(120, 100), (121, 37)] {
+        let text = format!("build = {{ run = \"{}\", memroy = 1 }}", "x".repeat(before - 20));
         let shown = PipelineFile::parse(&text).unwrap_err()[0].render("swell.toml", &text);
-        assert!(
-            shown.contains(&format!(" 1 | {}biuld = 1\n", " ".repeat(shown_before))),
-            "{shown}"
-        );
+        assert!(shown.contains(&format!("swell.toml:1:{}\n", before + 1)), "{shown}");
+        assert_eq!(shown.lines().nth(3).unwrap().matches('x').count(), shown_of_value, "{shown}");
     }
 }
 
