@@ -175,6 +175,9 @@ pub enum Command {
     Config(config::ConfigCommand),
     /// Prints a completion script for a shell
     Completion(completion::CompletionArgs),
+    /// Writes the man pages into a directory
+    #[command(hide = true)]
+    Man(crate::commands::man::ManArgs),
     /// Replaces this program with the one in a signed bundle, or undoes the last upgrade
     Upgrade(upgrade::UpgradeArgs),
     /// Prints the version

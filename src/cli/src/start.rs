@@ -245,6 +245,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Doctor => doctor::run(context).await,
         Command::Config(command) => config::run(context, command),
         Command::Completion(args) => completion::run(context, args, &mut Cli::command()),
+        Command::Man(args) => crate::commands::man::run(&args, Cli::command()),
         Command::Upgrade(args) => upgrade::run(context, args).await,
         Command::Version => version::run(context),
     }

@@ -16,6 +16,13 @@ use crate::steps;
 const SHIPPED: [&str; 7] =
     ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "LICENSE", "config", "docs", "examples"];
 
+/// Each shell, and the path below `share` at which Debian's build of it looks for completions.
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "bash-completion/completions/swell"),
+    ("fish", "fish/vendor_completions.d/swell.fish"),
+    ("zsh", "zsh/vendor-completions/_swell"),
+];
+
 /// A bundle that was written.
 pub struct Bundle {
     pub folder: PathBuf,
@@ -54,6 +61,8 @@ pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Res
     let inside = |line: &str| steps::command_in(&folder, line);
     steps::run(inside("install -D -m 755").arg(binary).arg("bin/swell"))?;
     steps::run(inside("cp -r -t .").args(SHIPPED.map(|name| steps::root().join(name))))?;
+    write_help(binary, &folder.join("share"))?;
+
     let libseccomp = (!loads_libseccomp(binary)?)
         .then(|| steps::output(&mut inside("pkg-config --modversion libseccomp")));
     let sbom = sbom::create(&version, contents, libseccomp.transpose()?)?;
@@ -68,6 +77,20 @@ pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Res
     sign(&folder.join("SHA256SUMS"), key)?;
     steps::run(&mut inside("chmod -R u=rwX,go=rX ."))?;
     Ok(Bundle { folder, version })
+}
+
+/// Has `binary` write its man pages and completion scripts, laid out as in `/usr/share`.
+fn write_help(binary: &Path, share: &Path) -> Result<()> {
+    steps::run(Command::new(binary).arg("man").arg(share.join("man/man1")))?;
+    steps::run(&mut steps::command_in(share, "gzip -9 --no-name --recursive man"))?;
+
+    for (shell, path) in COMPLETIONS {
+        let script = steps::output(Command::new(binary).args(["completion", shell]))?;
+        let file = share.join(path);
+        fs::create_dir_all(file.parent().unwrap_or(share))?;
+        fs::write(file, script + "\n")?;
+    }
+    Ok(())
 }
 
 /// Writes the signature of `file` beside it.

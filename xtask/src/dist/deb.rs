@@ -37,6 +37,7 @@ pub fn create(
         steps::run(inside("install -D -m 644").arg(folder.join(from)).arg(to))
     };
     steps::run(inside("install -D -m 755").arg(folder.join("bin/swell")).arg("usr/bin/swell"))?;
+    steps::run(inside("cp -r -t usr").arg(folder.join("share")))?;
     install("release.pub", "etc/swell/release.pub")?;
     install("LICENSE", "usr/share/doc/swell/copyright")?;
     for role in ROLES {

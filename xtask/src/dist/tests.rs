@@ -9,6 +9,14 @@ use crate::{product, steps};
 
 const CRATES: &str = "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
 
+/// A stand-in for `swell`.
+const PROGRAM: &str = r#"#!/bin/sh
+case $1 in
+    man) mkdir -p "$2"; echo manual > "$2/swell.1" ;;
+    completion) echo "for $2" ;;
+    *) echo swell 1.2.0-rc.1 ;;
+esac"#;
+
 struct Folder(PathBuf);
 
 impl Drop for Folder {
@@ -51,7 +59,8 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     let out = folder.0.join("out");
     let sh =
         |script: &str| steps::output(steps::command_in(&folder.0, "sh -ec").arg(script)).unwrap();
-    sh(r"printf '#!/bin/sh\necho swell 1.2.0-rc.1\n' > program; chmod +x program");
+    fs::write(folder.0.join("program"), PROGRAM).unwrap();
+    sh("chmod +x program");
     sh(
         "mkdir -p crate/zstd; cd crate; echo own terms | tee LICENSE > COPYING; echo terms of C > zstd/LICENSE; echo 'fn x' > license.rs",
     );
@@ -78,6 +87,12 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     );
     assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "5\n5");
     assert_eq!(sh("cd root/etc/swell; find . -name '*.toml' -perm /077"), "./gateway.toml");
+    assert_eq!(sh("zcat root/usr/share/man/man1/swell.1.gz"), "manual");
+    assert_eq!(
+        sh("cd root/usr/share; cat bash-completion/*/swell fish/*/swell.fish zsh/*/_swell"),
+        "for bash\nfor fish\nfor zsh"
+    );
+
     let licenses = sh("cat root/usr/share/doc/swell/THIRD-PARTY-LICENSES");
     let texts = [
         "own terms",

@@ -29,6 +29,7 @@ pub mod events;
 pub mod history;
 mod log_excerpt;
 pub mod logs;
+pub mod man;
 mod placements;
 mod printed_lines;
 mod skipped_deploys;

@@ -352,10 +352,18 @@ const RUNS: &[&[&str]] = &[
     &["version"],
 ];
 
-/// Commands that print no JSON result. Roles have no result, `completion` prints for a shell, and
-/// `git-credential` and `git-remote` print for git.
-const WITHOUT_RESULT: &[&str] =
-    &["dev", "cluster init", "server", "agent", "completion", "git-credential", "git-remote"];
+/// Commands that print no JSON result. Roles have no result, `completion` prints for a shell, `man`
+/// writes files, and `git-credential` and `git-remote` print for git.
+const WITHOUT_RESULT: &[&str] = &[
+    "dev",
+    "cluster init",
+    "server",
+    "agent",
+    "completion",
+    "man",
+    "git-credential",
+    "git-remote",
+];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
