@@ -46,14 +46,18 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
     for (change, reason) in [
         ("nest x ../mirrors $C", "local_roots"),
         ("nest x http://127.0.0.1:1/x $C", "http_roots"),
-        ("nest x 'ext::sh -c id' $C", "submodule `x`: `url`: it is not a repository's address"),
+        (
+            "nest x 'ext::sh -c id' $C",
+            "submodule `x`: `url`: the value is not a repository's address",
+        ),
         ("nest x https://ada:hunter2@127.0.0.1:1/x $C", "holds credentials"),
         (
             "git config -f .gitmodules submodule.x.path ../x; git add .gitmodules",
             "not a directory of the repository",
         ),
         (
-            "echo '* filter=lfs' > .gitattributes; git config -f .lfsconfig lfs.url file:///etc; git add .lfsconfig .gitattributes",
+            "echo '* filter=lfs' > .gitattributes; git config -f .lfsconfig lfs.url file:///etc; \
+             git add .lfsconfig .gitattributes",
             "local_roots",
         ),
         (

@@ -67,14 +67,14 @@ pub enum ProposeError {
     Rejected(#[from] Rejection),
     /// The cluster has no leader at the moment. The command may have been applied, so propose it
     /// again with the same idempotency key.
-    #[error("no server leads at the moment")]
+    #[error("the cluster has no leader at the moment")]
     NoLeader,
     /// Too many commands are waiting. Nothing changed.
     #[error("too many commands are waiting; try again in a moment")]
     Busy,
     /// The command was not applied in time, but may still be applied later. Propose it again with
     /// the same idempotency key.
-    #[error("the command was not applied in time; it may yet be")]
+    #[error("the command was not applied in time, but may still be applied later")]
     TimedOut,
     /// This server has stopped, for example since its disk is full.
     #[error("this server has stopped: {0}")]
@@ -137,7 +137,7 @@ pub type Outgoing<Out> = Pin<Box<dyn Sink<Out, Error = LinkClosed> + Send>>;
 
 /// Error for a session whose connection accepts no more frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the connection takes no more frames")]
+#[error("the connection cannot accept more messages")]
 pub struct LinkClosed;
 
 /// Serves the sessions that `http` accepts. The connection is closed when the session has ended.

@@ -107,7 +107,7 @@ impl From<TablesError> for RuleError {
 #[serde(rename_all = "snake_case")]
 pub enum AvailabilityViolation {
     /// More targets than `max_unavailable` or `rollback.max_unavailable`.
-    #[error("{unavailable} targets would be unavailable, and at most {max} may be")]
+    #[error("{unavailable} targets would be unavailable, but the limit is {max}")]
     Targets { unavailable: u64, max: u64 },
     /// Targets of several zones, with `spread = "zone"`.
     #[error("targets of {0} zones would be unavailable at once")]
@@ -175,13 +175,16 @@ pub enum Rejection {
     #[error(transparent)]
     Protection(#[from] ProtectionRejection),
     /// The command comes from a leader that has been replaced.
-    #[error("sent in epoch {sent:?}, but epoch {now:?} has begun")]
+    #[error(
+        "the leader changed: the command was sent in epoch {sent:?}, and the current epoch is \
+         {now:?}"
+    )]
     StaleEpoch { sent: Epoch, now: Epoch },
     /// A change of the servers is not possible, or not safe.
     #[error(transparent)]
     Server(#[from] ServerRejection),
     /// The command names an attempt that is not, or no longer, the live one.
-    #[error("{0}'s attempt {1} is not the live one")]
+    #[error("attempt {1} of {0} is not the running attempt")]
     StaleAttempt(Subject, u32),
     /// The subject has changed since the client read it (`If-Match`).
     #[error("{subject} has changed: it is at revision {now}, not {expected}")]
@@ -199,14 +202,14 @@ pub enum Rejection {
     #[error("{subject} is held by {holder}")]
     Held { subject: Subject, holder: Subject },
     /// A target or gateway of version 0.1.0 would not follow the change.
-    #[error("machines that still run version 0.1.0 would not follow this change")]
+    #[error("machines that still run version 0.1.0 do not support this change")]
     AwaitsUpgrade,
     /// Another restart has not ended.
     #[error("{pipeline} is restarting in {environment} already")]
     Restarting { environment: Subject, pipeline: Subject },
     /// The environment runs or is deploying a newer release, which an automatic rollout does not
     /// replace.
-    #[error("{environment} runs or moves to {release}, which is newer")]
+    #[error("{environment} already runs or is deploying {release}, which is newer")]
     NewerRelease { environment: Subject, release: ReleaseId },
     /// The release was rolled back in the environment, and nobody has cleared its quarantine since.
     #[error("{release} is quarantined in {environment}: {rollout} rolled it back")]
@@ -242,13 +245,16 @@ pub enum Rejection {
         now: String,
     },
     /// State that the plan depends on has changed.
-    #[error("what the plan of {0} was made from has changed")]
+    #[error("the plan of {0} is outdated, because the environment changed after planning")]
     PlanOutdated(Subject),
     /// The pipeline runs as many builds as its concurrency allows.
     #[error("{running} builds of {pipeline} are running, as many as its concurrency allows")]
     ConcurrencyReached { pipeline: Subject, running: u32 },
     /// The leader's clock has not been ahead by the same amount for long enough to be confirmed.
-    #[error("the leader's clock has not been ahead by the same amount for {CLOCK_CONFIRM_AFTER}")]
+    #[error(
+        "the cluster cannot adopt the leader's time until that clock has been steadily ahead for \
+         {CLOCK_CONFIRM_AFTER}"
+    )]
     ClockUnsteady,
     /// The batch would make more targets unavailable than allowed.
     #[error("{subject}: {bound}")]
@@ -257,7 +263,7 @@ pub enum Rejection {
     #[error("{subject} has {max} builds that have not ended")]
     TooManyOpenBuilds { subject: Subject, max: u32 },
     /// The command would have to read too many records at once.
-    #[error("there are more than {max} {table}: one command cannot look at all of them")]
+    #[error("there are more than {max} {table}, which is too many for one command to read")]
     TooManyRecords { table: String, max: usize },
     /// The resource cannot be removed while it is still needed.
     #[error("{subject} is needed by {by}")]
@@ -299,7 +305,8 @@ pub enum Rejection {
     /// A release has a fixed port within a target's port range, so the target might lease that port
     /// to another service.
     #[error(
-        "port `{port}` of service {service} is {number}, of the range {first}-{last} that target {target} keeps for `auto`"
+        "port `{port}` of service {service} is {number}, inside the range {first}-{last} that \
+         target {target} reserves for `auto` ports"
     )]
     FixedPortInRange {
         service: ServiceName,
@@ -314,7 +321,7 @@ pub enum Rejection {
     AlreadyDeployed { environment: Subject, release: ReleaseId },
     /// The release never ran in the environment. A rollback to such a release is refused if it is
     /// newer than the stable release, or if the environment is protected.
-    #[error("{environment} never ran {release}, so that it cannot go back to it")]
+    #[error("{environment} never ran {release}, so it cannot roll back to that release")]
     NeverRan { environment: Subject, release: ReleaseId },
     /// The archiver's segment or entries are invalid.
     #[error(transparent)]
@@ -407,14 +414,16 @@ Rejection::Protection(rejection) => rejection.hint(),
             Rejection::GatewayConnected(_) => "stop the gateway, or revoke its token".into(),
 Rejection::NotFound(Subject::Task(_)) => "`swell task ls PIPELINE` lists the runs that are kept".into(),
             Rejection::NotFound(_) => "`swell status` and `swell history` list what there is".into(),
-            Rejection::Exists(_) => "choose another name, or use what is there".into(),
+            Rejection::Exists(_) => "choose another name, or use the existing one".into(),
             Rejection::Invalid { .. } => "correct the value and try again".into(),
             Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
             Rejection::RunnerInUse(runner) => format!("run `swell runner drain {}`, then stop the runner", id_of(runner)),
             Rejection::Illegal { subject, .. } => format!("`swell status {}` shows where it is", id_of(subject)),
-            Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => "nothing: whoever took over goes on".into(),
+            Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) =>
+                "nothing: the new leader or attempt continues the work".into(),
             Rejection::Server(rejection) => rejection.hint(),
-            Rejection::RevisionChanged { .. } => "look again, then repeat the command if it still applies".into(),
+            Rejection::RevisionChanged { .. } =>
+                "check the current state, then repeat the command if it still applies".into(),
             Rejection::IdempotencyKeyReused => "a key is for one request and its retries: choose a new one, such as a UUID".into(),
             Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),
             Rejection::ProtectedBranch { repository, pattern, .. } => {
@@ -432,11 +441,15 @@ Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task sh
             }
             Rejection::Frozen(environment) => format!("wait, or unfreeze it: `swell env unfreeze {}`", id_of(environment)),
             Rejection::NeedsForce { rollout, .. } => {
-                format!("see `swell why {rollout}`; to go on all the same: `swell promote {rollout} --force --why TEXT`")
+                format!(
+                    "see `swell why {rollout}`; to continue anyway: `swell promote {rollout} \
+                     --force --why TEXT`")
             }
             Rejection::NeedsBuild(_) => "commit the file and push it: such a change takes a build".into(),
             Rejection::NotStable { .. } => "see what runs with `swell status`, then repeat the command if it still applies".into(),
-            Rejection::NoFormerRelease(_) => "name a release with --to (`swell history` lists them); a first deploy that is at work is stopped by `swell abort`".into(),
+            Rejection::NoFormerRelease(_) =>
+                "name a release with --to (`swell history` lists them); to stop a first deploy \
+                 that is still running, use `swell abort`".into(),
             Rejection::NoTargets(_) => {
                 "start an agent whose labels match, or uncordon a target: `swell env show` prints the selector, `swell fleet ls` the targets".into()
             }
@@ -460,7 +473,8 @@ Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task sh
             Rejection::CleaningUp(_) => "try again in a moment".into(),
             Rejection::NotDeployed { .. } => "`swell status` shows what runs where".into(),
             Rejection::AddressInUse { holder, .. } => format!(
-                "give this agent another address or port range, or remove the other target with `swell fleet rm {}`",
+                "give this agent another address or port range, or remove the other target with \
+                 `swell fleet rm {}`",
                 id_of(holder)
             ),
             Rejection::NoFreePorts { .. } => "give its agent a wider range with --ports; a rollout can also go without it once it is cordoned".into(),
@@ -470,7 +484,8 @@ Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task sh
                 format!("deploy it: `swell deploy {} --release {release}`", release.pipeline)
             }
             Rejection::ArtifactDeleted(release) => format!(
-                "build its commit again: `swell build {} --commit COMMIT --again`; `swell status {release}` shows the commit",
+                "build its commit again: `swell build {} --commit COMMIT --again`; `swell status \
+                 {release}` shows the commit",
                 release.pipeline
             ),
         }

@@ -183,7 +183,10 @@ impl<'a, T: Tables> Context<'a, T> {
     /// rule has checked that revision.
     pub fn finish(mut self, subject: Subject) -> Result<Applied, RuleError> {
         if self.if_revision.is_some() && !self.revision_checked.get() {
-            return Err(invalid("If-Match", "it is not for this: send the request without it"));
+            return Err(invalid(
+                "If-Match",
+                "this request does not support the header; send the request without it",
+            ));
         }
         let mut events = Vec::with_capacity(self.drafts.len());
         for draft in self.drafts {

@@ -12,7 +12,7 @@ use crate::{
 #[serde(rename_all = "snake_case")]
 pub enum ArchiveRejection {
     /// The segment has records of another kind, or is an index.
-    #[error("the segment is one of {0}, not of these records")]
+    #[error("the archive segment holds {0}, but the records to archive are of another kind")]
     SegmentKind(ArchiveKind),
     /// The events are outside the range of the event log.
     #[error(
@@ -20,13 +20,13 @@ pub enum ArchiveRejection {
     )]
     EventRange { up_to: EventSeq, first: EventSeq, last: EventSeq },
     /// More than [`ARCHIVED_AT_ONCE_MAX`] entries.
-    #[error("{0} entries are more than the {ARCHIVED_AT_ONCE_MAX} that are archived at once")]
+    #[error("cannot archive {0} entries at once; the limit is {ARCHIVED_AT_ONCE_MAX}")]
     TooManyEntries(u64),
     /// The record is not due yet.
     #[error("{0} is not due for the archive yet")]
     NotDue(Archivable),
     /// The segments to merge are not the oldest of their level.
-    #[error("these are not the oldest segments of {kind} at level {level}")]
+    #[error("the segments to merge are not the oldest segments of {kind} at level {level}")]
     NotOldest { kind: ArchiveKind, level: u32 },
     /// The merged segment's record count does not match the segments that it replaces.
     #[error("the merged segment has {found} records, and those that it replaces have {expected}")]

@@ -155,7 +155,7 @@ fn request_build<T: Tables>(
     if !is_harmless_ref(request.git_ref) {
         return Err(invalid(
             "ref",
-            format!("{:?} is no name of a branch, tag or ref", request.git_ref),
+            format!("{:?} is not a valid name for a branch, tag or ref", request.git_ref),
         ));
     }
     if let Cause::Schedule(Some(due)) = request.cause

@@ -157,7 +157,8 @@ impl TryFrom<String> for HostPattern {
                 Ok(Self { host: host.to_ascii_lowercase(), port })
             }
             _ => Err(format!(
-                "`{text}` is no host: write a name, an address, `*.DOMAIN` or `*`, with or without `:PORT`"
+                "`{text}` is not a valid host: write a name, an address, `*.DOMAIN` or `*`, with \
+                 or without `:PORT`"
             )),
         }
     }

@@ -50,7 +50,10 @@ fn existing<T: Tables>(context: &Context<'_, T>, name: &RunnerName) -> Result<Ru
 
 fn check_given(labels: &BTreeMap<String, String>) -> Result<(), RuleError> {
     if labels.contains_key(OS) || labels.contains_key(ARCH) {
-        return Err(invalid("labels", "`os` and `arch` follow from the runner's machine"));
+        return Err(invalid(
+            "labels",
+            "`os` and `arch` are detected on the runner's machine and cannot be set",
+        ));
     }
     check_labels(labels)
 }
@@ -197,11 +200,15 @@ pub(super) fn record_assignment<T: Tables>(
     if runner.is_drained || !pipeline.scheduling.selects(&runner.labels) {
         return Err(invalid(
             "runner",
-            "it is drained, or lacks a label that the pipeline asks for",
+            "the runner is drained, or lacks a label that the pipeline requires",
         ));
     }
     if !runner.takes_builds() {
-        return Err(invalid("runner", "it is a launcher, or has had its only attempt"));
+        return Err(invalid(
+            "runner",
+            "the runner only launches other runners, or is a single-use runner that was already \
+             used",
+        ));
     }
     if let Some(once) = &mut runner.once {
         once.is_used = true;

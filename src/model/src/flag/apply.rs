@@ -99,7 +99,8 @@ fn edited(
         return Err(invalid(
             "flag",
             format!(
-                "it can have {VARIANTS_MAX} variants, and names of 1 to {TEXT_BYTES_MAX} printable bytes"
+                "a flag can have up to {VARIANTS_MAX} variants, and names of 1 to \
+                 {TEXT_BYTES_MAX} printable bytes"
             ),
         ));
     }

@@ -272,7 +272,7 @@ fn report<T: Tables>(
     targets: &[TargetReports],
 ) -> Result<Subject, RuleError> {
     if targets.iter().map(|target| target.reports.len()).sum::<usize>() > REPORTS_MAX {
-        return Err(invalid("reports", format!("one batch holds at most {REPORTS_MAX}")));
+        return Err(invalid("reports", format!("a batch can have at most {REPORTS_MAX} reports")));
     }
     if let Some(unknown) =
         targets.iter().find(|target| target.target >= context.cluster.next_target)

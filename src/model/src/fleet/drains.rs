@@ -90,7 +90,10 @@ fn changed_labels(
     changes: &BTreeMap<String, Option<String>>,
 ) -> Result<BTreeMap<String, String>, RuleError> {
     if changes.contains_key(CACHE_LABEL) {
-        return Err(invalid("labels", format!("{CACHE_LABEL} follows the agent's own settings")));
+        return Err(invalid(
+            "labels",
+            format!("{CACHE_LABEL} can only be changed in the agent's settings"),
+        ));
     }
     let mut labels = target.info.labels.clone();
     for (name, value) in changes {

@@ -140,7 +140,7 @@ fn create<T: Tables>(
 
 fn check(environment: &Environment) -> Result<(), RuleError> {
     if matches!(environment.policy.max_first_wave, Some(Amount::Count(0))) {
-        return Err(invalid("max_first_wave", "a first wave has at least one target"));
+        return Err(invalid("max_first_wave", "the first wave must have at least one target"));
     }
     check_labels(&environment.selector)
 }
@@ -233,7 +233,10 @@ pub(crate) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Rule
     {
         return Err(invalid(
             "labels",
-            format!("there may be {LABELS_MAX} of them, with names and values of up to 100 bytes"),
+            format!(
+                "at most {LABELS_MAX} labels are allowed, with names and values of up to 100 \
+                 bytes"
+            ),
         ));
     }
     Ok(())

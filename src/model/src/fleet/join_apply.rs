@@ -160,7 +160,10 @@ fn take_address<T: Tables>(
 fn known_target<T: Tables>(context: &mut Context<'_, T>, index: u32) -> Result<Target, RuleError> {
     let known: Option<Target> = context.tables.get(&key(index))?;
     let Some(mut known) = known else {
-        return Err(invalid("target", "its name is known, its record is not"));
+        return Err(invalid(
+            "target",
+            "the name is registered, but the target's record is missing",
+        ));
     };
     if known.is_displaced {
         change_lost(context, &RoaringBitmap::new(), &RoaringBitmap::from([index]))?;

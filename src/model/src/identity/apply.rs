@@ -97,7 +97,10 @@ fn admit_machine<T: Tables>(
 fn renew<T: Tables>(context: &mut Context<'_, T>, token: TokenId) -> Result<Subject, RuleError> {
     let before = unrevoked(context, token)?;
     if before.credential != Credential::Key {
-        return Err(invalid("token", "only certificates renew themselves"));
+        return Err(invalid(
+            "token",
+            "only a machine that joined with a certificate can renew its own credential",
+        ));
     }
     if before.has_lapsed(context.cluster.clock.uptime) {
         return Err(IdentityRejection::Lapsed(token).into());
@@ -163,7 +166,7 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
         ));
     }
     if *uses_left == 0 {
-        return Err(invalid("uses", "there must be one at least"));
+        return Err(invalid("uses", "a join token must allow at least one use"));
     }
 
     if environments
@@ -172,7 +175,10 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
     {
         return Err(invalid(
             "environments",
-            format!("only tokens of gateways name them, between 1 and {LISTED_MAX}"),
+            format!(
+                "only a gateway token can list environments, and it must list between 1 and \
+                 {LISTED_MAX}"
+            ),
         ));
     }
 
@@ -186,7 +192,8 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
         return Err(invalid(
             "join token",
             format!(
-                "only those of agents name regions, zones, labels and addresses, up to {LISTED_MAX} of each; those of runners name labels"
+                "only an agent's token can list regions, zones, labels and addresses, up to \
+                 {LISTED_MAX} of each; a runner's token can list only labels"
             ),
         ));
     }

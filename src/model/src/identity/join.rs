@@ -218,6 +218,9 @@ fn check_not_relabeled<T: ReadTables>(tables: &T, grant: &Grant) -> Result<(), R
     if tables.get::<Target>(&key(index))?.is_none_or(|target| target.joined_labels.is_none()) {
         return Ok(());
     }
-    let why = format!("an admin changed those of {}; join with its present labels", grant.name);
+    let why = format!(
+        "an administrator changed the labels of {}; join with its current labels",
+        grant.name
+    );
     Err(invalid("labels", why))
 }

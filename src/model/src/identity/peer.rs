@@ -31,7 +31,8 @@ pub enum PeerRefusal {
     )]
     Removed(u64),
     #[error(
-        "server {0} has another key; if somebody else has the key of the CA, run `swell cluster ca rotate`"
+        "server {0} presented a different key than it registered; if somebody else has the key \
+         of the CA, run `swell cluster ca rotate`"
     )]
     OtherKey(u64),
 }

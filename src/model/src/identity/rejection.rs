@@ -22,9 +22,12 @@ pub enum IdentityRejection {
     KeyUsed(TokenId),
     #[error("the certificate {0} expired more than 90 days ago")]
     Lapsed(TokenId),
-    #[error("the CA was replaced meanwhile")]
+    #[error("the cluster's CA was replaced while this request was in progress")]
     AuthorityChanged,
-    #[error("machines that are away could not verify servers after one more rotation of the CA")]
+    #[error(
+        "the CA cannot be rotated again yet: offline machines could no longer verify the \
+         servers"
+    )]
     RotatedTooOften { wait: Millis },
     #[error("the join token {0} is from before the CA was rotated")]
     FormerAuthority(TokenId),
@@ -49,17 +52,22 @@ impl IdentityRejection {
     /// A hint on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
-            Self::Expired(_) | Self::UsedUp(_) | Self::FormerAuthority(_) => "`swell cluster token` makes another".into(),
+            Self::Expired(_) | Self::UsedUp(_) | Self::FormerAuthority(_) =>
+                "create a new join token with `swell cluster token`".into(),
             Self::NotAllowed { property, .. } if property == "address" => {
                 "give the agent the --address that it connects from, or allow another with `swell cluster token --address`".into()
             }
-            Self::NotAllowed { property, .. } => format!("`swell cluster token` with --{property} makes one that does"),
+            Self::NotAllowed { property, .. } => format!(
+                "create a token that allows it: `swell cluster token` with --{property}"
+            ),
             Self::NameTaken { holder, .. } => {
-                format!("give this one another --name; if it replaces that one, run `swell token revoke {holder}` first")
+                format!(
+                    "give this machine another --name; if it replaces the other machine, run \
+                     `swell token revoke {holder}` first")
             }
             Self::KeyUsed(_) => "remove `identity` from its data directory, and join again".into(),
             Self::Lapsed(token) => format!("an administrator lets the machine back in with `swell token renew {token}`"),
-            Self::AuthorityChanged => "`swell cluster ca show` shows the present one".into(),
+            Self::AuthorityChanged => "`swell cluster ca show` shows the current CA".into(),
             Self::RotatedTooOften { wait } => format!("it can be rotated again in {} days", wait.0.div_ceil(86_400_000)),
         }
     }

@@ -37,7 +37,7 @@ fn import<T: Tables>(
     if name.as_str() == "host" || name.as_str().parse::<Digest>().is_ok() {
         return Err(invalid(
             "name",
-            "`host` and digests have a meaning of their own in `[build].image`",
+            "`host` and digests are reserved in `[build].image`; choose another name",
         ));
     }
     if let Some(mut former) = find_stored(context.tables, name.as_str())? {

@@ -20,7 +20,7 @@ impl GitLogin {
             user.len() <= USER_BYTES_MAX && user.chars().all(|c| c.is_ascii_graphic() && c != ':')
         };
         let why = match address.transport() {
-            Transport::File => "a local path needs none",
+            Transport::File => "a local path needs no login",
             Transport::Ssh if self.user.is_some() => {
                 "ssh takes its user from the address; write `USER@HOST`"
             }
@@ -36,7 +36,7 @@ impl GitLogin {
             Transport::Ssh => return Ok(()),
             _ if !self.host_keys.is_empty() => "only an ssh address has host keys",
             _ if !self.user.iter().all(is_user) => {
-                "a user name is short, and has no colon or space"
+                "a user name must be short, and must not contain a colon or space"
             }
             _ => return Ok(()),
         };

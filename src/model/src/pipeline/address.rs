@@ -34,11 +34,13 @@ impl Transport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error(
-        "it is not a repository's address, such as `https://host/team/shop.git` or `git@host:team/shop.git`"
+        "the value is not a repository's address, such as `https://host/team/shop.git` or \
+         `git@host:team/shop.git`"
     )]
     Malformed,
     #[error(
-        "it holds credentials, which every viewer would see; remove them, and use `swell pipeline edit --login` instead"
+        "the address holds credentials, which every viewer would see; remove them, and use \
+         `swell pipeline edit --login` instead"
     )]
     Credentials,
 }

@@ -204,7 +204,7 @@ fn skip_push<T: Tables>(
     if pipelines.len() > SKIPPED_AT_ONCE_MAX {
         return Err(invalid(
             "pipelines",
-            format!("at most {SKIPPED_AT_ONCE_MAX} can skip a push at once"),
+            format!("at most {SKIPPED_AT_ONCE_MAX} pipelines can skip a push at once"),
         ));
     }
 

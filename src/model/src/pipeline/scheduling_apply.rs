@@ -36,7 +36,7 @@ pub(super) fn edit_scheduling(
     }
     if let Some(cron) = edit.cron.filter(|cron| pipeline.cron.as_ref() != Some(cron)) {
         if cron.git_ref.as_deref().is_some_and(|git_ref| !is_harmless_ref(git_ref)) {
-            return Err(invalid("ref", "it is no name of a branch or tag"));
+            return Err(invalid("ref", "the value is not a valid name for a branch or tag"));
         }
         pipeline.cron = (!cron.expression.is_empty()).then_some(cron);
         pipeline.cron_served_until = at;
@@ -70,7 +70,10 @@ pub(crate) fn serve_cron<T: Tables>(
     // Compare with the state's clock, so that a server clock that jumps ahead cannot use up future
     // times.
     if pipeline.cron.is_none() || due <= pipeline.cron_served_until || due > context.steady {
-        return Err(invalid("scheduled time", "it was served already, or has not come"));
+        return Err(invalid(
+            "scheduled time",
+            "the build for this time was already requested, or is not due yet",
+        ));
     }
     context.tables.put(&Pipeline { cron_served_until: context.steady, ..pipeline.clone() })?;
     let of_ref = Scan::prefix(queued_by_ref_prefix(&pipeline.name, git_ref));

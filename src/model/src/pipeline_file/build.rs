@@ -159,9 +159,9 @@ impl TryFrom<NetworkAsWritten> for Network {
     fn try_from(written: NetworkAsWritten) -> Result<Self, String> {
         match written {
             NetworkAsWritten::Word(word) if word == "none" => Ok(Self::None),
-            NetworkAsWritten::Word(word) => {
-                Err(format!("`{word}` is no network: write \"none\" or a list of host:port"))
-            }
+            NetworkAsWritten::Word(word) => Err(format!(
+                "`{word}` is not a network setting: write \"none\" or a list of host:port"
+            )),
             NetworkAsWritten::Hosts(hosts) => Ok(Self::Allow(hosts)),
         }
     }
@@ -231,7 +231,7 @@ impl Cache {
                 let help = "name files or directories below the workspace; `~` and variables are not expanded, and globs only in `key`";
                 value.report(
                     "bad_value",
-                    format!("`./{path}` cannot stand in `{}`", value.path),
+                    format!("`./{path}` is not allowed in `{}`", value.path),
                     Some(help.to_owned()),
                 );
             }

@@ -61,7 +61,7 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
             checker.contradiction(
                 &format!("deploy.{name}.follows"),
                 "an environment cannot follow itself",
-                "name another one",
+                "name another environment",
             );
         }
     }
@@ -121,7 +121,7 @@ impl Checker<'_> {
             }
         } else if service.health.http.is_some() {
             let help = self.which_port(service, "http");
-            let message = format!("`{path}.health` does not say which port to ask");
+            let message = format!("`{path}.health` does not say which port to probe");
             self.add(&format!("{path}.health.http"), "missing_key", message, Some(help));
         }
     }
@@ -162,7 +162,7 @@ impl Checker<'_> {
                     self.add(
                         &path,
                         "contradiction",
-                        format!("port {number} is already `{other}`"),
+                        format!("port {number} is already used by `{other}`"),
                         help,
                     );
                 }

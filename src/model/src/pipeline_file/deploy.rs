@@ -333,9 +333,7 @@ fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
             item.report(
                 "bad_waves",
                 message,
-                Some(
-                    "each wave says how many are changed when it is done: let them grow".to_owned(),
-                ),
+                Some("waves are cumulative: make each one larger than the one before".to_owned()),
             );
             return None;
         }
@@ -370,8 +368,8 @@ fn read_traffic(value: &Value<'_>) -> Option<Vec<BasisPoints>> {
         if steps.last().is_some_and(|before| *before > step) {
             item.report(
                 "bad_traffic",
-                format!("traffic goes back to {step}"),
-                Some("let the steps grow".to_owned()),
+                format!("the traffic steps decrease to {step}"),
+                Some("write the steps in increasing order".to_owned()),
             );
             return None;
         }

@@ -49,7 +49,9 @@ impl FromStr for Destination {
         let (host, port) = text.split_once(':').unwrap_or((text, "443"));
         let host = host.to_ascii_lowercase();
         if host.rsplit('.').next() == Some("localhost") {
-            return Err(format!("`{text}` is the build itself, which needs no entry"));
+            return Err(format!(
+                "`{text}` is the build's own address, which is always reachable; remove it"
+            ));
         }
         let is_unicast = |address: Ipv4Addr| (1..224).contains(&address.octets()[0]);
         match port.parse::<u16>() {

@@ -81,7 +81,7 @@ impl PipelineFile {
     pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
         if text.len() > FILE_BYTES_MAX {
             let message =
-                format!("the file has {} bytes, at most {FILE_BYTES_MAX} are read", text.len());
+                format!("the file has {} bytes, but the limit is {FILE_BYTES_MAX}", text.len());
             return Err(vec![Marks::default().diagnostic("", "too_large", message, None)]);
         }
 

@@ -114,7 +114,10 @@ fn checked_scale(
         .into());
     }
     if !(1..=INSTANCES_MAX).contains(&u64::from(instances)) {
-        return Err(invalid("instances", format!("a service has from 1 to {INSTANCES_MAX}")));
+        return Err(invalid(
+            "instances",
+            format!("a service must have from 1 to {INSTANCES_MAX} instances"),
+        ));
     }
 
     // Returning to the file's own number ends the scale.

@@ -23,7 +23,8 @@ pub enum PlacementRejection {
     DataNotSelected { deployment: DeploymentId, service: ServiceName, target: TargetName },
     /// A lower count keeps the oldest instances, even if they are away.
     #[error(
-        "fewer instances of {0} would stop one that has data, and keep an older one that is away"
+        "scaling down {0} would stop an instance that has data, and keep an older instance whose \
+         target is unavailable"
     )]
     KeepsAbsent(ServiceName),
     #[error("service {service} has not stopped on {target}")]
@@ -60,8 +61,9 @@ impl PlacementRejection {
                     .into()
             }
             Self::DataNotSelected { deployment, service, target } => format!(
-                "give the target the selected labels with `swell fleet label {target} NAME=VALUE`, \
-                 or move the data first with `swell move {} {service} --env {} --to TARGET --copied`",
+                "give the target the selected labels with `swell fleet label {target} \
+                 NAME=VALUE`, or move the data first with `swell move {} {service} --env {} --to \
+                 TARGET --copied`",
                 deployment.pipeline, deployment.environment
             ),
             Self::KeepsAbsent(_) => "bring the absent target back first; or remove it with `swell fleet rm`, and then use \

@@ -171,7 +171,7 @@ fn protect<T: Tables>(
         if people.len() > LISTED_MAX || !people.iter().all(|name| is_user(name)) {
             return Err(invalid(
                 what,
-                format!("name up to {LISTED_MAX} people, as their tokens do"),
+                format!("name up to {LISTED_MAX} people, by the names of their tokens"),
             ));
         }
     }

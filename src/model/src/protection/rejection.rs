@@ -33,7 +33,7 @@ pub enum ProtectionRejection {
     ApprovedAlready { name: String, rollout: RolloutId },
     #[error("{0} does not wait for {1}")]
     NotAwaited(RolloutId, String),
-    #[error("{0} has not been approved, and no promotion skips that")]
+    #[error("{0} has not been approved, and promoting cannot skip an approval")]
     NotApproved(RolloutId),
     #[error("automatic deploys of {pipeline} to {environment} are on hold, by {by}")]
     OnHold { environment: EnvironmentName, pipeline: PipelineName, by: String },
@@ -76,7 +76,8 @@ impl ProtectionRejection {
                 )
             }
             Self::NotPromoted { environment, release, from } => format!(
-                "deploy the change to {from}, and then run `swell deploy {} -e {environment} --from {from}`",
+                "deploy the change to {from}, and then run `swell deploy {} -e {environment} \
+                 --from {from}`",
                 release.pipeline
             ),
             Self::QuarantinedElsewhere { .. } => {

@@ -17,7 +17,7 @@ pub enum RefusedStep {
     #[error("be paused")]
     Pause,
     /// A rollback cannot be paused: the touched targets must be reverted first.
-    #[error("be paused: what was touched goes back first")]
+    #[error("be paused until its changed targets have been rolled back")]
     PauseRollback,
     #[error("be resumed")]
     Resume,
@@ -30,39 +30,47 @@ pub enum RefusedStep {
     #[error("change targets now")]
     AssignTargets,
     /// Some targets belong to another wave, have left the environment, or were already changed.
-    #[error("change targets of another wave, or that left, or twice")]
+    #[error(
+        "change targets that belong to another wave, have left the environment, or were already \
+         changed"
+    )]
     ChangeOtherTargets,
     #[error("change a cordoned target")]
     ChangeCordoned,
     #[error("change targets while a rollback is about to take its place")]
     ChangeBeforeRollback,
-    #[error("be watched")]
+    #[error("record elapsed time")]
     Watch,
     /// The elapsed time belongs to an earlier gate or batch, or is less than the recorded time.
-    #[error("be watched at another gate or batch, or backwards")]
+    #[error(
+        "record an elapsed time that belongs to another gate or batch, or is less than the \
+         recorded time"
+    )]
     WatchAnother,
     #[error("be judged")]
     Judge,
-    #[error("be judged at another gate")]
+    #[error("accept a verdict for a gate that is not its current one")]
     JudgeAnotherGate,
-    #[error("go on while it is paused")]
+    #[error("continue while it is paused")]
     PassPaused,
     #[error("pass a wave that has targets left to change")]
     PassUnchanged,
     #[error("pass a wave that has no healthy target")]
     PassUnhealthy,
-    #[error("pass a gate while more targets fail than may")]
+    #[error("pass a gate while more targets have failed than are allowed to")]
     PassFailing,
     #[error("pass a step whose checks have not passed")]
     PassUnchecked,
     #[error("revert targets")]
     Revert,
     /// The rollout is moving forward, or did not touch some of the targets.
-    #[error("revert targets that it did not touch, or while it goes forward")]
+    #[error(
+        "revert targets that it did not change, or revert any target unless it is rolling back"
+    )]
     RevertOthers,
     #[error("finish rolling back")]
     FinishRollback,
-    #[error("finish rolling back before every touched target was")]
+    #[error("finish rolling back before every changed target has been reverted")]
     FinishRollbackEarly,
     /// The build is not queued, or has a live attempt.
     #[error("be assigned")]
@@ -70,11 +78,11 @@ pub enum RefusedStep {
     /// The build has used all of its attempts.
     #[error("have another attempt")]
     AttemptAgain,
-    #[error("report a phase before it was acknowledged")]
+    #[error("report a phase before its runner has acknowledged the attempt")]
     ReportUnacknowledged,
-    #[error("fail before it was acknowledged")]
+    #[error("fail before its runner has acknowledged the attempt")]
     FailUnacknowledged,
-    #[error("succeed before its phases have")]
+    #[error("succeed before all of its phases have passed")]
     SucceedEarly,
     #[error("be canceled")]
     Cancel,

@@ -254,7 +254,7 @@ fn check_no_folder<T: Tables>(
         if context.tables.get::<Ref>(&of_repository.clone().then(&name[..slash]))?.is_some() {
             return Err(invalid(
                 "ref",
-                format!("`{name}` cannot be while there is a ref `{}`", &name[..slash]),
+                format!("`{name}` conflicts with the existing ref `{}`", &name[..slash]),
             ));
         }
     }
@@ -262,9 +262,10 @@ fn check_no_folder<T: Tables>(
     let folder = format!("{name}/");
     let within = Scan::prefix(of_repository.clone()).after(of_repository.then(folder.as_str()));
     match context.tables.scan::<Ref>(&within, 1)?.first() {
-        Some(other) if other.name.starts_with(&folder) => {
-            Err(invalid("ref", format!("`{name}` cannot be while there is a ref `{}`", other.name)))
-        }
+        Some(other) if other.name.starts_with(&folder) => Err(invalid(
+            "ref",
+            format!("`{name}` conflicts with the existing ref `{}`", other.name),
+        )),
         _ => Ok(()),
     }
 }
@@ -284,7 +285,7 @@ pub(crate) fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     if pattern.starts_with("refs/") || check_ref_name(&format!("refs/heads/{example}")).is_err() {
         return Err(invalid(
             "branch",
-            "write a name such as `main`, or the beginning of names and `*`, such as `release/*`",
+            "write a name such as `main`, or a prefix followed by `*`, such as `release/*`",
         ));
     }
     Ok(())

@@ -47,7 +47,8 @@ pub(super) fn protect<T: Tables>(
             return Err(invalid(
                 "branch",
                 format!(
-                    "at most {PROTECTED_MAX} can be protected; use a pattern such as `release/*`"
+                    "at most {PROTECTED_MAX} branches can be protected; use a pattern such as \
+                     `release/*`"
                 ),
             ));
         }
@@ -72,7 +73,8 @@ pub(super) fn unprotect<T: Tables>(
         return Err(invalid(
             "branch",
             format!(
-                "it is none of the protected names and patterns that `swell repo show {name}` lists"
+                "the name is not among the protected names and patterns that `swell repo show \
+                 {name}` lists"
             ),
         ));
     }

@@ -14,7 +14,10 @@ pub enum RestoreRejection {
     Unreported(EnvironmentName),
     #[error("{release} is older than {running}, which the fleet ran before the restore")]
     Older { release: ReleaseId, running: ReleaseId },
-    #[error("{0} has the code of the backup, and the fleet may run newer code")]
+    #[error(
+        "{0} was built from code that was restored from a backup, and the fleet may run newer \
+         code"
+    )]
     MaybeOlder(ReleaseId),
     #[error("the migration `{task}` of {release} may have run before the restore")]
     Migration { release: ReleaseId, task: String },
@@ -55,7 +58,8 @@ impl RestoreRejection {
                 "check the database, then add `--migration skip` or `--migration run` to `swell deploy`".into()
             }
             Self::DataUnlocated { deployment, .. } => format!(
-                "connect or join again the targets that run {}; if none of them has the data, add `--allow-empty-data` to `swell deploy`",
+                "connect or join again the targets that run {}; if none of them has the data, \
+                 add `--allow-empty-data` to `swell deploy`",
                 deployment.pipeline
             ),
             Self::DataConflict { deployment: DeploymentId { pipeline, environment }, service } => {

@@ -105,7 +105,7 @@ pub enum PlanError {
     #[error("the last wave is not 100%: let the waves end with \"100%\"")]
     WavesEndEarly,
     /// There are more than [`WAVES_MAX`] waves.
-    #[error("{0} waves are more than {WAVES_MAX}: leave some out")]
+    #[error("the plan has {0} waves, but the limit is {WAVES_MAX}: remove some")]
     TooManyWaves(usize),
 }
 

@@ -92,13 +92,13 @@ fn find_or_add_entry<T: Tables>(
     if !has_value {
         return Err(invalid(
             "value",
-            "there is none to keep; give one, or name the environment that has one",
+            "the secret has no value to keep; give a value, or name the environment that has one",
         ));
     }
     if secret.entries.len() >= ENTRIES_MAX {
         return Err(invalid(
             "environment",
-            format!("a secret has values for at most {ENTRIES_MAX}"),
+            format!("a secret can have values for at most {ENTRIES_MAX} environments"),
         ));
     }
 
@@ -189,7 +189,8 @@ fn set_scope<T: Tables>(
     let mistakes = [
         (
             is_too_large,
-            "it names too many pipelines, branches and hosts; divide them among several secrets",
+            "the scope names too many pipelines, branches and hosts; divide them among several \
+             secrets",
         ),
         (
             !scope.branches.iter().all(|branch| {
@@ -202,7 +203,8 @@ fn set_scope<T: Tables>(
                 .branches
                 .iter()
                 .any(|branch| branch.starts_with("refs/") && !branch.starts_with("refs/heads/")),
-            "name only branches: servers do not follow tags or protect them, so a tag does not show where code is from",
+            "name only branches: servers do not follow tags or protect them, so a tag does not \
+             show where code is from",
         ),
         (
             !scope.hosts.iter().all(|host| is_word(host) && !host.contains(['/', '@', '*'])),
@@ -210,11 +212,12 @@ fn set_scope<T: Tables>(
         ),
         (
             entry.environment.is_some() && has_other_uses,
-            "the value of an environment is only for its services",
+            "a value that is set for one environment can be used only by services",
         ),
         (
             scope.pipelines.is_empty() == (scope.services || has_other_uses),
-            "name both pipelines and what they use it for: builds, services, webhooks or a host",
+            "name the pipelines, and also what they use the secret for: builds, services, \
+             webhooks or a host",
         ),
     ];
 
@@ -264,7 +267,10 @@ pub(super) fn remove<T: Tables>(
 ) -> Result<Secret, RuleError> {
     let secret = existing(context.tables, name)?;
     if only.is_some() && secret.entry(only).is_none() {
-        return Err(invalid("environment", "it has no value of its own for this secret"));
+        return Err(invalid(
+            "environment",
+            "the secret has no separate value for this environment",
+        ));
     }
 
     let used = usages(context.tables, &secret)?

@@ -39,11 +39,11 @@ pub enum SecretRejection {
     Withheld(BTreeMap<String, Withheld>),
     #[error("secret `{0}` has no version {1}, or it is revoked")]
     NoVersion(SecretName, u32),
-    #[error("version {1} of secret `{0}` is the current one")]
+    #[error("version {1} of secret `{0}` is the current version, so it cannot be revoked")]
     Current(SecretName, u32),
     #[error("{pipeline} uses secret `{name}` in {environment}")]
     InUse { name: SecretName, pipeline: PipelineName, environment: EnvironmentName },
-    #[error("the code at this source would get secret `{0}`")]
+    #[error("only an administrator may set this source, because its code would get secret `{0}`")]
     Source(SecretName),
 }
 

@@ -224,7 +224,7 @@ fn check_info(servers: &Servers, server: u64, info: &ServerInfo) -> Result<(), R
     if info.name.as_str().parse::<u64>().is_ok() {
         return Err(invalid(
             "name of a server",
-            "a number would be taken for an id; choose another with --name",
+            "a number would be mistaken for a server id; choose another name with --name",
         ));
     }
 

@@ -19,7 +19,7 @@ pub enum ServerRejection {
     Taken { value: String, holder: u64 },
     /// The cluster has the maximum number of servers. Each additional server would slow down every
     /// write.
-    #[error("the cluster has {0} servers, as many as it may have")]
+    #[error("the cluster has {0} servers, which is the maximum")]
     TooMany(usize),
     /// One peer address is on loopback and the other is not.
     #[error(
@@ -51,7 +51,7 @@ pub enum ServerRejection {
     #[error("the feature level is {0} and cannot be lowered")]
     LevelLowered(u32),
     /// The action needs a higher feature level than the cluster has.
-    #[error("this needs feature level {needed}, and the cluster is at {level}")]
+    #[error("this change needs feature level {needed}, and the cluster is at {level}")]
     LevelTooLow { needed: u32, level: u32 },
 }
 
@@ -96,7 +96,8 @@ impl ServerRejection {
                     .into()
             }
             Self::LevelUnsupported { level, .. } => format!("run a version there that supports level {level}"),
-            Self::LevelLowered(_) => "only a backup from before it was raised leads back".into(),
+            Self::LevelLowered(_) =>
+                "to go back, restore a backup from before the level was raised".into(),
             Self::LevelTooLow { needed, .. } => {
                 format!("upgrade all servers, then run `swell cluster raise-feature-level {needed}`")
             }

@@ -102,7 +102,7 @@ pub(crate) fn apply<T: Tables>(
             let exit = match exit {
                 TaskExit::NotStarted(why) => TaskExit::NotStarted(cut(why, TEXT_BYTES_MAX)),
                 TaskExit::TargetLost | TaskExit::Decided { .. } => {
-                    return Err(invalid("exit", "an agent cannot report this"));
+                    return Err(invalid("exit", "only the servers can record this kind of exit"));
                 }
                 _ if run.state == TaskState::Queued => {
                     return Err(TaskRejection::NotOpen(*id, *attempt).into());
@@ -235,7 +235,9 @@ fn run_scheduled<T: Tables>(
     };
 
     schedule.served_until = match due {
-        Ok(due) if *due <= after => return Err(invalid("due", "this time has had its run")),
+        Ok(due) if *due <= after => {
+            return Err(invalid("due", "the task has already run for this scheduled time"));
+        }
         Ok(due) if context.at.since(*due) <= CAUGHT_UP_WITHIN => *due,
         Ok(_) => context.at,
         // An invalid schedule is reported once a day.
@@ -450,7 +452,7 @@ fn resolve<T: Tables>(
         return Err(TaskRejection::NothingToResolve(id, run.state).into());
     }
     if why.trim().is_empty() {
-        return Err(invalid("why", "say what you found, for the audit"));
+        return Err(invalid("why", "give a reason for the audit log, such as what you checked"));
     }
 
     let state = match decision {
@@ -459,7 +461,8 @@ fn resolve<T: Tables>(
         Decision::Retry if run.rollout().is_some() && step_of(context, &run)?.is_none() => {
             return Err(invalid(
                 "decision",
-                "its rollout has ended, so say whether it succeeded or failed",
+                "the task cannot be retried, because its rollout has ended; say whether it \
+                 succeeded or failed",
             ));
         }
         Decision::Retry => TaskState::Queued,

@@ -10,15 +10,15 @@ use crate::ids::{ReleaseId, RolloutId, TaskId};
 #[serde(rename_all = "snake_case")]
 pub enum TaskRejection {
     /// The attempt has ended, or never belonged to this agent.
-    #[error("attempt {1} of {0} is not open to this agent")]
+    #[error("attempt {1} of {0} has ended, or is not assigned to this agent")]
     NotOpen(TaskId, u32),
     #[error("{0} is {state}, so it cannot be canceled", state = .1.name())]
     NotCancelable(TaskId, TaskState),
-    #[error("{0} is {state} and waits for no decision", state = .1.name())]
+    #[error("{0} is {state} and does not need to be resolved", state = .1.name())]
     NothingToResolve(TaskId, TaskState),
     #[error("{release} has no {kind} `{name}`")]
     Undefined { release: ReleaseId, kind: String, name: String, known: Vec<String> },
-    #[error("{0} runs of this deployment have not ended")]
+    #[error("this deployment already has {0} unfinished task runs, which is the maximum")]
     TooManyOpen(u32),
     /// Promoting a rollout cannot skip its `before` task.
     #[error("{0} waits for its migration, which cannot be skipped")]

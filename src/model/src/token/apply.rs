@@ -248,7 +248,7 @@ pub(crate) fn check_grant(
 ) -> Result<(), RuleError> {
     let wrong_name = match role {
         Role::System | Role::Server => {
-            return Err(invalid("role", format!("`{role}` has no tokens")));
+            return Err(invalid("role", format!("a token cannot have the role `{role}`")));
         }
         Role::Agent => name.parse::<TargetName>().err().map(|error| error.to_string()),
         Role::Runner => name.parse::<RunnerName>().err().map(|error| error.to_string()),
@@ -261,7 +261,8 @@ pub(crate) fn check_grant(
     if target.is_some() != (*role == Role::Agent) {
         return Err(invalid(
             "role",
-            "tokens of agents, and only those, have a region, a zone, labels and addresses",
+            "an agent token must describe its target (region, zone, labels and addresses), and \
+             other tokens must not",
         ));
     }
 
@@ -271,13 +272,19 @@ pub(crate) fn check_grant(
     {
         return Err(invalid(
             "environments",
-            format!("only tokens of gateways name them, between 1 and {LISTED_MAX}"),
+            format!(
+                "only a gateway token can list environments, and it must list between 1 and \
+                 {LISTED_MAX}"
+            ),
         ));
     }
 
     let Some(target) = target else { return Ok(()) };
     if target.addresses.len() > LISTED_MAX {
-        return Err(invalid("addresses", format!("there may be {LISTED_MAX} of them")));
+        return Err(invalid(
+            "addresses",
+            format!("a token can list at most {LISTED_MAX} addresses"),
+        ));
     }
 
     check_property("region", &target.region)?;

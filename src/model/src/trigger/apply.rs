@@ -118,7 +118,7 @@ fn set_forge<T: Tables>(context: &mut Context<'_, T>, forge: &Forge) -> Result<S
     {
         return Err(invalid(
             "name",
-            format!("there are {FORGES_MAX} forges, which is the most; remove one"),
+            format!("there are {FORGES_MAX} forges, which is the maximum; remove one"),
         ));
     }
 
@@ -174,7 +174,7 @@ fn check_forge(forge: &Forge) -> Result<(), RuleError> {
     }
 
     if forge.provider == Provider::Gogs && forge.token_secret.is_some() {
-        return Err(invalid("token_secret", "Gogs has no commit statuses; leave it out"));
+        return Err(invalid("token_secret", "Gogs has no commit statuses, so it needs no token"));
     }
     Ok(())
 }
@@ -224,7 +224,10 @@ fn set<T: Tables>(
         .map(|trigger| trigger.settings)
         .unwrap_or_default();
     if !settings.may_replace(&before, context.principal.role) {
-        return Err(invalid("forks", "they are off, and only an admin turns them on"));
+        return Err(invalid(
+            "forks",
+            "builds of forks are off, and only an administrator can turn them on",
+        ));
     }
 
     context.edited(&subject, EventKind::PipelineEdited, shown(&before), shown(settings));

@@ -151,7 +151,10 @@ fn refusal_to_archive_names_the_record_or_the_kind_of_the_segment() {
         world.try_apply(ArchiveAction::ArchiveRecords { entries, segment }).unwrap_err().to_string()
     };
     assert_eq!(refusal(u64::MAX), "r7 is not due for the archive yet");
-    assert_eq!(refusal(1), "the segment is one of builds, not of these records");
+    assert_eq!(
+        refusal(1),
+        "the archive segment holds builds, but the records to archive are of another kind"
+    );
 }
 
 #[test]

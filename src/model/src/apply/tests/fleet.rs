@@ -246,7 +246,7 @@ fn fixed_port_within_the_range_of_a_target_is_refused() {
     let within = world.release(1, &of(20_000));
     let outside = world.release(2, &of(8080));
     let refused = world.start(&within, Purpose::Deploy).unwrap_err().to_string();
-    assert!(refused.contains("20000, of the range 20000-20099 that target web-"), "{refused}");
+    assert!(refused.contains("20000, inside the range 20000-20099 that target web-"), "{refused}");
     world.start(&outside, Purpose::Deploy).unwrap();
 }
 

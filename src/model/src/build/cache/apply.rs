@@ -110,7 +110,8 @@ fn save_cache<T: Tables>(
     total_bytes_max: u64,
 ) -> Result<(), RuleError> {
     let Offer { owner, scope, .. } = *build.reuse.offer.unwrap_or_default();
-    let scope = scope.ok_or_else(|| invalid("cache", "this build saves none"))?;
+    let scope =
+        scope.ok_or_else(|| invalid("cache", "this build is not allowed to save caches"))?;
     if bytes > total_bytes_max / 2 {
         return Err(invalid(
             "cache",
@@ -167,8 +168,12 @@ pub(crate) fn take_unchanged<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let offered = build.reuse.offer.as_ref().and_then(|offer| offer.unchanged_since);
     let found = offered.map(|id| Unchanged::of(&*context.tables, id)).transpose()?.flatten();
-    let found =
-        found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
+    let found = found.ok_or_else(|| {
+        invalid(
+            "end",
+            "the attempt succeeded without an artifact, and no earlier build can be reused",
+        )
+    })?;
 
     // This build is not indexed by its inputs, so later builds refer to the build that really ran.
     build.reuse.unchanged_since = offered;

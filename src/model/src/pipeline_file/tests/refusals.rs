@@ -31,9 +31,8 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ("[biuld]\n", &["1:2 unknown_key: unknown key `biuld` (did you mean `build`?)"]),
         (
             "[build]\nwhatever = 1\n",
-            &[
-                "2:1 unknown_key: unknown key `whatever` in `build` (known here: cpu, disk, env, history, image, memory, network, run, secrets, timeout)",
-            ],
+            &["2:1 unknown_key: unknown key `whatever` in `build` (known here: cpu, disk, env, \
+                 history, image, memory, network, run, secrets, timeout)"],
         ),
         (
             "[build]\ncpu = \"two\"\n",
@@ -42,8 +41,10 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         (
             "[build]\nmemory = \"4Gb\"\ntimeout = 30\n",
             &[
-                "2:10 bad_value: `build.memory`: `4Gb` is not a size such as `512MiB`, `4GiB` or `200MB`",
-                "3:11 wrong_type: `build.timeout` must be a text such as \"30s\", found a whole number",
+                "2:10 bad_value: `build.memory`: `4Gb` is not a size such as `512MiB`, `4GiB` or \
+                 `200MB`",
+                "3:11 wrong_type: `build.timeout` must be a text such as \"30s\", found a whole \
+                 number",
             ],
         ),
         (
@@ -52,23 +53,24 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[build]\nnetwork = [\"*.example.com\"]\n",
-            &[
-                "2:12 bad_value: `*.example.com` is not host:port (write a host name or address and a port, such as \"registry.example.com:443\")",
-            ],
+            &["2:12 bad_value: `*.example.com` is not host:port (write a host name or address \
+                 and a port, such as \"registry.example.com:443\")"],
         ),
         (
             "[build]\nsecrets = [\"hunter2!\"]\n",
-            &[
-                "2:12 bad_name: `hunter2!` is not a secret's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit (write the name of a secret, never its value)",
-            ],
+            &["2:12 bad_name: `hunter2!` is not a secret's name: up to 63 of `a-z 0-9 - _ .`, \
+                 beginning with a letter or a digit (write the name of a secret, never its \
+                 value)"],
         ),
         ("[build\nrun = 1\n", &["1:7 syntax: this is not TOML: unclosed table, expected `]`"]),
         ("[build]\nrun = \"a\"\nrun = \"b\"\n", &["3:1 syntax: this is not TOML: duplicate key"]),
         (
             "[[cache]]\npaths = [\"../x\"]\n",
             &[
-                "1:1 missing_key: `cache[0]` has no `key` (add a line such as `key = [\"package-lock.json\"]`)",
-                "2:10 bad_value: `../x` leads out of the workspace (write it relative to the workspace)",
+                "1:1 missing_key: `cache[0]` has no `key` (add a line such as `key = \
+                 [\"package-lock.json\"]`)",
+                "2:10 bad_value: `../x` leads out of the workspace (write it relative to the \
+                 workspace)",
             ],
         ),
         (
@@ -81,96 +83,99 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "paths = [\"docs/\", \"a[\"]\n",
-            &[
-                "1:10 bad_glob: `docs/` matches no file: names are relative to the repository's root (write \"docs/**\")",
-            ],
+            &["1:10 bad_glob: `docs/` matches no file: names are relative to the repository's \
+                 root (write \"docs/**\")"],
         ),
         (
             "[service.Web]\ncommand = [\"a\"]\n",
-            &[
-                "1:10 bad_name: `Web` is not a service's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit",
-            ],
+            &["1:10 bad_name: `Web` is not a service's name: up to 63 of `a-z 0-9 - _ .`, \
+                 beginning with a letter or a digit"],
         ),
         (
             "[service.a]\n",
-            &[
-                "1:10 missing_key: `service.a` has neither a command nor an image (add `command = [\"bin/name\"]`, or `image = \"NAME\"`)",
-            ],
+            &["1:10 missing_key: `service.a` has neither a command nor an image (add `command \
+                 = [\"bin/name\"]`, or `image = \"NAME\"`)"],
         ),
         (
             "[service.a]\ncommand = []\n",
-            &[
-                "2:11 bad_value: `service.a.command` names no program (write one such as [\"bin/api\"])",
-            ],
+            &["2:11 bad_value: `service.a.command` names no program (write one such as \
+                 [\"bin/api\"])"],
         ),
         (
             "[service.a]\ncommand = \"bin/a\"\n",
-            &[
-                "2:11 wrong_type: `service.a.command` must be a list of texts such as [\"bin/api\", \"--verbose\"], found a text",
-            ],
+            &["2:11 wrong_type: `service.a.command` must be a list of texts such as \
+                 [\"bin/api\", \"--verbose\"], found a text"],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nports = { http = 0, admin = \"any\" }\n",
             &[
-                "3:18 out_of_range: `service.a.ports.http` is out of range (from 1 to 65535 is possible)",
+                "3:18 out_of_range: `service.a.ports.http` is out of range (from 1 to 65535 is \
+                 possible)",
                 "3:29 bad_value: `service.a.ports.admin` must be \"auto\"",
             ],
         ),
         (
-            "[service.a]\ncommand = [\"a\", \"${port.htp}\"]\nports = { http = \"auto\" }\nenv = { A = \"${relase}\", B = \"${x\" }\n",
+            "[service.a]\ncommand = [\"a\", \"${port.htp}\"]\nports = { http = \"auto\" }\nenv = \
+             { A = \"${relase}\", B = \"${x\" }\n",
             &[
-                "2:17 undefined: `${port.htp}`: there is no port `htp` (add `htp` to the service's `ports`)",
+                "2:17 undefined: `${port.htp}`: there is no port `htp` (add `htp` to the \
+                 service's `ports`)",
                 "4:13 bad_variable: `${relase}` is not a variable; did you mean `${release}`?",
-                "4:30 bad_variable: `${` is never closed; write `$${` for the two characters themselves",
+                "4:30 bad_variable: `${` is never closed; write `$${` for the two characters \
+                 themselves",
             ],
         ),
         (
-            "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\nhealth = { port = \"htp\", http = \"/\" }\n",
+            "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\nhealth = { port = \
+             \"htp\", http = \"/\" }\n",
             &["4:19 undefined: `service.a` has no port `htp` to probe (write `port = \"http\"`)"],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nhealth = { http = \"healthz\" }\n",
+            &["3:19 bad_value: `healthz` is not the path of a request (write one such as \
+                 \"/healthz\")"],
+        ),
+        (
+            "[service.a]\ncommand = [\"a\"]\nports = { x = \"auto\", y = \"auto\" }\nhealth = { \
+             http = \"/\" }\n",
+            &["4:19 missing_key: `service.a.health` does not say which port to probe (its \
+                 ports are: x, y)"],
+        ),
+        (
+            "[service.a]\ncommand = [\"a\"]\nhealth = { command = [\"x\"], port = \"y\", \
+             interval = \"0s\" }\n",
             &[
-                "3:19 bad_value: `healthz` is not the path of a request (write one such as \"/healthz\")",
+                "3:1 contradiction: `service.a.health` has a command and a port: only one of \
+                 them can probe (keep `command`, or `port` with or without `http`)",
+                "3:52 out_of_range: `service.a.health.interval` is out of range (from 50ms to \
+                 10m is possible)",
             ],
         ),
         (
-            "[service.a]\ncommand = [\"a\"]\nports = { x = \"auto\", y = \"auto\" }\nhealth = { http = \"/\" }\n",
-            &[
-                "4:19 missing_key: `service.a.health` does not say which port to ask (its ports are: x, y)",
-            ],
+            "[service.a]\ncommand = [\"a\"]\nports = { http = 80 }\n[service.b]\ncommand = \
+             [\"b\"]\nports = { web = 80 }\n",
+            &["6:17 contradiction: port 80 is already used by `service.a.ports.http` (give it \
+                 another number, or \"auto\")"],
         ),
         (
-            "[service.a]\ncommand = [\"a\"]\nhealth = { command = [\"x\"], port = \"y\", interval = \"0s\" }\n",
+            "[service.a]\ncommand = [\"a\"]\nenv = { \"1A\" = \"x\", B = 1, P = \"x\" }\nsecrets \
+             = { P = \"p\" }\n",
             &[
-                "3:1 contradiction: `service.a.health` has a command and a port: only one of them can probe (keep `command`, or `port` with or without `http`)",
-                "3:52 out_of_range: `service.a.health.interval` is out of range (from 50ms to 10m is possible)",
-            ],
-        ),
-        (
-            "[service.a]\ncommand = [\"a\"]\nports = { http = 80 }\n[service.b]\ncommand = [\"b\"]\nports = { web = 80 }\n",
-            &[
-                "6:17 contradiction: port 80 is already `service.a.ports.http` (give it another number, or \"auto\")",
-            ],
-        ),
-        (
-            "[service.a]\ncommand = [\"a\"]\nenv = { \"1A\" = \"x\", B = 1, P = \"x\" }\nsecrets = { P = \"p\" }\n",
-            &[
-                "3:9 bad_name: `1A` is not a variable's name: letters, digits and `_`, not beginning with a digit",
+                "3:9 bad_name: `1A` is not a variable's name: letters, digits and `_`, not \
+                 beginning with a digit",
                 "3:25 wrong_type: `service.a.env.B` must be a text in quotes, found a whole number",
             ],
         ),
         (
-            "[service.a]\ncommand = [\"a\"]\nenv = { P = \"x\" }\nsecrets = { P = \"p\" }\nstop = { signal = \"SIGTERM\" }\n",
-            &[
-                "5:19 bad_value: `service.a.stop.signal` must be one of \"TERM\", \"INT\", \"QUIT\", \"HUP\", \"USR1\", \"USR2\", \"WINCH\", \"KILL\"",
-            ],
+            "[service.a]\ncommand = [\"a\"]\nenv = { P = \"x\" }\nsecrets = { P = \"p\" }\nstop \
+             = { signal = \"SIGTERM\" }\n",
+            &["5:19 bad_value: `service.a.stop.signal` must be one of \"TERM\", \"INT\", \
+                 \"QUIT\", \"HUP\", \"USR1\", \"USR2\", \"WINCH\", \"KILL\""],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nenv = { P = \"x\" }\nsecrets = { P = \"p\" }\n",
-            &[
-                "4:17 contradiction: `P` is set by `service.a.env` and by `service.a.secrets` (remove one of the two)",
-            ],
+            &["4:17 contradiction: `P` is set by `service.a.env` and by `service.a.secrets` \
+                 (remove one of the two)"],
         ),
         (
             "[deploy.x]\nwaves = [1, \"10%\"]\n",
@@ -178,15 +183,13 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[deploy.x]\nwaves = [\"50%\", \"10%\", \"100%\"]\n",
-            &[
-                "2:17 bad_waves: wave 10% adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
-            ],
+            &["2:17 bad_waves: wave 10% adds no target to those before it (waves are \
+                 cumulative: make each one larger than the one before)"],
         ),
         (
             "[deploy.x]\nwaves = [\"10%\", \"10%\", \"100%\"]\n",
-            &[
-                "2:17 bad_waves: wave 10% adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
-            ],
+            &["2:17 bad_waves: wave 10% adds no target to those before it (waves are \
+                 cumulative: make each one larger than the one before)"],
         ),
         (
             "[deploy.x]\nwaves = [\"100%\", 5]\n",
@@ -194,9 +197,8 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[deploy.x]\nwaves = [0, \"100%\"]\n",
-            &[
-                "2:10 bad_waves: wave 0 adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
-            ],
+            &["2:10 bad_waves: wave 0 adds no target to those before it (waves are cumulative: \
+                 make each one larger than the one before)"],
         ),
         (
             "[deploy.x]\nwaves = []\n",
@@ -204,30 +206,27 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[deploy.x]\nwaves = [\"110%\"]\n",
-            &[
-                "2:10 bad_value: `deploy.x.waves[0]`: `110%` is not a count such as `3` or a share such as `10%`",
-            ],
+            &["2:10 bad_value: `deploy.x.waves[0]`: `110%` is not a count such as `3` or a \
+                 share such as `10%`"],
         ),
         (
             "[deploy.x]\nstrategy = \"rolling\"\nwaves = [1, \"100%\"]\n",
-            &[
-                "3:9 contradiction: only a canary has waves (remove `waves`, or write `strategy = \"canary\"`)",
-            ],
+            &["3:9 contradiction: only a canary has waves (remove `waves`, or write `strategy \
+                 = \"canary\"`)"],
         ),
         (
             "[deploy.x]\nstrategy = \"cannary\"\n",
-            &[
-                "2:12 bad_value: `deploy.x.strategy` must be one of \"canary\", \"blue-green\", \"rolling\" (did you mean \"canary\"?)",
-            ],
+            &["2:12 bad_value: `deploy.x.strategy` must be one of \"canary\", \"blue-green\", \
+                 \"rolling\" (did you mean \"canary\"?)"],
         ),
         (
             "[deploy.x]\nmax_unavailable = 0\n",
-            &[
-                "2:19 bad_value: `deploy.x.max_unavailable` is 0: then no target may ever be changed (write at least 1)",
-            ],
+            &["2:19 bad_value: `deploy.x.max_unavailable` is 0: then no target may ever be \
+                 changed (write at least 1)"],
         ),
         (
-            "[deploy.x]\nbefore = \"migrat\"\nafter = \"smoke\"\n[task.migrate]\ncommand = [\"m\"]\n",
+            "[deploy.x]\nbefore = \"migrat\"\nafter = \"smoke\"\n[task.migrate]\ncommand = \
+             [\"m\"]\n",
             &[
                 "2:10 undefined: there is no task `migrat` (did you mean \"migrate\"?)",
                 "3:9 undefined: there is no task `smoke` (add a section `[task.smoke]`)",
@@ -235,39 +234,43 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\n[deploy.x]\nstrategy = \"blue-green\"\n",
-            &[
-                "4:12 contradiction: blue-green needs a service that speaks HTTP (give a service `health = { port = \"http\", http = \"/\" }`)",
-            ],
+            &["4:12 contradiction: blue-green needs a service that speaks HTTP (give a service \
+                 `health = { port = \"http\", http = \"/\" }`)"],
         ),
         (
-            "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\nstart = \"in-place\"\n[deploy.x]\ntraffic = [\"1%\", \"10%\", \"50%\", \"100%\"]\n",
-            &[
-                "6:11 contradiction: splitting traffic needs both releases at once, but `service.a` starts in place (write `start = \"beside\"` in `[service.a]`)",
-            ],
+            "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\nstart = \
+             \"in-place\"\n[deploy.x]\ntraffic = [\"1%\", \"10%\", \"50%\", \"100%\"]\n",
+            &["6:11 contradiction: splitting traffic needs both releases at once, but \
+                 `service.a` starts in place (write `start = \"beside\"` in `[service.a]`)"],
         ),
         (
-            "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\n[deploy.x]\ntraffic = [\"1%\", \"100%\"]\n",
-            &[
-                "5:11 contradiction: 2 traffic steps for 4 waves (write one step for each of `waves`, of which there are four by default)",
-            ],
+            "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\n[deploy.x]\ntraffic = \
+             [\"1%\", \"100%\"]\n",
+            &["5:11 contradiction: 2 traffic steps for 4 waves (write one step for each of \
+                 `waves`, of which there are four by default)"],
         ),
         (
             "[deploy.x]\ntraffic = [\"50%\", \"10%\"]\n",
-            &["2:19 bad_traffic: traffic goes back to 10% (let the steps grow)"],
+            &["2:19 bad_traffic: the traffic steps decrease to 10% (write the steps in \
+                 increasing order)"],
         ),
         (
-            "[deploy.x]\ngates = [{ http = \"/a\", prometheus = \"b\" }, { prometheus = \"q\" }, {}]\n",
+            "[deploy.x]\ngates = [{ http = \"/a\", prometheus = \"b\" }, { prometheus = \"q\" }, \
+             {}]\n",
             &[
-                "2:10 contradiction: `deploy.x.gates[0]` must have exactly one of `http`, `prometheus` and `command` (write each check as a gate of its own)",
-                "2:45 contradiction: `deploy.x.gates[1]` needs either a bound (`below`, `above`) or `compare` (write { prometheus = \"queue_depth\", below = 1000 })",
-                "2:67 contradiction: `deploy.x.gates[2]` must have exactly one of `http`, `prometheus` and `command` (write each check as a gate of its own)",
+                "2:10 contradiction: `deploy.x.gates[0]` must have exactly one of `http`, \
+                 `prometheus` and `command` (write each check as a gate of its own)",
+                "2:45 contradiction: `deploy.x.gates[1]` needs either a bound (`below`, `above`) \
+                 or `compare` (write { prometheus = \"queue_depth\", below = 1000 })",
+                "2:67 contradiction: `deploy.x.gates[2]` must have exactly one of `http`, \
+                 `prometheus` and `command` (write each check as a gate of its own)",
             ],
         ),
         (
             "[deploy.x]\nsticky = {}\n",
-            &[
-                "2:1 contradiction: `deploy.x.sticky` must be exactly one of header and cookie (write { header = \"x-user-id\" }, { cookie = \"session\" }, \"address\" or \"none\")",
-            ],
+            &["2:1 contradiction: `deploy.x.sticky` must be exactly one of header and cookie \
+                 (write { header = \"x-user-id\" }, { cookie = \"session\" }, \"address\" or \
+                 \"none\")"],
         ),
         (
             "[task.t]\ncommand = [\"t\", \"${port.http}\"]\n",
@@ -275,15 +278,16 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\n[environment.e]\nenv = { L = \"${port.http}\" }\n",
-            &[
-                "4:13 undefined: `${port.http}`: there is no port `http` (add `http` to the service's `ports`)",
-            ],
+            &["4:13 undefined: `${port.http}`: there is no port `http` (add `http` to the \
+                 service's `ports`)"],
         ),
         (
             "service = 1\ncache = 2\n",
             &[
-                "1:11 wrong_type: `service` must be a table of keys and values, found a whole number",
-                "2:9 wrong_type: `cache` must be a list of tables: write `[[cache]]`, found a whole number",
+                "1:11 wrong_type: `service` must be a table of keys and values, found a whole \
+                 number",
+                "2:9 wrong_type: `cache` must be a list of tables: write `[[cache]]`, found a \
+                 whole number",
             ],
         ),
     ];

@@ -41,7 +41,10 @@ pub(crate) fn catch_up<T: Tables>(
         return Err(Rejection::NotFound(subject).into());
     };
     if !targets.is_subset(&deployment.stragglers) {
-        return Err(invalid("targets", "some of them are no stragglers"));
+        return Err(invalid(
+            "targets",
+            "some of the targets are not waiting to catch up with the stable release",
+        ));
     }
     if !cordoned_of(context.tables, targets)?.is_empty() {
         return Err(invalid("targets", "a cordoned target keeps its release"));

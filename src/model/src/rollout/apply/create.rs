@@ -60,7 +60,7 @@ pub(crate) fn create<T: Tables>(
     let mut deployment = context.deployment(request.environment, &release.id.pipeline)?;
     check_release(context.tables, &environment, &release, Some(&deployment), request.purpose)?;
     if request.is_forced && request.reason.why().is_none() {
-        return Err(invalid("force", "it needs a reason, given with `--why`"));
+        return Err(invalid("force", "a forced deploy needs a reason, given with `--why`"));
     }
 
     let mut clearance = check_request(

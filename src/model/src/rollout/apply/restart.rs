@@ -62,10 +62,9 @@ pub(crate) fn request<T: Tables>(
             Some(target) => {
                 invalid("target", format!("{target} does not run {pipeline} in {name}"))
             }
-            None => invalid(
-                "pipeline",
-                format!("no target of {name} that is not cordoned runs {pipeline}"),
-            ),
+            None => {
+                invalid("pipeline", format!("{pipeline} runs on no uncordoned target of {name}"))
+            }
         });
     }
     begin(context, deployment, waiting, target, why)

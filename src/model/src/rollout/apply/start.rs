@@ -86,7 +86,10 @@ pub(super) fn start<T: Tables>(
     if !is_allowed(plan, &shape, &members) {
         return Err(invalid(
             "plan",
-            format!("it is not one that {} allows for {}", rollout.release, environment.name),
+            format!(
+                "the plan does not match the deploy settings of {} for {}",
+                rollout.release, environment.name
+            ),
         ));
     }
 
