@@ -189,8 +189,8 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
         (json!({ "data": [target.data_of("blog")] }), "the data directory"),
         (json!({ "data": ["../blog"] }), "the data directory"),
         (json!({ "ports": { "http": 8080 } }), "the fixed port 8080"),
-        (json!({ "limits": { "memory": "16TiB" } }), "of memory: the most is"),
-        (json!({ "limits": { "pids": 100_000 } }), "100000 processes: the most is 8192"),
+        (json!({ "limits": { "memory": "16TiB" } }), "of memory: the limit is"),
+        (json!({ "limits": { "pids": 100_000 } }), "100000 processes: the limit is 8192"),
     ];
 
     for (number, (mut more, expected)) in (2..).zip(attacks) {
@@ -210,7 +210,7 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
     );
 
     let said = refusal(&server, 20).await;
-    assert!(said.contains("`out` on the way there is a link"), "{said}");
+    assert!(said.contains("`out` in the path is a symbolic link"), "{said}");
     assert!(
         !root.join("etc").exists() && !next_release.exists() && !target.data_of("blog").exists()
     );

@@ -237,7 +237,7 @@ async fn fork_is_not_built_without_isolation() {
     let failure = failure(&build_as_fork(&bare).await);
     assert!(
         failure.phase == Phase::Checkout
-            && failure.reason.contains("builds no pull requests of forks"),
+            && failure.reason.contains("does not build pull requests of forks"),
         "{failure:?}"
     );
     bare.close().await;

@@ -80,7 +80,7 @@ async fn sparse_terabyte_takes_no_space_and_is_not_packed() {
         place,
         "attempt::phase_done",
         16,
-        "1TiB long with their holes, more than the 16MiB",
+        "1TiB, counting sparse files at their full size, which exceeds the limit of 16MiB",
     )
     .await;
 }

@@ -175,5 +175,5 @@ fn cache_is_copied_without_mounts_saved_anew_when_lost_and_never_with_a_secret()
             .replace("echo after", "printf %s \"$(cat $SWELL_SECRETS/npm)\""),
     );
     assert!(shop.build("main", "1", "miss", "mkdir deps")["uploaded_bytes"].is_null());
-    assert!(shop.dev.ok(&["logs", "b5"]).contains("not saved: it holds the secret `npm`"));
+    assert!(shop.dev.ok(&["logs", "b5"]).contains("not saved: the cache holds the secret `npm`"));
 }

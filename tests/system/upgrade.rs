@@ -35,7 +35,7 @@ fn upgrade_switches_only_to_a_signed_program_that_runs_and_can_go_back() {
         ("sums", 1, "not signed with the key", "1.9.0"),
         ("program", 1, "bin/swell in the bundle is not", "1.9.0"),
         ("unit", 1, "unit in the bundle is not", "1.9.0"),
-        ("pipe", 1, "no regular file", "1.9.0"),
+        ("pipe", 1, "not a regular file", "1.9.0"),
         ("broken", 1, "does not run here", "1.9.0"),
         ("new", 0, "from 1.9.0 to 1.10.0", "1.10.0"),
         ("new", 0, "installed already", "1.10.0"),

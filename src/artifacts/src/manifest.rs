@@ -35,7 +35,7 @@ impl<'de> Deserialize<'de> for Format {
         match u32::deserialize(deserializer)? {
             FORMAT => Ok(Self),
             other => Err(de::Error::custom(format_args!(
-                "its form is {other}, this program knows form {FORMAT}; upgrade it"
+                "the manifest has format {other}, but this version of swell reads format {FORMAT}; upgrade swell"
             ))),
         }
     }
@@ -92,7 +92,7 @@ pub enum ManifestError {
     #[error("failed to read the manifest of an artifact: {0}")]
     Form(#[from] serde_json::Error),
     /// The manifest is larger than [`MANIFEST_BYTES_MAX`].
-    #[error("the manifest has {0} bytes, more than the 1 MiB any artifact needs")]
+    #[error("the manifest has {0} bytes, which exceeds the limit of 1 MiB")]
     TooLarge(usize),
     /// The bytes are not in canonical form, so their digest is not the manifest's digest.
     #[error("the manifest is not in its canonical form; fetch it again")]
@@ -152,16 +152,16 @@ impl Manifest {
     pub fn check(&self) -> Result<(), ManifestError> {
         let refuse = |why| Err(ManifestError::Contradiction { digest: self.digest, why });
         if self.size == 0 || self.unpacked_size == 0 {
-            return refuse("it has no bytes");
+            return refuse("the artifact is empty");
         }
         if self.size > CONTENT_BYTES_MAX || self.unpacked_size > CONTENT_BYTES_MAX {
-            return refuse("it has more than 64 GiB");
+            return refuse("the artifact is larger than 64 GiB");
         }
         if self.piece_length != pieces::piece_length(self.size) {
-            return refuse("its pieces have another length than its size gives");
+            return refuse("the piece length does not match the artifact's size");
         }
         if self.pieces.len() as u64 != self.size.div_ceil(self.piece_length) {
-            return refuse("it has another number of pieces than its size gives");
+            return refuse("the number of pieces does not match the artifact's size");
         }
         Ok(())
     }

@@ -90,14 +90,15 @@ pub enum PackError {
     )]
     TooManyNames(PathBuf),
     /// More bytes than any artifact may have.
-    #[error("`{}` makes a tar of {size} bytes, more than the 63 GiB of the largest artifact; package less", path.display())]
+    #[error("`{}` packs to {size} bytes before compression, but an artifact is limited to \
+     63 GiB; package fewer or smaller files", path.display())]
     TooLarge {
         path: PathBuf,
         /// Size of the tar in bytes, possibly a little overestimated.
         size: u64,
     },
     /// More bytes than the caller allows.
-    #[error("the files to pack are {} long with their holes, more than the {} allowed", ByteSize(*length), ByteSize(*bytes_max))]
+    #[error("the files to pack total {}, counting sparse files at their full size, which exceeds the limit of {}", ByteSize(*length), ByteSize(*bytes_max))]
     TooLong { length: u64, bytes_max: u64 },
     /// The tree changed while it was being packed.
     #[error("`{}` changed while it was packed; stop all processes before the package phase ends", .0.display())]

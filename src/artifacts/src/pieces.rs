@@ -46,7 +46,7 @@ pub struct Content {
 
 /// The content exceeds the size limit given to [`ContentHasher::new`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the content is larger than the {0} bytes expected at most")]
+#[error("the content exceeds the limit of {0} bytes")]
 pub struct TooLarge(pub u64);
 
 /// Hashes a stream as a whole and in pieces, in one pass. The piece length depends on the total

@@ -205,7 +205,7 @@ fn refusal(error: &StoreError) -> Response<ContentBody> {
             tracing::error!(error = error as &dyn std::error::Error, "failed to serve content");
             problem(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                "the content cannot be read here; ask another source, and see this server's log",
+                "this server failed to read the content; try another server, and see this server's log",
             )
         }
     }

@@ -110,7 +110,9 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     }
     let is_absolute = target.starts_with(b"/");
     if is_absolute && !LINKED_FOLDERS.iter().any(|folder| target.starts_with(folder.as_bytes())) {
-        return Err("its target is absolute, and neither in the system's programs nor in $OUT");
+        return Err(
+            "its target is an absolute path outside both $OUT and the system's program directories",
+        );
     }
     if target.len() > PATH_BYTES_MAX {
         return Err("its target is longer than 3072 bytes");
@@ -125,7 +127,9 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     for part in target.split(|byte| *byte == b'/') {
         match part {
             b".." if named => {
-                return Err("its target has a `..` after a name, which could lead out");
+                return Err(
+                    "its target has a `..` after a name, which could lead out of the artifact",
+                );
             }
             b".." => ups += 1,
             b"" | b"." => {}

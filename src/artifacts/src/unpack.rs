@@ -122,14 +122,13 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
     partial_name.push(name);
     partial_name.push(".partial");
     let partial = parent.join(partial_name);
-    remove_in_place(&partial)
-        .map_err(io("remove what an interrupted attempt left at", &partial))?;
+    remove_in_place(&partial).map_err(io("remove the partly unpacked directory", &partial))?;
     let expected_size = limits.expected.map_or(0, |(_, size)| size);
     match disk_space::check_space(parent, expected_size) {
         Ok(()) => {}
         Err(SpaceError::NoSpace(error)) => return Err(error.into()),
         Err(SpaceError::Unknown { path, source }) => {
-            return Err(io("ask for the space of", &path)(source));
+            return Err(io("read the free space of", &path)(source));
         }
     }
 
@@ -229,7 +228,9 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
     let size = stream.size;
     let mut rest = stream.inner.finish();
     if !rest.fill_buf().map_err(damaged)?.is_empty() {
-        return Err(UnpackError::Damaged("something follows its end".to_owned()));
+        return Err(UnpackError::Damaged(
+            "unexpected data follows the compressed stream".to_owned(),
+        ));
     }
     if let Some((expected, expected_size)) = limits.expected
         && (expected, expected_size) != (digest, size)
@@ -278,7 +279,7 @@ impl<R: Read> HashedRead<R> {
                 read if buffer[..read].iter().all(|byte| *byte == 0) => {}
                 _ => {
                     return Err(UnpackError::Damaged(
-                        "something follows the end of the tar".to_owned(),
+                        "unexpected data follows the end of the tar".to_owned(),
                     ));
                 }
             }
@@ -384,7 +385,8 @@ fn add<R: Read>(
             place.symbolic_link(&path, link)
         }
         EntryType::Link => {
-            tree::check_path(link).map_err(|_| refused(&path, "it links to something outside"))?;
+            tree::check_path(link)
+                .map_err(|_| refused(&path, "it is a hard link to a path outside the archive"))?;
             place.hard_link(&path, link)
         }
         EntryType::Char | EntryType::Block => Err(refused(&path, "it is a device")),

@@ -40,14 +40,14 @@ pub enum SourceError {
     Unreachable(#[source] reqwest::Error),
     #[error("the connection broke, or the answer took too long")]
     Broken(#[source] reqwest::Error),
-    #[error("it answered {0}")]
+    #[error("the source answered {0}")]
     Status(StatusCode),
-    #[error("it is busy")]
+    #[error("the source is busy")]
     Busy,
-    #[error("it fell silent")]
+    #[error("the source stopped sending data")]
     Silent,
     /// A manifest or a piece does not match its expected hash.
-    #[error("it sent bytes that do not match their SHA-256")]
+    #[error("the received bytes do not match their SHA-256")]
     WrongBytes,
 }
 

@@ -36,7 +36,8 @@ pub enum AttemptError {
     NotIsolated(String),
     /// Volumes are unavailable, so builds could fill the machine's disk.
     #[error(
-        "the disks of builds cannot be bounded here ({0}); install e2fsprogs and mount, and load the kernel's module `loop`"
+        "the disk usage of builds cannot be limited on this machine ({0}); install e2fsprogs \
+         and mount, and load the kernel's module `loop`"
     )]
     NoVolumes(String),
     /// The data directory cannot be used.

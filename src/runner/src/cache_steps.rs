@@ -63,7 +63,7 @@ impl Run {
             .or_else(|error| {
                 self.line(
                     Phase::Checkout,
-                    &format!("building without caches, since asking for them failed: {error}"),
+                    &format!("building without caches, because the cache lookup failed: {error}"),
                 )?;
                 Ok::<_, Stop>(Offer::default())
             })?;
@@ -160,24 +160,24 @@ impl Run {
     ) -> Result<String, Stop> {
         let began = Instant::now();
         let disk = self.context.options.caps.each.disk.0;
-        let fetch = move |remote: &Remote,
-                          layers: &CacheLayers,
-                          folder: &Folder|
-              -> io::Result<PathBuf> {
-            if let Some(layer) = layers.take(offered.index, folder.path())? {
-                return Ok(layer);
-            }
-            let (bytes, stream) = remote.download(offered.index)?;
-            if bytes > disk {
-                return Err(io::Error::other("it is larger than this runner's `build_disk_max`"));
-            }
-            layers.add(offered.index, bytes, folder.path(), |tree| extract(stream, tree, bytes))
-        };
+        let fetch =
+            move |remote: &Remote, layers: &CacheLayers, folder: &Folder| -> io::Result<PathBuf> {
+                if let Some(layer) = layers.take(offered.index, folder.path())? {
+                    return Ok(layer);
+                }
+                let (bytes, stream) = remote.download(offered.index)?;
+                if bytes > disk {
+                    return Err(io::Error::other(
+                        "the cache is larger than this runner's `build_disk_max`",
+                    ));
+                }
+                layers.add(offered.index, bytes, folder.path(), |tree| extract(stream, tree, bytes))
+            };
 
         let layer = match self.transfer_cache(deadline, fetch).await? {
             Ok(layer) => layer,
             Err(error) => {
-                return Ok(format!("; failed to fetch that of {}: {error}", offered.saved_by));
+                return Ok(format!("; failed to fetch the cache of {}: {error}", offered.saved_by));
             }
         };
         if !self.record.caches.layers.contains(&layer) {
@@ -277,7 +277,7 @@ impl Run {
                         search.stream_find_iter(remote.in_time(read()?)).next().transpose()?;
                     if let Some(name) = found.map(|found| names[found.pattern().as_usize()]) {
                         return Err(io::Error::other(format!(
-                            "it holds the secret `{name}`; keep that out of its paths"
+                            "the cache holds the secret `{name}`; keep secrets out of cached paths"
                         )));
                     }
                 }
@@ -285,7 +285,7 @@ impl Run {
                 let snapshot = read()?;
                 let bytes = snapshot.disk_bytes;
                 if bytes == 0 {
-                    return Err(io::Error::other("the build left nothing at its paths"));
+                    return Err(io::Error::other("the build left no files in the cached paths"));
                 }
 
                 let (index, sent) = remote.upload(owner, key, snapshot)?;

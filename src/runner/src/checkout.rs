@@ -42,18 +42,18 @@ impl Run {
             && let Some(why) = &self.context.unisolated
         {
             let reason = format!(
-                "this runner has no containers ({why}), so it builds no pull requests of forks"
+                "this runner cannot start containers ({why}), so it does not build pull requests of forks"
             );
             return Err(failed(
                 reason,
-                "run it as root; as it is, a stranger could do whatever the runner can",
+                "run the runner as root; without containers, a fork's code would have all of the runner's access",
             ));
         }
 
         let line = format!("checking out {} of {}", build.commit.short(), build.git_ref);
         self.line(
             Phase::Checkout,
-            if is_repeated { "the runner restarted, so the checkout begins anew" } else { &line },
+            if is_repeated { "the runner restarted, so the checkout starts again" } else { &line },
         )?;
         swell_system::crash::point("attempt::before_checkout");
 
@@ -184,14 +184,15 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
         let first = problems.first().map_or_else(String::new, |problem| {
             format!(": line {}: {}", problem.line, problem.message)
         });
-        let hint = "correct it and push again; `swell validate` says the same without a push";
+        let hint = "correct the file and push again; `swell validate` checks it without a push";
         failure(format!("`{path}` cannot be used{first}"), hint, render_all(problems, path, text))
     };
     let file = PipelineFile::parse_with_calendar(text, schedule_mistake)
         .map_err(|problems| with(&problems))?;
 
     if !file.can_be_built() {
-        let hint = "add `[package]` with a `run` that puts what is to be deployed under $OUT, and push again";
+        let hint =
+            "add `[package]` with a `run` that puts the files to deploy under $OUT, and push again";
         return Err(failure(
             format!("`{path}` has no [package], so there would be nothing to deploy"),
             hint,

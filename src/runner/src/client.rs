@@ -109,7 +109,7 @@ impl ApiClient {
             .post(format!("{}/v1/attempts/{build}/{attempt}/{path}", self.servers.present()));
         let sent = tokio::select! {
             sent = request.body(body).send() => sent,
-            () = self.servers.moved() => return Err(ClusterError::Unavailable("the runner left that server".to_owned())),
+            () = self.servers.moved() => return Err(ClusterError::Unavailable("the runner disconnected from the server during the request".to_owned())),
         };
         let response = sent.map_err(|error| ClusterError::Unavailable(chain(&error)))?;
         let status = response.status();
@@ -207,7 +207,7 @@ impl Cluster for ApiClient {
             let answer = self.ask(attempt, format!("caches/{}", call.name()), body.into()).await?;
             tokio::select! {
                 bytes = answer.bytes() => bytes.map(Vec::from).map_err(|error| ClusterError::Unavailable(chain(&error))),
-                () = self.servers.moved() => Err(ClusterError::Unavailable("the runner left that server".to_owned())),
+                () = self.servers.moved() => Err(ClusterError::Unavailable("the runner disconnected from the server during the request".to_owned())),
             }
         })
     }

@@ -19,7 +19,7 @@ use swell_model::{
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The attempt has ended, or is not this runner's.
-    #[error("the attempt is not the live one")]
+    #[error("the attempt has ended, or was replaced by a newer attempt")]
     Fenced,
     /// The request was refused permanently, so retrying does not help.
     #[error("{0}")]

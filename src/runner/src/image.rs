@@ -44,13 +44,15 @@ impl Run {
         }
         if let Some(why) = &self.context.unisolated {
             return Err(failed(
-                format!("this runner has no containers ({why}), so no images"),
-                "run it as root, or remove [build].image",
+                format!(
+                    "this runner cannot start containers ({why}), so it cannot build in an image"
+                ),
+                "run the runner as root, or remove [build].image",
             ));
         }
 
         let Some(image) = self.unless_stopped(self.find_image(name)).await?? else {
-            let hint = "`swell image ls` lists them; an administrator adds one with `swell image import` or `swell image pull`";
+            let hint = "`swell image ls` lists the images; an administrator adds one with `swell image import` or `swell image pull`";
             return Err(failed(format!("the cluster has no image `{name}`"), hint));
         };
         let own = architecture(std::env::consts::ARCH);
@@ -111,7 +113,7 @@ impl Run {
 
     async fn add_layers(&self, image: &Image, missing: Vec<usize>) -> Result<(), Stop> {
         let broken_off = |error: tokio::task::JoinError| {
-            Stop::Later(format!("unpacking a layer was broken off: {error}"))
+            Stop::Later(format!("unpacking a layer was interrupted: {error}"))
         };
         for index in missing {
             // Move the guard into the blocking work, which keeps running even if the attempt is
@@ -148,7 +150,9 @@ impl Run {
                 wait_for_retry(error, &mut tries).await?;
             }
         }
-        file.flush().await.map_err(|error| lost(format!("the runner's disk: {error}")))
+        file.flush()
+            .await
+            .map_err(|error| lost(format!("failed to use the runner's disk: {error}")))
     }
 
     async fn fetch_rest(
@@ -162,11 +166,13 @@ impl Run {
             answered(self.context.cluster.layer(self.key(), image, layer.digest, *offset)).await?;
         while *offset < layer.size {
             let Ok(Ok(Some(chunk))) = timeout(ANSWER_WITHIN, content.try_next()).await else {
-                return Err(ClusterError::Unavailable("a layer broke off".to_owned()));
+                return Err(ClusterError::Unavailable(
+                    "the download of a layer was interrupted".to_owned(),
+                ));
             };
-            file.write_all(&chunk)
-                .await
-                .map_err(|error| ClusterError::Refused(format!("the runner's disk: {error}")))?;
+            file.write_all(&chunk).await.map_err(|error| {
+                ClusterError::Refused(format!("failed to use the runner's disk: {error}"))
+            })?;
             *offset += chunk.len() as u64;
         }
         Ok(())
@@ -210,7 +216,7 @@ impl From<LayerError> for Stop {
     fn from(error: LayerError) -> Self {
         let reason = format!("a layer of the image could not be unpacked: {error}");
         if matches!(error, LayerError::Invalid(_)) {
-            failed(reason, "make the image anew, and import it again")
+            failed(reason, "rebuild the image, and import it again")
         } else {
             lost(reason)
         }

@@ -29,7 +29,7 @@ use swell_system::{
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LayerError {
     #[error(
-        "the runner lacks {0} for it, beside the images in use; raise its `image_disk_max`, or free space on its disk"
+        "the runner needs {0} more disk space for the image; raise its `image_disk_max`, or free space on its disk"
     )]
     NoSpace(ByteSize),
     /// The layer is invalid, so no runner could unpack it.

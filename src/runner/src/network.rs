@@ -88,9 +88,9 @@ impl Run {
         if let Some(ca_file) = settings.ca_file.clone() {
             let source = self.folder.path().join("ca.pem");
             let bundle = source.clone();
-            self.run_blocking(move || write_bundle(&ca_file, &bundle))
-                .await?
-                .map_err(|error| lost(format!("the site's CA: {error}")))?;
+            self.run_blocking(move || write_bundle(&ca_file, &bundle)).await?.map_err(|error| {
+                lost(format!("failed to use the site's CA certificates: {error}"))
+            })?;
             container.binds.push(Bind {
                 source,
                 destination: BUNDLE.into(),
@@ -160,7 +160,9 @@ fn refusal(entry: &EgressEntry) -> Option<String> {
     let why = match entry.outcome {
         EgressOutcome::Reached => return None,
         EgressOutcome::NotListed => "is not in [build].network",
-        EgressOutcome::OtherHost => "was sent TLS or HTTP that does not name it plainly",
+        EgressOutcome::OtherHost => {
+            "was sent a request whose TLS server name or HTTP Host header is missing or different"
+        }
         EgressOutcome::PrivateAddress => {
             "has a private address, so `allow` under the runner's [network] must name it"
         }
@@ -172,7 +174,8 @@ fn refusal(entry: &EgressEntry) -> Option<String> {
             "was not reached through the runner's proxy, which is down or refuses CONNECT to it"
         }
     };
-    let host = if entry.host == "*" { "a name that it looked up" } else { entry.host.as_str() };
+    let host =
+        if entry.host == "*" { "a host that the build looked up" } else { entry.host.as_str() };
     Some(format!("{host}{} {why}; ", entry.port.map(|port| format!(":{port}")).unwrap_or_default()))
 }
 
@@ -186,7 +189,7 @@ pub fn read_site_ca(path: &Path) -> io::Result<String> {
     if text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY") {
         return Ok(text);
     }
-    Err(io::Error::other("it must have certificates in PEM, and no key"))
+    Err(io::Error::other("the file must contain PEM certificates, and no private key"))
 }
 
 fn write_bundle(ca_file: &Path, bundle: &Path) -> io::Result<()> {

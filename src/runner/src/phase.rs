@@ -343,7 +343,7 @@ fn group_limits(resources: Resources, pids: u64) -> Limits {
 async fn vanished(dir: &Path) -> Stop {
     let dir = dir.to_owned();
     match spawn_blocking(move || is_disk_full(&dir)).await {
-        Ok(true) => lost("the runner's disk is full: how a phase ended could not be kept"),
+        Ok(true) => lost("the runner's disk is full: the result of a phase could not be saved"),
         _ => lost("the process that ran a phase was killed from outside, or the machine restarted"),
     }
 }

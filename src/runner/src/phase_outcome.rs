@@ -134,7 +134,7 @@ pub(super) fn phase_outcome(
 
     if ended_by == EndedBy::External {
         return Some(lost(format!(
-            "{script} was asked to end from outside, and {}",
+            "{script} was stopped by a signal from outside the runner, and {}",
             how_it_ended(&exit.outcome)
         )));
     }
@@ -177,7 +177,8 @@ fn lost(reason: String) -> AttemptEnd {
     AttemptEnd::Lost(LossReason::Reported(reason))
 }
 
-const TIMEOUT_HINT: &str = "make it faster, or raise [build].timeout, which is for all phases together, up to the runner's `build_timeout_max`";
+const TIMEOUT_HINT: &str = "speed up the build, or raise [build].timeout, which covers all phases \
+ together, up to the runner's `build_timeout_max`";
 
 /// The result of an attempt that had no time left to start a phase.
 pub(super) fn no_time_left(input: PhaseInput<'_>) -> AttemptEnd {
@@ -314,7 +315,7 @@ mod tests {
         assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::External, None), "goes on");
         assert!(
             reason(&two, EndedBy::External, None)
-                .starts_with("lost: `make check` was asked to end from outside")
+                .starts_with("lost: `make check` was stopped by a signal from outside")
         );
         assert!(
             reason(&two, EndedBy::Itself, Some(Shortage::Disk(ByteSize(1 << 30))))

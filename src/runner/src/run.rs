@@ -55,7 +55,7 @@ pub(super) enum Stop {
 
 impl From<FolderError> for Stop {
     fn from(error: FolderError) -> Self {
-        lost(format!("the runner's disk: {}", chain(&error)))
+        lost(format!("failed to use the runner's disk: {}", chain(&error)))
     }
 }
 
@@ -129,7 +129,9 @@ impl Run {
                 Ok(())
             }
             Err(Stop::Later(why)) => Err(why),
-            Err(Stop::End(end)) => Err(format!("it ended ({end:?}), but that could not be kept")),
+            Err(Stop::End(end)) => {
+                Err(format!("the attempt ended ({end:?}), but its result could not be saved"))
+            }
         }
     }
 
@@ -305,7 +307,7 @@ impl Run {
         let mut answer = self.reporter.answer(ANSWER_TIMEOUT).await;
         if answer == ReportOutcome::Refused {
             let reason =
-                "the server refused how the attempt ended; the runner's log says why".to_owned();
+                "the server rejected the attempt's result; the runner's log says why".to_owned();
             let end = AttemptEnd::Lost(LossReason::Reported(reason));
             self.reporter.report(AttemptReport::Ended { end, log }).await;
             answer = self.reporter.answer(ANSWER_TIMEOUT).await;
@@ -315,7 +317,9 @@ impl Run {
         match answer {
             ReportOutcome::Applied => Ok(()),
             ReportOutcome::Fenced => Err(Stop::Fenced),
-            ReportOutcome::Refused => Err(Stop::Later("state refuses how it ended".to_owned())),
+            ReportOutcome::Refused => {
+                Err(Stop::Later("the cluster rejected the attempt's result".to_owned()))
+            }
             ReportOutcome::Silence => {
                 Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}")))
             }
@@ -393,7 +397,8 @@ impl Run {
             let _held = hold;
             work()
         });
-        done.await.map_err(|error| Stop::Later(format!("work on the disk was broken off: {error}")))
+        done.await
+            .map_err(|error| Stop::Later(format!("a disk operation was interrupted: {error}")))
     }
 
     /// Completes when the attempt is asked to stop.
@@ -444,7 +449,7 @@ impl Run {
                     Ok(Ok(())) => return Some(digest),
                     Ok(Err(ClusterError::Fenced)) => return None,
                     Ok(Err(error)) => error.to_string(),
-                    Err(_) => format!("no server took it within {STORE_LOG_WITHIN:?}"),
+                    Err(_) => format!("no server accepted the log within {STORE_LOG_WITHIN:?}"),
                 }
             }
             Ok(Err(error)) => chain(&error),
@@ -512,7 +517,7 @@ fn last_line(end: &AttemptEnd, present: Phase) -> (Phase, String) {
         AttemptEnd::Lost(LossReason::Reported(why)) => (present, format!("the attempt is lost: {why}")),
         AttemptEnd::Lost(LossReason::NeedsMore(_)) => (
             present,
-            "[build] asks for more CPU or memory than this attempt was scheduled for; queued again with that".to_owned(),
+            "[build] asks for more CPU or memory than this attempt was scheduled for; queued again with the larger request".to_owned(),
         ),
         AttemptEnd::Lost(reason) => (present, format!("the attempt is lost: {}", reason.name())),
         AttemptEnd::Canceled => (present, "canceled".to_owned()),

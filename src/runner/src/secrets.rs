@@ -57,7 +57,7 @@ impl Run {
                     })));
                 }
                 Err(error) if Instant::now() >= deadline => {
-                    return Err(lost(format!("its secrets could not be read: {error}")));
+                    return Err(lost(format!("the build's secrets could not be read: {error}")));
                 }
                 Err(_) => sleep(ASK_EVERY).await,
             }

@@ -35,7 +35,8 @@ enum SessionEnd {
     #[error(transparent)]
     Session(#[from] SessionError),
     #[error(
-        "the server refused this runner: another one of its name is connected; give each runner a name of its own"
+        "the server refused this runner: another runner with the same name is \
+         connected; give each runner a name of its own"
     )]
     NameInUse,
     #[error("the server refused this runner: {}", refusal_text(&Refusal::Version { server: *.0 }, "runner"))]
@@ -147,12 +148,15 @@ impl Connection {
             ServerToRunner::Pool(advice) => self.advice.send_modify(|last| *last = advice),
             ServerToRunner::ReadLog { reader, attempt, start } => {
                 if !readers.request(&*self.logs, reader, attempt, start) {
-                    return Err(unexpected(server, "it reads too many logs at once"));
+                    return Err(unexpected(server, "the server requested too many logs at once"));
                 }
             }
             ServerToRunner::CloseLog { reader } => readers.close(reader),
             ServerToRunner::Refused(_) => {
-                return Err(unexpected(server, "it refuses a session that is open"));
+                return Err(unexpected(
+                    server,
+                    "the server refused a session that it had already accepted",
+                ));
             }
         }
         Ok(())

@@ -45,7 +45,9 @@ pub(super) async fn upload(
     let mut offset = 0;
     loop {
         let content = open(offset).map_err(|error| {
-            ClusterError::Refused(format!("failed to open it on the runner: {error}"))
+            ClusterError::Refused(format!(
+                "failed to open the file to upload on the runner: {error}"
+            ))
         })?;
         match cluster.upload(attempt, kind, digest, offset, content).await {
             Err(ClusterError::Unavailable(error)) => {

@@ -108,7 +108,7 @@ impl Run {
         self.record.facts.sbom = self
             .run_blocking(move || sbom(&out))
             .await?
-            .map_err(|error| lost(format!("the runner's disk: {error}")))?;
+            .map_err(|error| lost(format!("failed to use the runner's disk: {error}")))?;
         self.check_disk().await?;
         swell_system::crash::point("attempt::packed");
 
@@ -251,7 +251,7 @@ impl<W: Write> Write for CancelableWrite<W> {
 fn not_packed(error: PackError) -> Stop {
     let hint = match &error {
         PackError::Read { .. } | PackError::Write(_) => {
-            return lost(format!("the runner's disk: {}", chain(&error)));
+            return lost(format!("failed to use the runner's disk: {}", chain(&error)));
         }
         PackError::Empty(_) => {
             let reason =

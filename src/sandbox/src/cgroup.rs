@@ -49,7 +49,7 @@ pub enum CgroupError {
     File(#[from] FileError),
     /// A group that should be used exclusively already contains processes.
     #[error(
-        "control group {path} is in use by {count} processes; reap what ran in it, or name another"
+        "control group {path} is in use by {count} processes; stop them, or use another control group"
     )]
     InUse {
         /// Path of the group below the control group tree.
@@ -59,7 +59,8 @@ pub enum CgroupError {
     },
     /// Processes remain although they were killed.
     #[error(
-        "{count} processes in control group {path} do not die; they probably hang in a system call (a dead network disk?)"
+        "{count} processes in control group {path} cannot be killed; they are \
+         probably blocked in a system call, such as on an unreachable network disk"
     )]
     Undead {
         /// Path of the group below the control group tree.

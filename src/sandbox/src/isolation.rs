@@ -88,7 +88,7 @@ fn root() -> Check {
             format!("running as user {}", geteuid())
         },
         fix: (!ok).then(|| {
-            "run the runner and the agent as root: they give their rights up for what they run"
+            "run the runner and the agent as root; they drop privileges for builds and services"
                 .to_owned()
         }),
     }
@@ -162,7 +162,11 @@ fn seccomp() -> Check {
     let actions =
         fs::read_to_string("/proc/sys/kernel/seccomp/actions_avail").and_then(|actions| {
             let has_errno = actions.split_whitespace().any(|action| action == "errno");
-            if has_errno { Ok(()) } else { Err(io::Error::other("filters cannot refuse calls")) }
+            if has_errno {
+                Ok(())
+            } else {
+                Err(io::Error::other("seccomp filters cannot deny system calls on this kernel"))
+            }
         });
     check(
         "seccomp",

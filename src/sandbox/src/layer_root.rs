@@ -37,7 +37,9 @@ pub fn write_layer<T: Send>(
     thread::scope(|scope| {
         let thread =
             thread::Builder::new().name("layer".to_owned()).spawn_scoped(scope, confined)?;
-        thread.join().map_err(|_| io::Error::other("the thread that wrote it panicked"))?
+        thread
+            .join()
+            .map_err(|_| io::Error::other("the thread that unpacked the layer panicked"))?
     })
 }
 

@@ -77,7 +77,7 @@ impl Overlay<'_> {
             layers.push(shifted.map_err(failed("make an idmapped mount of", layer))?);
         }
         self.stack(&layers, &own.join("work"), target)
-            .map_err(failed("mount an overlay, which takes Linux 5.19, on", target))
+            .map_err(failed("mount an overlay (requires Linux 5.19) on", target))
     }
 
     fn stack(&self, layers: &[ShiftedLayer], work: &Path, target: &Path) -> io::Result<()> {

@@ -50,13 +50,13 @@ pub enum RuntimeError {
     #[error("failed to create the shim directory {}", .0.display())]
     Folder(PathBuf, #[source] io::Error),
     /// A shim is running or has run in the directory.
-    #[error("{} was used before; adopt what runs there, or clear it and start in a fresh directory", .0.display())]
+    #[error("the shim directory {} was used before; adopt its process, or clear it and start in a fresh directory", .0.display())]
     Used(PathBuf),
     /// The program could not be executed.
     #[error("failed to start {} as a shim", .0.display())]
     Spawn(PathBuf, #[source] io::Error),
     /// The shim gave up or hung before it was ready. No command was run.
-    #[error("the shim in {} did not begin: {why}", dir.display())]
+    #[error("the shim in {} did not start: {why}", dir.display())]
     NotReady {
         /// The shim's directory.
         dir: PathBuf,
@@ -64,7 +64,7 @@ pub enum RuntimeError {
         why: String,
     },
     /// The shim was killed before it was ready. No command was run.
-    #[error("the shim in {} was killed before it began", .0.display())]
+    #[error("the shim in {} was killed during startup", .0.display())]
     Killed(PathBuf),
     /// The shim could not be signaled.
     #[error("failed to signal the shim with process id {0}")]

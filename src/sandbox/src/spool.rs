@@ -87,7 +87,7 @@ pub enum SpoolError {
     #[error("failed to read output from {}", path.display())]
     Io { path: PathBuf, source: io::Error },
     /// The file is damaged and contains an invalid header or frame.
-    #[error("{} is damaged at byte {position}: not a frame of output; what comes before it is intact", path.display())]
+    #[error("the output file {} is damaged at byte {position}; earlier output is intact", path.display())]
     Damaged {
         path: PathBuf,
         /// The byte position in the file.

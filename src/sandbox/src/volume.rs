@@ -105,8 +105,11 @@ impl Volume {
     /// not coordinate.
     pub fn id_base(&self) -> Result<u32, FileError> {
         let number = self.device().map(minor).filter(|number| *number < ID_RANGES);
-        let error =
-            || io::Error::other(format!("it is not on one of the first {ID_RANGES} loop devices"));
+        let error = || {
+            io::Error::other(format!(
+                "the volume is not on one of the first {ID_RANGES} loop devices"
+            ))
+        };
         let number = number.ok_or_else(error).map_err(failed("find user ids for", &self.folder))?;
         Ok(FIRST_ID
             + ContainerSpec::HOST_USER

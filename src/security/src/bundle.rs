@@ -24,7 +24,7 @@ const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Why a bundle is not trusted.
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
-    #[error("{} is no public key of Ed25519 in PEM", .0.display())]
+    #[error("{} is not an Ed25519 public key in PEM format", .0.display())]
     Key(PathBuf),
     #[error("the bundle was changed, or not signed with the key in {}", .0.display())]
     Signature(PathBuf),
@@ -78,7 +78,7 @@ fn open(path: &Path) -> io::Result<File> {
     if fs::metadata(path)?.is_file() {
         File::open(path)
     } else {
-        Err(io::Error::other("it is no regular file"))
+        Err(io::Error::other("not a regular file"))
     }
 }
 

@@ -22,18 +22,18 @@ pub enum IdentityError {
     Certify(#[from] rcgen::Error),
     #[error("failed to use a certificate: {0}")]
     Tls(#[from] rustls::Error),
-    #[error("the certificate is not one of Groundswell")]
+    #[error("the certificate was not issued by a Groundswell cluster")]
     Foreign,
     #[error(
         "the data directory has an identity of the role {0}; give the server a directory of its own with --data"
     )]
     NoServer(Role),
     #[error(
-        "the seal key is damaged or that of another cluster; copy `identity/seal.key` from another server"
+        "the seal key is damaged or belongs to another cluster; copy `identity/seal.key` from another server"
     )]
     SealKey,
     #[error(
-        "this is not a whole join token; copy all of the line that `swell cluster token` prints"
+        "the join token is incomplete or malformed; copy the whole line that `swell cluster token` prints"
     )]
     JoinToken,
 }

@@ -20,9 +20,9 @@ pub const ENVELOPE_BYTES_MAX: u64 = 1 << 20;
 /// Why an envelope could not be verified.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    #[error("the key is no public Ed25519 key in PEM")]
+    #[error("the key is not an Ed25519 public key in PEM format")]
     Key,
-    #[error("the provenance is no DSSE envelope with a statement of in-toto")]
+    #[error("the provenance is not a DSSE envelope with an in-toto statement")]
     Form,
     #[error("the provenance was changed, or signed with another key")]
     Signature,

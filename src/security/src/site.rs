@@ -18,9 +18,9 @@ use swell_model::units::Timestamp;
 /// The reason for which a certificate cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum SiteError {
-    #[error("it has no whole certificate in PEM")]
+    #[error("no complete PEM certificate was found")]
     Chain,
-    #[error("it has no private key in PEM, or an encrypted one")]
+    #[error("no unencrypted PEM private key was found")]
     Key,
     #[error("the private key does not belong to the certificate, or is of an unknown kind")]
     Mismatch,

@@ -21,7 +21,8 @@ pub enum TokensError {
     #[error("{0}; a token is kept there, so check its owner, mode and free space")]
     File(#[from] FileError),
     /// Other users can read the token file.
-    #[error("others can read the token in `{}` (mode {mode:o}); run `chmod 600` on it, and revoke it if they may have", path.display())]
+    #[error("other users can read the token in `{}` (mode {mode:o}); run `chmod 600` on \
+     the file, and revoke the token if it may have leaked", path.display())]
     Exposed {
         /// Path of the token file.
         path: PathBuf,

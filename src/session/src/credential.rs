@@ -35,8 +35,9 @@ impl Credential {
     pub(crate) fn headers(&self) -> Result<HeaderMap, String> {
         let Self::Token(token) = self else { return Ok(HeaderMap::new()) };
         let bearer = HeaderValue::try_from(format!("Bearer {token}"));
-        let mut bearer =
-            bearer.map_err(|_| "the token has characters that cannot be in a header".to_owned())?;
+        let mut bearer = bearer.map_err(|_| {
+            "the token contains characters that are not allowed in an HTTP header".to_owned()
+        })?;
         bearer.set_sensitive(true);
         Ok(HeaderMap::from_iter([(AUTHORIZATION, bearer)]))
     }

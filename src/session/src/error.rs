@@ -26,7 +26,8 @@ pub enum SessionError {
     NoServers,
     /// The server is not on loopback, so the token would be sent to another machine.
     #[error(
-        "{server} is not on loopback, and the token of a machine works only there; join with --join in its place (`swell cluster token` prints a join token)"
+        "{server} is not on loopback, and a machine's token works only over loopback; \
+         use --join instead (`swell cluster token` prints a join token)"
     )]
     NotLocal { server: String },
     /// The server does not accept the token.
@@ -48,7 +49,7 @@ pub enum SessionError {
     /// The address answered with an unexpected HTTP status, so it may not be a server of the
     /// cluster.
     #[error(
-        "server {server} answered {status} in place of a session; check that it is a server of the cluster"
+        "server {server} answered {status} instead of opening a session; check that it is a server of the cluster"
     )]
     Status { server: String, status: StatusCode },
     /// The connection failed or broke.
@@ -71,7 +72,7 @@ pub enum SessionError {
     Message { server: String, reason: String },
     /// The server is overloaded or shutting down.
     #[error(
-        "server {server} is overloaded or about to stop and asks to come back after {retry_after}"
+        "server {server} is overloaded or shutting down, and asks for a retry after {retry_after}"
     )]
     Busy { server: String, retry_after: Millis },
 }
@@ -212,17 +213,21 @@ fn retry_after(headers: &HeaderMap) -> Option<Millis> {
 pub fn refusal_text(refusal: &Refusal, client: &str) -> String {
     match refusal {
         Refusal::NameInUse { by } => {
-            format!("another {client} at {by} has its name; rename one of the two")
+            format!("another {client} at {by} has the same name; rename one of the two")
         }
         Refusal::AddressInUse { by } => {
-            format!("{by} has its address and ports; give this {client} others")
+            format!(
+                "{by} has the same address and ports; give this {client} a different address or different ports"
+            )
         }
         Refusal::Version { server } => format!(
             "it speaks version {server} of the session protocol and this {client} version {PROTOCOL_VERSION}; upgrade the older of the two"
         ),
         Refusal::AheadOfCluster { following, cluster } => format!(
-            "its state goes to {cluster} and this {client} follows {following}, so the cluster was restored from a backup or founded anew, \
-             or is another one; if it is the right one, run `swell cluster recover` there"
+            "the cluster's state version is {cluster}, but this {client} has already seen \
+             {following}, so the cluster was restored from a backup, was recreated, or is \
+             a different cluster; if it is the right one, run `swell cluster recover` \
+             there"
         ),
         Refusal::Rejected { code, reason } => {
             format!("{reason} ({code}); correct the {client}'s configuration and restart it")

@@ -19,7 +19,7 @@ pub enum CronError {
     Text,
     #[error("failed to parse the cron expression: {0}")]
     Syntax(String),
-    #[error("the time zone is not among those of the server's package tzdata")]
+    #[error("the time zone is not in the server's time zone database (tzdata)")]
     TimeZone,
     #[error("the cron expression matches no date")]
     Never,

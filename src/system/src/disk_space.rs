@@ -42,7 +42,7 @@ pub enum SpaceError {
     #[error(transparent)]
     NoSpace(#[from] NoSpace),
     /// The file system could not be queried.
-    #[error("cannot ask how much space `{}` has", path.display())]
+    #[error("failed to read the free space of `{}`", path.display())]
     Unknown {
         /// The path that was queried.
         path: PathBuf,

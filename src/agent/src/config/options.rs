@@ -145,7 +145,7 @@ pub enum AgentError {
     NotIsolated(String),
     /// The drain did not start or did not complete.
     #[error(
-        "failed to drain this target: {0}; what has not stopped keeps running, so see the log above and try again"
+        "failed to drain this target: {0}; the remaining instances keep running, so see the log above and try again"
     )]
     Drain(String),
     /// The peer key, which identifies this agent to other agents, cannot be created.

@@ -208,7 +208,7 @@ impl Policy {
         {
             let setting = "more memory or a higher `policy.memory_max`".to_owned();
             return refuse(
-                format!("{asked} of memory: the most is {most}"),
+                format!("{asked} of memory: the limit is {most}"),
                 "lower `limits.memory`",
                 setting,
             );
@@ -217,7 +217,7 @@ impl Policy {
         if let Some(asked) = service.limits.pids.filter(|asked| *asked > self.pids_max) {
             let setting = "a higher `policy.pids_max`".to_owned();
             return refuse(
-                format!("{asked} processes: the most is {}", self.pids_max),
+                format!("{asked} processes: the limit is {}", self.pids_max),
                 "lower `limits.pids`",
                 setting,
             );

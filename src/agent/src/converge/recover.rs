@@ -131,7 +131,7 @@ impl Pipeline {
             let marker = self.stop_marker();
             blocking(move || {
                 let marked = write_marker(&marker);
-                context.host.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
+                context.host.confinement.release_id(&folder).map_err(failed("release the user id of", &folder))?;
                 remove_tree(&folder).map_err(failed("remove", &folder))?;
                 // A disk that was full may have space now.
                 if let Err(error) = marked.or_else(|_| write_marker(&marker)) {

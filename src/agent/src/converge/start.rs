@@ -140,7 +140,9 @@ impl Pipeline {
         let prepared = tokio::task::spawn_blocking(move || {
             context.host.confinement.prepare(&name, release, &context.layers, &instance)
         });
-        prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
+        prepared
+            .await
+            .map_err(|_| Refusal::new("the agent is stopping", "start the agent again"))?
     }
 
     /// Moves each `auto` port of an instance to a spare number if another program holds it. The
@@ -253,7 +255,9 @@ impl Pipeline {
 
     pub(super) async fn no_port(&mut self, service: &ServiceName, port: &PortName) {
         let mut failure = failure_details::failure_without_instance(
-            format!("service {service} has no number for its port `{port}` on this target"),
+            format!(
+                "no port number is available for port `{port}` of service {service} on this target"
+            ),
             "widen the target's range of ports (`ports` in the agent's configuration)".to_owned(),
         );
         failure.service = Some(service.clone());
@@ -264,9 +268,10 @@ impl Pipeline {
         let Some(holder) = self.journal.instance(by).map(Instance::name) else { return };
         let mut failure = failure_details::failure_without_instance(
             format!(
-                "service {service} cannot be started: {holder}, which ran before, does not end and has its ports"
+                "service {service} cannot be started: its ports are still held by {holder}, which does not exit"
             ),
-            "see what its processes hang on, such as a disk; else restart this target".to_owned(),
+            "check what the old processes are blocked on, such as a disk, or restart this target"
+                .to_owned(),
         );
         failure.service = Some(service.clone());
         self.failed(None, failure, |_| ()).await;

@@ -45,9 +45,9 @@ impl DeliverError {
 }
 
 pub(crate) const UNREACHABLE: &str =
-    "see whether this target reaches the servers; it tries again by itself";
+    "check that this target can reach the servers; the agent retries automatically";
 const DAMAGED: &str =
-    "build the commit again, which stores its artifact once more; see the servers' disks";
+    "build the commit again to store its artifact again, and check the servers' disks";
 const DISK_FULL: &str = "free some space on this target, or give it a larger disk";
 const DISK_BROKEN: &str = "check the disk of this target";
 
@@ -89,7 +89,13 @@ async fn obtain(
 ) -> Result<Obtained, DeliverError> {
     let obtained = stop.run_until_cancelled(distributor.obtain(artifact)).await;
     obtained
-        .ok_or_else(|| DeliverError::new("another release is desired now", "", true))?
+        .ok_or_else(|| {
+            DeliverError::new(
+                "the download was canceled because another release was assigned",
+                "",
+                true,
+            )
+        })?
         .map_err(|error| not_fetched(&error))
 }
 
@@ -120,7 +126,7 @@ fn not_fetched(error: &FetchError) -> DeliverError {
         FetchError::Manifest(_) | FetchError::WrongManifest(_) => (DAMAGED, false),
         FetchError::NoSpace { .. } => (DISK_FULL, false),
         FetchError::File(_) => (DISK_BROKEN, false),
-        FetchError::Stopping => ("start it again", true),
+        FetchError::Stopping => ("start the agent again", true),
     };
     DeliverError::new(chain(error), hint, retryable)
 }

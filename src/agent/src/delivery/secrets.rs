@@ -268,7 +268,7 @@ async fn ask(
         .content_length()
         .is_none_or(|bytes| bytes > (count(desired) * ANSWER_BYTES_EACH) as u64)
     {
-        return Err(away(format!("its answer ({status}) is too long")));
+        return Err(away(format!("the response ({status}) is too large")));
     }
 
     if !status.is_success() {
@@ -283,9 +283,12 @@ async fn ask(
 
     // Drop the parser's message, because it may quote a secret.
     let values = rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
-        .map_err(|_| away("its answer is damaged".to_owned()))?;
+        .map_err(|_| away("the response is malformed".to_owned()))?;
     if !has_all(&values, desired) {
-        return Err(away("it places other services on this target".to_owned()));
+        return Err(away(
+            "the server assigns different services to this target than the agent expects"
+                .to_owned(),
+        ));
     }
     Ok(values)
 }

@@ -78,7 +78,7 @@ pub(crate) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
 enum DataDirError {
     #[error("{what} `{}`: {}", name.display(), io::Error::from(*errno))]
     System { what: &'static str, name: OsString, errno: Errno },
-    #[error("`{}` on the way there is a link of {owner}, and only root's are followed", name.display())]
+    #[error("`{}` in the path is a symbolic link owned by {owner}, and only links owned by root are followed", name.display())]
     Link { name: OsString, owner: String },
     #[error("it belongs to {owner}")]
     Taken { owner: String, user: String },
@@ -308,7 +308,7 @@ mod tests {
             std::os::unix::fs::lchown(&link, Some(nobody), Some(nobody)).unwrap();
             let refusal = make_folder(&folder, Some(user(nobody))).unwrap_err();
             assert!(
-                refusal.reason.contains("`data` on the way there is a link of nobody"),
+                refusal.reason.contains("`data` in the path is a symbolic link owned by nobody"),
                 "{refusal}"
             );
             // A symlink owned by root is refused too if another user can write to its directory.

@@ -197,13 +197,13 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
         ),
         (Fault::Died, None, None) if seen.disk_full => (
             format!(
-                "service {service} of {release} ended, and how could not be kept: this target's disk is full"
+                "service {service} of {release} exited, but its exit status could not be saved: this target's disk is full"
             ),
             DISK_FULL_HINT.to_owned(),
         ),
         (Fault::Died, None, None) => (
             format!("service {service} of {release} vanished: it or its supervisor was killed"),
-            "see whether this target is out of memory, or who killed it".to_owned(),
+            "check whether this target ran out of memory, or who killed the process".to_owned(),
         ),
         (Fault::NeverAnswered, ..) => (
             format!(
@@ -215,7 +215,7 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
         ),
         (Fault::StoppedAnswering, ..) => (
             format!(
-                "service {service} of {release} answered its probes and then no longer: {answer}"
+                "service {service} of {release} passed its probes at first, but now fails them: {answer}"
             ),
             format!(
                 "read the end of its output; it is restarted after `health.restart_after`, or at once by `swell restart {}`",
@@ -224,7 +224,7 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
         ),
         (Fault::Unsteady, ..) => (
             format!(
-                "service {service} of {release} did not pass its probes for {} on end: {answer}",
+                "service {service} of {release} did not pass its probes continuously for {}: {answer}",
                 health.min_healthy
             ),
             "see why some of its probes fail".to_owned(),
@@ -260,7 +260,7 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
             format!("; the image's own port {port} needs `ports = {{ http = {port} }}`, and a grant of that port{low} in the agent's file")
         });
         return Some(
-            own.unwrap_or_else(|| "it may not listen, since it has no `ports`".to_owned())
+            own.unwrap_or_else(|| "the service may not listen, since it has no `ports`".to_owned())
                 + &fixed.unwrap_or_default(),
         );
     }
@@ -283,10 +283,11 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
 fn hint_of_answer(answer: &str) -> &'static str {
     match answer.split_once(" answered ").and_then(|(_, status)| status.get(..3)) {
         Some("400" | "403" | "421") => {
-            "it may refuse the probe's host, which is SERVICE.PIPELINE.ENVIRONMENT: allow that, or set `health.host`"
+            "the service may reject the probe's Host header, which is \
+             SERVICE.PIPELINE.ENVIRONMENT: allow that host, or set `health.host`"
         }
         Some("401" | "404" | "405") => {
-            "set `health.http` to a path that answers a stranger's GET with 200"
+            "set `health.http` to a path that answers an unauthenticated GET with 200"
         }
         Some(_) => "read the end of its output",
         None if answer.contains(": redirects ") => {

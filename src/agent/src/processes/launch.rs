@@ -136,7 +136,10 @@ impl Launch {
 
 fn not_filled(instance: &Instance, text: &str, error: &InterpolationError) -> Refusal {
     Refusal::new(
-        format!("service {}: `{text}` cannot be filled in: {error}", instance.service),
+        format!(
+            "service {}: failed to expand the variables in `{text}`: {error}",
+            instance.service
+        ),
         "correct it in swell.toml",
     )
 }

@@ -120,7 +120,7 @@ async fn visit(address: SocketAddr, host: &str, path: &str) -> Result<(), String
             invalid(&format!("redirects to {}, which is not {host}", brief(location.as_bytes())))
         })?;
     }
-    Err(invalid(&format!("redirects more than {REDIRECTS_MAX} times, at last to {url}")))
+    Err(invalid(&format!("redirects more than {REDIRECTS_MAX} times, ending at {url}")))
 }
 
 /// Makes one request. Returns the redirect location, if any.
@@ -187,7 +187,7 @@ async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(),
         Ok(Ok((status, _))) if status.success() => Ok(()),
         Ok(Ok((status, output))) => Err(format!("{program}: {status}: {}", brief(&output))),
         Ok(Err(error)) => Err(format!("{program}: {error}")),
-        Err(_) => Err(format!("{program}: not done within {limit:?}; killed")),
+        Err(_) => Err(format!("{program}: timed out after {limit:?} and was killed")),
     }
 }
 

@@ -200,7 +200,8 @@ async fn handle_message(
             let unknown = || {
                 SessionError::message(
                     server,
-                    "it changes another desired state than the last one".to_owned(),
+                    "the update is based on a desired state that this agent does not have"
+                        .to_owned(),
                 )
             };
             offer(whole.ok_or_else(unknown)?, offers, desired).await?;

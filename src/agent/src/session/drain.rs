@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn drain(context: &Context) -> Result<(), AgentError> {
     let asked = timeout(ASKED_WITHIN, ask(context))
         .await
-        .unwrap_or_else(|_| Err("no server let this agent in".to_owned()));
+        .unwrap_or_else(|_| Err("no server accepted this agent's connection".to_owned()));
     asked.map_err(AgentError::Drain)?;
     tracing::info!("target left its environments, stopping instances");
 
@@ -60,7 +60,9 @@ async fn ask(context: &Context) -> Result<(), String> {
     let answer = request.send().await.map_err(|error| error.to_string())?;
     if answer.status() == reqwest::StatusCode::CONFLICT {
         let name = &context.host.info.name;
-        return Err(format!("a service depends on it; `swell fleet drain {name}` says which"));
+        return Err(format!(
+            "a service depends on this target; `swell fleet drain {name}` shows which"
+        ));
     }
     answer.error_for_status().map(drop).map_err(|error| error.to_string())
 }

@@ -86,7 +86,10 @@ mod tests {
 
         let at = |index| StateVersion { cluster: 1, index };
         let ahead = text(Refusal::AheadOfCluster { following: at(50_000), cluster: at(40_000) });
-        assert!(ahead.contains("goes to 1.40000 and this agent follows 1.50000"), "{ahead}");
+        assert!(
+            ahead.contains("state version is 1.40000, but this agent has already seen 1.50000"),
+            "{ahead}"
+        );
         assert!(ahead.ends_with("run `swell cluster recover` there"), "{ahead}");
 
         let rejected = text(Refusal::Rejected {

@@ -133,7 +133,7 @@ impl Attempt {
             // The start may have been applied, its answer lost, and the attempt canceled before the
             // retry.
             return Some(TaskExit::NotStarted(
-                "it was canceled before its command began".to_owned(),
+                "the task was canceled before its command started".to_owned(),
             ));
         }
 
@@ -212,7 +212,7 @@ impl Attempt {
         let (service, settings) = release
             .services
             .first_key_value()
-            .ok_or_else(|| Refusal::new("it has no command", "report this defect"))?;
+            .ok_or_else(|| Refusal::new("the task has no command", "report this defect"))?;
         Ok(Instance {
             id: 0,
             run: self.key.task.0,
@@ -239,7 +239,7 @@ impl Attempt {
         run_blocking(move || {
             make_folder(&folder, &unpacked).map_err(|error| {
                 Refusal::new(
-                    format!("failed to make its directory: {error}"),
+                    format!("failed to create the task's directory: {error}"),
                     "check this target's disk",
                 )
             })
@@ -336,7 +336,7 @@ async fn run_blocking<T: Send + 'static>(
 ) -> Result<T, Refusal> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
+        .map_err(|_| Refusal::new("the agent is stopping", "start the agent again"))?
 }
 
 /// Creates the directory of an attempt that has not started, including the named pipe for its

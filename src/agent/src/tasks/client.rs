@@ -67,12 +67,12 @@ async fn send<T: DeserializeOwned>(
     let response = request.send().await.map_err(broken)?;
     match response.status() {
         _ if response.content_length().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) => {
-            Err("its answer is too long".to_owned())
+            Err("the response is too large".to_owned())
         }
         // Drop the parser's message, because it may quote a secret.
         StatusCode::OK => rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
             .map(Ok)
-            .map_err(|_| "its answer is damaged".to_owned()),
+            .map_err(|_| "the response is malformed".to_owned()),
         StatusCode::CONFLICT | StatusCode::NOT_FOUND | StatusCode::UNPROCESSABLE_ENTITY => {
             response.json().await.map(Err).map_err(broken)
         }

@@ -55,7 +55,7 @@ struct Listing {
 impl Listing {
     fn add(&mut self, path: Vec<u8>, entry: Entry) -> io::Result<()> {
         check_path(&path)
-            .map_err(|why| io::Error::other(format!("one of its paths cannot be kept: {why}")))?;
+            .map_err(|why| io::Error::other(format!("a path cannot be cached: {why}")))?;
         let (size, target) = match &entry {
             Entry::Folder => (0, 0),
             Entry::File { size, .. } => (*size, 0),
@@ -70,14 +70,14 @@ impl Listing {
             .saturating_add(size.max(1).div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES));
         if self.disk_bytes > self.disk_bytes_max {
             return Err(io::Error::other(format!(
-                "it takes more than {}; raise `build.disk`",
+                "the cache takes more than {}; raise `build.disk`",
                 ByteSize(self.disk_bytes_max)
             )));
         }
 
         if self.entries.len() as u64 > ENTRIES_MAX || self.names_bytes > NAMES_BYTES_MAX {
             return Err(io::Error::other(format!(
-                "it has more than {ENTRIES_MAX} files, or their names are too long"
+                "the cache has more than {ENTRIES_MAX} files, or their names are too long"
             )));
         }
         Ok(())

@@ -108,7 +108,10 @@ fn saved_blobs(
 ) -> Result<(ImageName, Vec<Stored>), ImageError> {
     let name = choose(&mut images, |image| image.repo_tags.clone().unwrap_or_default(), name)?;
     let [image] = &images[..] else {
-        return Err(invalid(format!("the archive has {} images; save one", images.len())));
+        return Err(invalid(format!(
+            "the archive has {} images; save only one image in it",
+            images.len()
+        )));
     };
     let blobs: Result<Vec<_>, _> =
         [&image.config].into_iter().chain(&image.layers).map(|path| files.at(path)).collect();
@@ -141,7 +144,7 @@ fn choose<T>(
 
     // A layout may have only a tag, such as `latest`.
     let own = names.first().filter(|own| own.contains([':', '/'])).and_then(|own| own.parse().ok());
-    name.or(own).ok_or_else(|| invalid("the archive has no name for it; give one"))
+    name.or(own).ok_or_else(|| invalid("the image in the archive has no name; specify one"))
 }
 
 fn store_files(
@@ -163,7 +166,7 @@ fn store_files(
             }
             EntryType::Link => files.links.extend([(path, rooted(&target)?)]),
             EntryType::Directory => {}
-            _ => return Err(invalid(format!("{path:?} is no plain file"))),
+            _ => return Err(invalid(format!("{path:?} is not a regular file"))),
         }
         Ok(())
     })?;

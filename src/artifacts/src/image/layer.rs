@@ -91,7 +91,7 @@ impl LayerPlan {
 
         if found != diff_id {
             return Err(io::Error::other(format!(
-                "its tar is {found}, but the image's configuration says {diff_id}"
+                "the layer's digest is {found}, but the image's configuration says {diff_id}"
             )));
         }
         Ok(plan)

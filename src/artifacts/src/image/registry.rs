@@ -115,7 +115,9 @@ fn auth(login: Option<SecretValue>) -> Result<RegistryAuth, ImageError> {
         .ok()
         .and_then(|text| text.trim_end_matches(['\r', '\n']).split_once(':'));
     let (user, password) = parts.ok_or_else(|| {
-        ImageError::Registry("the secret of its login is not `USER:PASSWORD`".to_owned())
+        ImageError::Registry(
+            "the secret for the registry login must have the form `USER:PASSWORD`".to_owned(),
+        )
     })?;
     Ok(RegistryAuth::Basic(user.to_owned(), password.to_owned()))
 }

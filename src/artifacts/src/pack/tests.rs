@@ -110,7 +110,10 @@ fn too_large_tree_is_refused_before_it_is_read() {
     let error = tar_size_max(Path::new("out"), &[sized(40 << 30), sized(24 << 30)])
         .unwrap_err()
         .to_string();
-    assert!(error.contains("63 GiB") && error.contains("package less"), "{error}");
+    assert!(
+        error.contains("63 GiB") && error.contains("package fewer or smaller files"),
+        "{error}"
+    );
 }
 
 /// The maximum number of entries, each with a name of maximum length, would take gigabytes of

@@ -118,13 +118,13 @@ pub fn find_index(segment: Digest, size: u64, end: &[u8]) -> Result<IndexPlace> 
     let (raw_bytes, rest) = rest.split_at(4);
     let (digest, magic) = rest.split_at(32);
     if magic != MAGIC {
-        return Err(damaged("it does not end as one does"));
+        return Err(damaged("the end marker is missing"));
     }
 
     let number = |bytes: &[u8]| u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     let end = size - TAIL_BYTES as u64;
     let start = end.checked_sub(number(bytes).into()).filter(|start| *start >= HEAD_BYTES as u64);
-    let start = start.ok_or_else(|| damaged("its index is larger than itself"))?;
+    let start = start.ok_or_else(|| damaged("the index is larger than the segment"))?;
     let mut index_digest = [0; 32];
     index_digest.copy_from_slice(digest);
     Ok(IndexPlace { start, end, raw_bytes: number(raw_bytes), digest: Digest(index_digest) })
@@ -142,10 +142,9 @@ pub fn check_head(segment: Digest, head: &[u8]) -> Result<()> {
         Some((&format, magic)) if magic == MAGIC => {
             Err(SegmentError::UnknownFormat { segment, format })
         }
-        _ => Err(SegmentError::Damaged {
-            segment,
-            cause: "it does not begin as one does".to_owned(),
-        }),
+        _ => {
+            Err(SegmentError::Damaged { segment, cause: "the start marker is missing".to_owned() })
+        }
     }
 }
 
@@ -186,6 +185,6 @@ fn decompress(
     if raw.len() == raw_bytes as usize {
         Ok(raw)
     } else {
-        Err(damaged("a part of it has another size than its index says".to_owned()))
+        Err(damaged("the size of a part does not match the index".to_owned()))
     }
 }

@@ -234,11 +234,13 @@ fn decode(segment: Digest, raw: &[u8], previous: Digest, head: Digest) -> Result
     let mut rest = raw;
     let mut chain = previous;
     while !rest.is_empty() {
-        let (length, after) =
-            rest.split_first_chunk::<4>().ok_or_else(|| damaged("a block is cut".to_owned()))?;
+        let (length, after) = rest
+            .split_first_chunk::<4>()
+            .ok_or_else(|| damaged("a block is truncated".to_owned()))?;
         let length = u32::from_be_bytes(*length) as usize;
-        let (bytes, after) =
-            after.split_at_checked(length).ok_or_else(|| damaged("a block is cut".to_owned()))?;
+        let (bytes, after) = after
+            .split_at_checked(length)
+            .ok_or_else(|| damaged("a block is truncated".to_owned()))?;
         let mut event: Event =
             rmp_serde::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
         event.previous = chain;
@@ -264,7 +266,7 @@ async fn block(
     let digest = segment.digest;
     let damaged = || SegmentError::Damaged {
         segment: digest,
-        cause: "its index names a block that it has not".to_owned(),
+        cause: "the index refers to a missing block".to_owned(),
     };
     let EventBlock { place, previous, .. } =
         index.blocks.get(number).cloned().ok_or_else(damaged)?;

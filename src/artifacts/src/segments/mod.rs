@@ -45,7 +45,8 @@ pub enum SegmentError {
     Damaged { segment: Digest, cause: String },
     /// A newer version of the program wrote the segment.
     #[error(
-        "segment {segment} of the archive has format {format}, this program reads {FORMAT}; upgrade it"
+        "segment {segment} of the archive has format {format}, but this version of \
+         swell reads format {FORMAT}; upgrade swell"
     )]
     UnknownFormat { segment: Digest, format: u8 },
     /// The data cannot be encoded as a segment.
@@ -53,11 +54,11 @@ pub enum SegmentError {
     Unwritable(String),
     /// The read would exceed the bytes or the time allowed for one request.
     #[error(
-        "the archive was read for {bytes} bytes and {took}, which is all that one request may; ask for less of it"
+        "the request reached its limit for reading archived history, after {bytes} bytes and {took}; narrow the request"
     )]
     OverLimit { bytes: u64, took: Millis },
     /// The process is shutting down.
-    #[error("failed to read the archive: the server is stopping; ask another one, or again")]
+    #[error("failed to read the archive: the server is stopping; try again, or use another server")]
     Ending,
 }
 

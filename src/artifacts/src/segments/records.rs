@@ -222,7 +222,7 @@ pub fn write(kind: ArchiveKind, mut records: Vec<ArchivedRecord>) -> Result<Seal
 }
 
 fn decode(segment: Digest, raw: &[u8]) -> Result<Vec<ArchivedRecord>> {
-    let cut = || SegmentError::Damaged { segment, cause: "a block is cut".to_owned() };
+    let cut = || SegmentError::Damaged { segment, cause: "a block is truncated".to_owned() };
     let mut records = Vec::new();
     let mut rest = raw;
     let next = |rest: &mut &[u8]| -> Result<Vec<u8>> {
@@ -269,7 +269,7 @@ impl<'s> Opened<'s> {
         let digest = self.segment.digest;
         let missing = || SegmentError::Damaged {
             segment: digest,
-            cause: "its index names a block that it has not".to_owned(),
+            cause: "the index refers to a missing block".to_owned(),
         };
         let place = self.index.blocks.get(number).ok_or_else(missing)?.place;
         reader.block(self.segment, place, move |raw| decode(digest, &raw)).await

@@ -73,7 +73,7 @@ pub struct UploadId(pub(super) String);
 
 /// A string that is not a valid upload name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` cannot name an upload; use 1 to 100 of `a-z 0-9 - _`")]
+#[error("`{0}` is not a valid upload name; use 1 to 100 characters from `a-z 0-9 - _`")]
 pub struct UploadIdError(String);
 
 impl FromStr for UploadId {
@@ -118,7 +118,7 @@ pub enum StoreError {
         left: Millis,
     },
     /// The requested range is not within the object.
-    #[error("{digest} has {size} bytes, so it has no bytes {start} to {end}")]
+    #[error("the byte range {start} to {end} is outside {digest}, which has {size} bytes")]
     Range {
         digest: Digest,
         size: u64,
@@ -128,7 +128,7 @@ pub enum StoreError {
         end: u64,
     },
     /// An upload cannot resume at the given offset.
-    #[error("upload `{upload}` has {have} bytes, so it continues there and not at {given}")]
+    #[error("upload `{upload}` must resume at byte {have}, not at byte {given}")]
     Offset {
         upload: UploadId,
         /// Bytes of the upload that the store has.
@@ -143,16 +143,18 @@ pub enum StoreError {
     #[error("failed to {action}: {cause}")]
     Unavailable { action: &'static str, cause: String },
     /// No reachable server has the object, but a voter that does not answer may have it.
-    #[error("only a server that does not answer may have this content: {0}")]
+    #[error(
+        "the content was not found on any reachable server, but an unreachable server may have it: {0}"
+    )]
     HolderSilent(String),
     /// The content exceeds the maximum size of an object.
-    #[error("the content is larger than the {0} bytes an object may have")]
+    #[error("the content exceeds the limit of {0} bytes for one object")]
     TooLarge(u64),
     /// The sender sent nothing for too long.
-    #[error("nothing was received for {0}; send again, an upload continues where it stopped")]
+    #[error("no data was received for {0}; try again, and the upload resumes where it stopped")]
     Stalled(Millis),
     /// The sender's stream broke.
-    #[error("the content broke off while it was received")]
+    #[error("the transfer of the content was interrupted")]
     Incoming(#[source] io::Error),
     /// The disk has too little room.
     #[error(transparent)]
@@ -167,7 +169,7 @@ impl From<SpaceError> for StoreError {
         match error {
             SpaceError::NoSpace(error) => Self::NoSpace(error),
             SpaceError::Unknown { path, source } => {
-                Self::Io { action: "ask for the space of", path, source }
+                Self::Io { action: "read the free space of", path, source }
             }
         }
     }

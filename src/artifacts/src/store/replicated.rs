@@ -158,10 +158,7 @@ impl Replicated {
         let (server, stored) = self.locate(digest).await?.ok_or(StoreError::NotFound(digest))?;
         check_range(stored, &range)?;
         let busy = |_| {
-            StoreError::unavailable(
-                "read content",
-                "too many reads from other servers are under way",
-            )
+            StoreError::unavailable("read content", "too many reads from other servers are running")
         };
 
         let place = Arc::clone(&self.remote_reads).try_acquire_owned().map_err(busy)?;

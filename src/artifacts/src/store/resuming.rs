@@ -28,7 +28,7 @@ pub(super) async fn read_resuming(
                         return Ok(Some((chunk, (source, range, open))));
                     }
                     Ok(Ok(_)) => io::Error::other(
-                        "the source sent another number of bytes than it was asked for",
+                        "the source sent a different number of bytes than requested",
                     ),
                     Ok(Err(error)) => error,
                     Err(elapsed) => elapsed.into(),

@@ -209,7 +209,8 @@ impl S3Store {
             .iter()
             .any(|(cluster, head)| *cluster != self.cluster && head.written_at + SHARED_FOR > now)
         {
-            let cause = "another cluster, or this one before a restore, has used the prefix within a day; give each a prefix of its own";
+            let cause = "the bucket prefix was used within the last day by another cluster, or by \
+             this cluster before a restore; give each cluster a prefix of its own";
             return Err(StoreError::unavailable("delete from the bucket", cause));
         }
         Ok(())
@@ -376,7 +377,7 @@ impl ContentStore for S3Store {
             if self.leased_at(digest).await? != leased_at {
                 return Err(StoreError::unavailable(
                     "check content",
-                    "it may have been replaced while it was read",
+                    "the object may have been replaced while it was read",
                 ));
             }
 

@@ -341,7 +341,7 @@ impl Servers {
         match last_copies {
             Some(0) => Ok(()),
             Some(count) => Err(format!(
-                "{count} objects have too few other copies; copying goes on while the others have space"
+                "{count} objects have too few copies on other servers; copying continues as long as those servers have space"
             )),
             None => Err("its objects are still being compared with the other copies".to_owned()),
         }

@@ -47,4 +47,5 @@ pub(super) fn each_chunk(
 }
 
 pub(super) const NO_FOLDER: &str = "its parent is not a directory that came earlier in the archive";
-pub(super) const NO_FILE: &str = "it links to something that is no file before it";
+pub(super) const NO_FILE: &str =
+    "it is a hard link whose target is not an earlier file in the archive";

@@ -288,7 +288,10 @@ async fn harmful_archive_is_refused_and_makes_no_release() {
         (with_entry(EntryType::Regular, "../../etc/x", ""), "`../../etc/x`"),
         (with_entry(EntryType::Regular, "/etc/x", ""), "it is absolute"),
         (with_entry(EntryType::Symlink, "out", "../../etc"), "its target is outside the artifact"),
-        (with_entry(EntryType::Link, "hard", "/etc/passwd"), "it links to something outside"),
+        (
+            with_entry(EntryType::Link, "hard", "/etc/passwd"),
+            "it is a hard link to a path outside the archive",
+        ),
         (with_entry(EntryType::Char, "null", ""), "it is a device"),
         (with_entry(EntryType::Fifo, "pipe", ""), "it is a fifo"),
         (with_entry(EntryType::Regular, "web", ""), "`web` twice"),

@@ -149,7 +149,7 @@ impl<R: Read> Read for InTime<'_, R> {
 }
 
 fn too_late() -> io::Error {
-    io::Error::other("it took too long")
+    io::Error::other("the transfer took too long")
 }
 
 fn encode(request: &impl Serialize) -> io::Result<Vec<u8>> {

@@ -58,9 +58,9 @@ impl RelayProcess {
         };
         drop(theirs);
         control.set_read_timeout(Some(ANSWER_WITHIN))?;
-        control
-            .read_exact(&mut [0])
-            .map_err(|_| io::Error::other(format!("its relay did not start as user {id}")))?;
+        control.read_exact(&mut [0]).map_err(|_| {
+            io::Error::other(format!("the network relay did not start as user {id}"))
+        })?;
         Ok(Self { pid, control })
     }
 

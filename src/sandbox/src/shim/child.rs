@@ -147,7 +147,7 @@ fn become_command(
     stderr: &OwnedFd,
 ) -> Result<std::convert::Infallible, String> {
     if File::from(go).read(&mut [0]).map_err(|error| error.to_string())? == 0 {
-        return Err("the shim ended first".to_owned());
+        return Err("the shim exited before the command started".to_owned());
     }
     unistd::setsid().map_err(|errno| format!("starting a session: {errno}"))?;
     unistd::dup2_stdout(stdout)
@@ -173,8 +173,10 @@ pub(super) fn execute(
     })?;
     let path = env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, value)| value);
     let program = find_program(&spec.command[0], path)?;
-    let text =
-        |text: &str| CString::new(text).map_err(|_| "a text contains a zero byte".to_owned());
+    let text = |text: &str| {
+        CString::new(text)
+            .map_err(|_| "an argument or environment variable contains a zero byte".to_owned())
+    };
     let argv = spec.command.iter().map(|arg| text(arg)).collect::<Result<Vec<_>, _>>()?;
     let envp = env
         .iter()

@@ -235,7 +235,7 @@ enum StageError {
     File(String, io::Error),
     #[error(transparent)]
     Overlay(#[from] FileError),
-    #[error("none of {STAGING_PLACES:?} is a directory that can be covered")]
+    #[error("none of {STAGING_PLACES:?} can be used as a temporary mount point")]
     NoPlace,
 }
 
@@ -393,7 +393,7 @@ fn make_dirs(root: &Path, path: &Path) -> Result<(), StageError> {
             Ok(meta) if meta.is_dir() => {}
             Ok(_) => {
                 return Err(filing("binding onto", &current)(io::Error::other(
-                    "it is a link or a file in the image",
+                    "the path must be a directory, but is a link or a file in the image",
                 )));
             }
             Err(_) => make_dir(&current)?,

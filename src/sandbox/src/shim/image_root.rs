@@ -44,7 +44,7 @@ pub(super) fn mount(
         .map(|path| read_topmost(&image.layers, path).unwrap_or_default());
     let (uid, gid) = owner(&image.user, &users, &groups).ok_or_else(|| {
         io::Error::other(format!(
-            "the image is made for the user `{}`, whom its /etc/passwd lacks",
+            "the image runs as the user `{}`, who is missing from its /etc/passwd",
             image.user
         ))
     })?;

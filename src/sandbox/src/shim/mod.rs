@@ -120,7 +120,9 @@ pub fn join(dir: &Path, command: Vec<String>) -> ExitCode {
         match &spec.kind {
             Isolation::Process(process) => process::join(dir, &spec, process),
             Isolation::Bare => child::execute(&spec, &bare::environment(dir, &spec)),
-            Isolation::Container(_) => Err("nothing can join a container".to_owned()),
+            Isolation::Container(_) => {
+                Err("running another command inside a build container is not supported".to_owned())
+            }
         }
     });
     writeln!(io::stderr(), "{why}").ok();
@@ -140,7 +142,7 @@ pub enum ShimError {
     #[error("another shim runs in {}; adopt it instead of starting a second", .0.display())]
     Locked(PathBuf),
     /// A shim ran here before.
-    #[error("{} was used before; reap it and start in a fresh directory", .0.display())]
+    #[error("the shim directory {} was used before; clean it up and start in a fresh directory", .0.display())]
     Used(PathBuf),
     /// Detaching from the parent failed.
     #[error("failed to detach from the parent process")]
@@ -198,7 +200,7 @@ fn run(dir: &Path, secrets: &ShimSecrets) -> Result<(), RecordError> {
     let record = match ShimSpec::read(dir) {
         Ok(spec) => supervise::run(dir, &spec, secrets),
         Err(error) => ExitRecord::not_started(Failure {
-            what: "read what to run".to_owned(),
+            what: "read spec.json".to_owned(),
             why: chain(&error),
             way_out: "this is a defect of the program that wrote spec.json; keep the directory and report it".to_owned(),
         }),

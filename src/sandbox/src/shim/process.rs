@@ -58,7 +58,7 @@ pub(super) fn start(
     })?;
 
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
-        what: "record that it runs".to_owned(),
+        what: "record that the instance is running".to_owned(),
         why: error.to_string(),
         way_out: "check that the disk is not full".to_owned(),
     })?;
@@ -72,7 +72,7 @@ pub(super) fn join(
     spec: &ShimSpec,
     process: &ProcessSpec,
 ) -> Result<Infallible, String> {
-    const GONE: &str = "the instance does not run";
+    const GONE: &str = "the instance is not running";
     let credentials = Credentials::of(process)?;
     let began = Instant::now();
     while !dir.join(CONFINED_FILE).exists() {

@@ -41,7 +41,7 @@ pub enum ReapError {
     #[error("failed to remove {}", .0.display())]
     Remove(PathBuf, #[source] io::Error),
     /// Processes do not die.
-    #[error("processes started in {} do not die; they probably hang in a system call", .0.display())]
+    #[error("processes started in {} cannot be killed; they are probably blocked in a system call", .0.display())]
     Undead(PathBuf),
 }
 

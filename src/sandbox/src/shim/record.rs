@@ -38,7 +38,7 @@ pub enum RecordError {
         source: io::Error,
     },
     /// The file is damaged and cannot be parsed.
-    #[error("{} is damaged; remove the directory after `reap`", path.display())]
+    #[error("{} is damaged; stop the shim's processes, and remove its directory", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
 }
 

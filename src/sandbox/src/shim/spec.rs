@@ -305,7 +305,7 @@ impl ShimSpec {
                 || container.id_base.checked_add(ContainerSpec::ID_COUNT).is_none()
             {
                 return invalid(
-                    "the container's ids must not include 0 (the machine's root) nor run over the last id".to_owned(),
+                    "the container's user ids must not include 0 (the machine's root) or exceed the highest id".to_owned(),
                 );
             }
         }
