@@ -13,6 +13,7 @@ use serde_json::json;
 use swell_integrations::{Gates, PrometheusSettings};
 use swell_model::principal::Role;
 use swell_sandbox::runtime;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -67,14 +68,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     // Lock the directory, because a second `swell dev` would stop the first one's services.
     let _lock = lock_folder(&options.data, "dev")?;
     // Check these files before starting anything, so that the error can name the flag.
-    for (file, flag) in
-        [(&options.agent_config, "--agent-config"), (&options.runner_config, "--runner-config")]
-    {
-        if let Some(file) = file.as_ref().filter(|file| !file.is_file()) {
-            return Err(misconfigured(anyhow!("{} is not a file; correct {flag}", file.display())));
-        }
-    }
-    Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?;
+    check_settings(&options)?;
     let servers = dev_servers::members(&options.data, options.listen, options.servers)
         .map_err(misconfigured)?;
     for address in servers.iter().flat_map(|server| [server.listen, server.peer_listen]) {
@@ -87,30 +81,10 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let tokens = options.data.join("server/tokens");
     let addresses =
         servers.iter().map(|server| server.listen.to_string()).collect::<Vec<_>>().join(",");
-    let runner_config = options.runner_config.as_deref().unwrap_or(Path::new("/dev/null"));
     let mut children = Vec::new();
     let start = async {
-        let first = &servers[0];
-        if !dev_servers::is_member(first)? {
-            dev_servers::found(&program, first).await?;
-        }
+        start_servers(&program, &options, &servers, &stop, &mut children).await?;
 
-        for server in &servers {
-            let mut environment =
-                options.prometheus.as_ref().map(prometheus_variables).unwrap_or_default();
-            if !dev_servers::is_member(server)? {
-                ready(first).await?;
-                environment.push(("SWELL_JOIN", dev_servers::join_token(&program, first).await?));
-            }
-            children.push(tokio::spawn(keep(
-                ChildProcess::server(&program, server, runner_config, environment),
-                stop.clone(),
-            )));
-        }
-
-        for server in &servers {
-            ready(server).await?;
-        }
         let token = |request| dev_tokens::obtain(&options.data, options.listen, request);
         let request = json!({ "name": "gateway", "role": Role::Gateway, "all_environments": true });
         let gateway = ChildProcess::gateway(&program, &options, &addresses, &token(request).await?);
@@ -142,6 +116,52 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         }
     }
     stop_instances(&options).await;
+    Ok(())
+}
+
+/// Checks the configuration files and the Prometheus settings that the child processes will get.
+fn check_settings(options: &Options) -> Result<()> {
+    for (file, flag) in
+        [(&options.agent_config, "--agent-config"), (&options.runner_config, "--runner-config")]
+    {
+        if let Some(file) = file.as_ref().filter(|file| !file.is_file()) {
+            return Err(misconfigured(anyhow!("{} is not a file; correct {flag}", file.display())));
+        }
+    }
+    Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?;
+    Ok(())
+}
+
+/// Starts the servers, and waits until all are ready. Adds their supervisors to `children`.
+async fn start_servers(
+    program: &Path,
+    options: &Options,
+    servers: &[MemberOptions],
+    stop: &CancellationToken,
+    children: &mut Vec<JoinHandle<()>>,
+) -> Result<()> {
+    let runner_config = options.runner_config.as_deref().unwrap_or(Path::new("/dev/null"));
+    let first = &servers[0];
+    if !dev_servers::is_member(first)? {
+        dev_servers::found(program, first).await?;
+    }
+
+    for server in servers {
+        let mut environment =
+            options.prometheus.as_ref().map(prometheus_variables).unwrap_or_default();
+        if !dev_servers::is_member(server)? {
+            ready(first).await?;
+            environment.push(("SWELL_JOIN", dev_servers::join_token(program, first).await?));
+        }
+        children.push(tokio::spawn(keep(
+            ChildProcess::server(program, server, runner_config, environment),
+            stop.clone(),
+        )));
+    }
+
+    for server in servers {
+        ready(server).await?;
+    }
     Ok(())
 }
 

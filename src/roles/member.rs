@@ -128,7 +128,7 @@ impl Member {
                 "run `swell cluster remove {id}` on another server, empty this directory, and join again"
             );
             return Err(misconfigured(anyhow!(
-                "{} has lost its log, and with it the votes that it gave; {hint}",
+                "{} has lost its log, which holds this server's Raft votes; {hint}",
                 data.display()
             )));
         }
@@ -266,7 +266,7 @@ pub async fn until_leading(node: &Node) -> Result<()> {
     };
     timeout(LEADS_WITHIN, caught_up)
         .await
-        .context("this server did not begin to lead; its log above says why")
+        .context("this server did not become the leader; its log above says why")
 }
 
 /// Joins a cluster. An interrupted join is repeated with the same key, and gets the same id.

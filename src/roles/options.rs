@@ -37,7 +37,7 @@ pub fn member(args: MemberArgs) -> Result<MemberOptions> {
     let name = args
         .name
         .map_or_else(|| host.parse(), Ok)
-        .context("the host name is no name for a server; give one with --name")?;
+        .context("this machine's host name is not a valid server name; give one with --name")?;
     Ok(MemberOptions {
         data: args.data.unwrap_or_else(|| default_data_dir("server")),
         name,
@@ -67,12 +67,12 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         .transpose();
 
     let content = content
-        .with_context(|| format!("{}: `[content]` is wrong", args.tuning.file.display()))?
+        .with_context(|| format!("{}: `[content]` is invalid", args.tuning.file.display()))?
         .unwrap_or_default();
     let webhooks =
         args.tuning.keys.get("webhook").cloned().map_or(Ok(Vec::new()), toml::Value::try_into);
     let webhooks = webhooks
-        .with_context(|| format!("{}: a `[[webhook]]` is wrong", args.tuning.file.display()))?;
+        .with_context(|| format!("{}: a `[[webhook]]` is invalid", args.tuning.file.display()))?;
     let backup = args
         .tuning
         .keys
@@ -80,7 +80,7 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         .map(|table| anyhow::Ok(Schedule::new(table.clone().try_into()?)?));
     let backup = backup
         .transpose()
-        .with_context(|| format!("{}: `[backup]` is wrong", args.tuning.file.display()))?;
+        .with_context(|| format!("{}: `[backup]` is invalid", args.tuning.file.display()))?;
     let quota = swell_http::Quota {
         rate: NonZeroU32::new(args.token_rate),
         concurrency: NonZeroU32::new(args.token_concurrency),
@@ -223,8 +223,9 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
     let machine = machine(&args.upstream, globals, &data, applicant);
     let mut options = AgentOptions::new(info, data);
     options.reserve = args.reserve;
-    (options.peer_port, options.upload_rate, options.cache) =
-        (args.peer_port, args.upload_rate, args.cache);
+    options.peer_port = args.peer_port;
+    options.upload_rate = args.upload_rate;
+    options.cache = args.cache;
     options.service_data = args.service_data.unwrap_or(options.service_data);
     options.id_claims = args.id_claims.unwrap_or(options.id_claims);
     options.private_paths = globals
@@ -275,10 +276,13 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     }));
     config.certificate_files =
         args.certs.into_iter().map(|(chain, key)| (chain.into(), key.into())).collect();
-    (config.redirects, config.access_log, config.data_dir) =
-        (!args.no_redirect, args.access_log, Some(data.clone()));
+    config.redirects = !args.no_redirect;
+    config.access_log = args.access_log;
+    config.data_dir = Some(data.clone());
     if let Some(service) = args.service {
-        config.listeners.iter_mut().for_each(|listener| listener.service = Some(service.clone()));
+        for listener in config.listeners.iter_mut() {
+            listener.service = Some(service.clone());
+        }
     }
 
     args.hosts

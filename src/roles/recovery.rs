@@ -111,7 +111,10 @@ impl Recovery for LocalRecovery {
         let lock =
             File::open(data).with_context(|| format!("failed to open {}", data.display()))?;
         lock.try_lock().with_context(|| {
-            format!("another restore or recovery works on {}; wait for its end", data.display())
+            format!(
+                "another restore or recovery is running on {}; wait until it has finished",
+                data.display()
+            )
         })?;
         match backup {
             Some(backup) => restore(open(backup)?, data, &info),
@@ -196,11 +199,11 @@ fn open_survivor(data: &Path) -> Result<OfflineFolder> {
     Unfinished::Restore.check(data)?;
     ensure!(
         data.join("state").exists(),
-        "{} holds no server's data; name the directory of a survivor with --data",
+        "{} holds no server's data; name the directory of a surviving server with --data",
         data.display()
     );
     OfflineFolder::open(data)
-        .context("failed to open the data directory, on which no server may be running")
+        .context("failed to open the data directory; stop any server that is running on it")
 }
 
 fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {

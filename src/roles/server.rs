@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use swell_artifacts::store::ContentSettings;
+use swell_artifacts::store::{ContentSettings, ContentStore};
 use swell_backup::{Backups, Schedule};
 use swell_git::{GitSettings, Mirrors};
 use swell_http::{Api, ApiTls, CertificateFiles, GivenCertificate};
@@ -20,9 +20,10 @@ use swell_integrations::{
 };
 use swell_model::{
     archive::decide::ArchiveSettings,
-    interfaces::{GateClient, Proposer, SessionSink},
+    interfaces::{GateClient, NotificationReceiver, Proposer, SessionSink},
     principal::Role,
 };
+use swell_raft::Node;
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink, remove_stale_caches};
 use swell_security::running_server;
 use tokio_util::sync::CancellationToken;
@@ -94,24 +95,10 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
 }
 
 async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
-    let descriptors =
-        usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
-    let limits =
-        swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
+    let limits = limits_of_this_machine();
     let agents_max = limits.agents;
-    let receivers = webhooks::receivers(&options.webhooks, swell_http::event_json)
-        .map_err(|error| misconfigured(error.into()))?;
-    let vault = options
-        .vault
-        .clone()
-        .map(Vault::open)
-        .transpose()
-        .map_err(|error| misconfigured(error.into()))?
-        .map(Arc::new);
-
-    let gates: Arc<dyn GateClient> = Arc::new(
-        Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?,
-    );
+    let Integrations { receivers, vault, gates } =
+        Integrations::open(&options).map_err(misconfigured)?;
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);
     Unfinished::check_none(&data).map_err(misconfigured)?;
@@ -162,17 +149,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
 
     let secrets =
         Arc::new(swell_http::Secrets::new(node.clone(), member.identity.seal_key.clone(), vault));
-    let push_sink = RaftPushSink {
-        node: node.clone(),
-        proposer: Arc::clone(&proposer),
-        content: Arc::clone(&content),
-    };
-    let repositories =
-        HostedRepositories::open(folder("repositories"), Arc::new(push_sink)).await?;
-    tokio::spawn(
-        stop.clone()
-            .run_until_cancelled_owned(remove_stale_caches(repositories.clone(), node.clone())),
-    );
+    let repositories = open_repositories(folder("repositories"), &node, &content, &stop).await?;
 
     let mirrors = Mirrors::open(folder("mirrors"))
         .await?
@@ -195,7 +172,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         Arc::new(CommitStatuses::new(secrets.clone())),
     ));
     let commits = Commits::new(node.clone(), Some(mirrors));
-    let mut tree = swell_actors::start(swell_actors::Options {
+    let tree = swell_actors::start(swell_actors::Options {
         describe: swell_http::describe_condition,
         node: node.clone(),
         server: member.id,
@@ -243,18 +220,32 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     };
 
     tracing::info!(address = %listener.local_addr()?, data = %data.display(), agents_max, "server is ready");
+    let listeners = loopback.into_iter().chain([listener]).collect();
+    serve_until_stopped(listeners, api, member, tree, runner, &data, &stop).await
+}
+
+/// Serves the API and keeps the runner alive. Then stops the runner, the actors and the node.
+async fn serve_until_stopped(
+    listeners: Vec<tokio::net::TcpListener>,
+    api: Api,
+    member: Member,
+    mut tree: swell_actors::Handle,
+    runner: Option<ChildProcess>,
+    data: &Path,
+    stop: &CancellationToken,
+) -> Result<()> {
     let stop_runner = stop.child_token();
     let runner = runner.map(|runner| tokio::spawn(keep(runner, stop_runner.clone())));
     let mut ended = Ok(());
     let ending = async {
-        if let Some(why) = stop.run_until_cancelled(upkeep::run(&member, &data)).await {
+        if let Some(why) = stop.run_until_cancelled(upkeep::run(&member, data)).await {
             ended = Err(why);
         }
         upkeep::hand_over(&member).await;
     };
 
     tokio::select! {
-        () = swell_http::serve(loopback.into_iter().chain([listener]).collect(), api, ending) => {}
+        () = swell_http::serve(listeners, api, ending) => {}
         () = tree.failed() => bail!("the root actor failed, so no build or rollout would make progress; restart the server"),
     }
     stop_runner.cancel();
@@ -269,6 +260,49 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     // Report the reason for stopping first, since shutdown errors may only be its consequence.
     ended?;
     closed
+}
+
+/// The API's limits, lowered to what this machine's memory and limit of open files allow.
+fn limits_of_this_machine() -> swell_http::Limits {
+    let descriptors =
+        usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
+
+    swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() })
+}
+
+/// The clients of the other systems that the settings name.
+struct Integrations {
+    receivers: Vec<Arc<dyn NotificationReceiver>>,
+    vault: Option<Arc<Vault>>,
+    gates: Arc<dyn GateClient>,
+}
+
+impl Integrations {
+    fn open(options: &Options) -> Result<Self> {
+        Ok(Self {
+            receivers: webhooks::receivers(&options.webhooks, swell_http::event_json)?,
+            vault: options.vault.clone().map(Vault::open).transpose()?.map(Arc::new),
+            gates: Arc::new(Gates::open(options.prometheus.as_ref())?),
+        })
+    }
+}
+
+/// Opens the hosted repositories, and removes their stale caches until `stop`.
+async fn open_repositories(
+    folder: PathBuf,
+    node: &Node,
+    content: &Arc<dyn ContentStore>,
+    stop: &CancellationToken,
+) -> Result<HostedRepositories> {
+    let sink = RaftPushSink {
+        node: node.clone(),
+        proposer: Arc::new(node.clone()),
+        content: Arc::clone(content),
+    };
+    let repositories = HostedRepositories::open(folder, Arc::new(sink)).await?;
+    let removing = remove_stale_caches(repositories.clone(), node.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(removing));
+    Ok(repositories)
 }
 
 /// Opens an extra listener on loopback, unless `api` is already reachable there. Clients send the
@@ -400,9 +434,8 @@ mod tests {
                 .collect();
             let mut filled = false;
             while !server.is_finished() {
-                let (Some(url), Ok(Some(token))) =
-                    (running_server::url(&data), tokens::read(&data.join("tokens/admin")))
-                else {
+                let token = tokens::read(&data.join("tokens/admin")).ok().flatten();
+                let Some((url, token)) = running_server::url(&data).zip(token) else {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };

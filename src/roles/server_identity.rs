@@ -43,7 +43,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// to the node.
 pub struct PeerAuthenticator {
     server: ServerIdentity,
-    configs: (ServerConfig, ClientConfig),
+    server_config: ServerConfig,
+    client_config: ClientConfig,
     servers: watch::Sender<Servers>,
     denials: OnceLock<Weak<Denials>>,
     /// Whether the certificate was issued after this server started, and so lists the current host
@@ -55,10 +56,12 @@ impl PeerAuthenticator {
     /// Creates the authenticator. Until [`attach`](Self::attach) is called, it recognizes servers
     /// only by the CA's signature.
     pub fn new(server: &ServerIdentity) -> Arc<Self> {
+        let (server_config, client_config) = server.peer_configs();
         let (servers, denials, is_renewed) = Default::default();
         Arc::new(Self {
             server: server.clone(),
-            configs: server.peer_configs(),
+            server_config,
+            client_config,
             servers,
             denials,
             is_renewed,
@@ -170,12 +173,12 @@ impl PeerAuthenticator {
 
 impl Authenticator for PeerAuthenticator {
     fn server_config(&self) -> ServerConfig {
-        self.configs.0.clone()
+        self.server_config.clone()
     }
 
     fn client_config(&self) -> (ClientConfig, ServerName<'static>) {
         // The server name is a placeholder. It is neither sent nor verified.
-        (self.configs.1.clone(), IpAddr::from(Ipv4Addr::UNSPECIFIED).into())
+        (self.client_config.clone(), IpAddr::from(Ipv4Addr::UNSPECIFIED).into())
     }
 
     fn identify(&self, chain: &[CertificateDer<'static>], address: IpAddr) -> Result<u64, String> {

@@ -146,7 +146,7 @@ fn survivor_recovers_all_that_it_acknowledged_and_refuses_stale_servers() {
     servers.wait_until("the gateway has joined", |servers| {
         servers.log("gateway").contains("session opened")
     });
-    assert_says(&mut offline(&servers, survivor, &recover), 1, "no server may be running");
+    assert_says(&mut offline(&servers, survivor, &recover), 1, "stop any server that is running");
     let exported = client.folder.path().join("seal.key");
     client.ok(&["cluster", "seal-key", "export", &exported.to_string_lossy()]);
     servers.kill(stale);

@@ -151,7 +151,7 @@ fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
     assert_refused(
         &repo.path,
         &["push", "swell", &format!("refs/replace/{orphan}")],
-        "is not kept here",
+        "is not a branch or tag",
     );
     assert_refused(&repo.path, &["push", "swell", &format!("+{orphan}:main")], "is protected");
 

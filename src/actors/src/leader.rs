@@ -17,14 +17,14 @@ use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    fleet::fleet_check,
-    supervision::{
-        controller::Controller,
+    cluster::fleet_check,
+    controller::Controller,
+    reconcile::{
         leader_context::{LeaderArguments, LeaderContext},
         leader_projections::{Affected, LeaderProjections},
         reconciler::Waker,
-        supervise::{FORGIVEN_AFTER, Failures, beside, blocking},
     },
+    supervision::supervise::{FORGIVEN_AFTER, Failures, beside, blocking},
 };
 use swell_model::{
     actor_failure::{self, ActorFailure},
@@ -203,7 +203,9 @@ impl Actor for Leader {
                 }
                 let of_part =
                     state.children.iter().filter(|(controller, _)| part_of(controller) == part);
-                of_part.for_each(|(_, child)| child.wake());
+                for (_, child) in of_part {
+                    child.wake();
+                }
                 if state.context.task_failures.take_changed() || part == 0 {
                     state.record_failures().await?;
                 }
@@ -427,8 +429,9 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
     ];
 
     view.for_each(Scan::all(), |pipeline: Pipeline| {
-        controllers
-            .extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));
+        if pipeline.cron.is_some() {
+            controllers.push(Controller::Cron(pipeline.name.clone()));
+        }
         controllers.push(Controller::Pipeline(pipeline.name));
     })?;
     view.for_each(Scan::all(), |trigger: Trigger| {
@@ -447,7 +450,7 @@ mod tests {
     use super::*;
     use crate::{
         housekeeping::sweep::SweepTask,
-        supervision::{leader_context::tests::arguments, periodic::PeriodicTask as _},
+        reconcile::{leader_context::tests::arguments, periodic::PeriodicTask as _},
     };
     use swell_model::{event::Subject, ids::BuildId};
 

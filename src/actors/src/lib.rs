@@ -2,12 +2,15 @@
 //! keeps nothing that it could not read from state again. This crate must not depend on HTTP.
 //!
 //! - `node`, `leader`: the root of the supervision tree, and the part that runs only on the leader
-//! - `supervision`: the reconciler loop, restarts and clocks that all actors share
-//! - `pushes`: turns pushes into builds
-//! - `builds`: schedules and watches builds, and serves the sessions of runners
+//! - `controller`: the list of the leader's actors, and how each is started
+//! - `reconcile`: the reconciler loop, and the context that the leader's actors share
+//! - `supervision`: restarts, clocks and threads
+//! - `pushes`, `sources`: turn pushes into builds, and read repositories for that
+//! - `builds`: schedules and watches builds
 //! - `rollouts`: moves rollouts forward, and looks after deployments between rollouts
-//! - `fleet`: serves the sessions of agents and gateways, and renews certificates
-//! - `cluster`: the membership of servers, their connections, and notifications
+//! - `fleet`: serves the sessions of agents, gateways and runners
+//! - `mesh`: the connections between the actors of different servers
+//! - `cluster`: the membership of servers, lost machines, certificates and notifications
 //! - `housekeeping`: archives and deletes old data
 //!
 //! The supervision tree:
@@ -43,15 +46,19 @@
 
 mod builds;
 mod cluster;
+mod controller;
 mod fleet;
 mod housekeeping;
 mod leader;
+mod mesh;
 mod node;
 mod pushes;
+mod reconcile;
 mod rollouts;
+mod sources;
 mod supervision;
 
 pub use fleet::sessions::Sessions;
 pub use housekeeping::archiver::{ArchiveError, ArchiveSource, Archiver, Propose};
 pub use node::{Handle, Options, start};
-pub use pushes::remotes::Remotes;
+pub use sources::remotes::Remotes;

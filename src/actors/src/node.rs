@@ -12,10 +12,9 @@ use tokio::sync::watch;
 use crate::{
     fleet::sessions::{SessionTasks, Sessions},
     leader::{Leader, LeaderMessage},
-    pushes::remotes::Remotes,
-    supervision::{
-        leader_context::LeaderArguments, lease::Lease, supervise::Failures, threads::Threads,
-    },
+    reconcile::leader_context::LeaderArguments,
+    sources::remotes::Remotes,
+    supervision::{lease::Lease, supervise::Failures, threads::Threads},
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{

@@ -263,7 +263,7 @@ impl Write for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = Handle::current()
             .block_on(self.0.send_timeout(Bytes::copy_from_slice(bytes), STALL_MAX));
-        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client does not read it"))
+        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client stopped reading"))
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -13,7 +13,7 @@ pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(
-        "the file is damaged, cut short or no backup: {0}; use another copy or an older backup"
+        "the file is damaged, truncated or not a backup: {0}; use another copy or an older backup"
     )]
     Damaged(String),
     #[error(
@@ -35,13 +35,13 @@ pub enum BackupError {
     #[error("this server is sending another backup")]
     Busy,
     #[error(
-        "this server is still fetching earlier events from the others; try again, or ask another"
+        "this server is still fetching earlier events from the others; try again, or use another server"
     )]
     Behind,
     #[error("events moved to the archive while the backup was written; try again")]
     Archived,
     #[error(
-        "the events of this server do not form a chain, at {0}; back up at another server, and replace this one"
+        "the hash chain of this server's events is broken at event {0}; create the backup on another server, and replace this one"
     )]
     BrokenChain(EventSeq),
     #[error("failed to write the backup: {0}")]
@@ -62,7 +62,7 @@ pub enum BackupError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("the work on the backup was interrupted")]
+    #[error("reading or writing the backup was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 

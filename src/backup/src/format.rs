@@ -184,7 +184,7 @@ impl Reader {
         let mut head = Vec::new();
         input.by_ref().take(AGE_HEADER_BYTES_MAX).read_to_end(&mut head).map_err(damaged)?;
         Decryptor::new_buffered(&head[..])
-            .map_err(|_| damaged("it does not begin with a header of age"))?;
+            .map_err(|_| damaged("it does not begin with an `age` encryption header"))?;
 
         let decryptor = Decryptor::new_buffered(BufReader::new(io::Cursor::new(head).chain(input)))
             .map_err(damaged)?;
@@ -207,7 +207,7 @@ impl Reader {
 
     fn bytes(&mut self, count: usize) -> Result<Vec<u8>> {
         if count > FRAME_BYTES_MAX {
-            return Err(damaged(format!("a frame has {count} bytes")));
+            return Err(damaged(format!("a frame has an invalid size of {count} bytes")));
         }
         let mut bytes = vec![0; count];
         self.input.read_exact(&mut bytes).map_err(damaged)?;
@@ -236,14 +236,18 @@ impl Reader {
         if found == section {
             Ok(payload)
         } else {
-            Err(damaged(format!("{} stands in the place of {}", found.name(), section.name())))
+            Err(damaged(format!(
+                "found section {} where {} was expected",
+                found.name(),
+                section.name()
+            )))
         }
     }
 
     /// Checks that the file ends here, and that all its sections match `manifest`.
     pub fn finish(mut self, manifest: &BackupManifest) -> Result<()> {
         if self.input.read(&mut [0]).map_err(damaged)? != 0 {
-            return Err(damaged("something follows its manifest"));
+            return Err(damaged("there is unexpected data after the manifest"));
         }
         if self.hashes.finish() != manifest.sections {
             return Err(damaged("its sections do not match its manifest"));

@@ -65,7 +65,7 @@ impl Backup {
                     let events: Vec<Event> = decode(&payload)?;
                     chain
                         .follow(&events)
-                        .map_err(|seq| damaged(format!("event {seq} breaks the chain")))?;
+                        .map_err(|seq| damaged(format!("event {seq} breaks the hash chain")))?;
                     destination.map_or(Ok(()), |to| to.folder.events().append(&events))?;
                 }
                 Section::Gap => {
@@ -111,9 +111,9 @@ impl Backup {
         let mut hash = Sha256::new();
         while left > 0 {
             let chunk = self.reader.frame_of(Section::Content)?;
-            left = left
-                .checked_sub(chunk.len() as u64)
-                .ok_or_else(|| damaged(format!("{digest} exceeds its size")))?;
+            left = left.checked_sub(chunk.len() as u64).ok_or_else(|| {
+                damaged(format!("object {digest} is larger than its recorded size"))
+            })?;
             hash.update(&chunk);
             each(chunk.into());
         }
@@ -121,7 +121,7 @@ impl Backup {
         if Digest(hash.finalize().into()) == digest {
             Ok(())
         } else {
-            Err(damaged(format!("{digest} has other content")))
+            Err(damaged(format!("object {digest} does not match its digest")))
         }
     }
 

@@ -94,8 +94,11 @@ impl Schedule {
         let folder = self.folder.clone();
         let age = spawn_blocking(move || age_of_newest(&folder, now())).await.ok().flatten();
         let mut wait = age.map_or(Duration::ZERO, |age| self.every.saturating_sub(age));
-        let mut failure =
-            recorded(&backups).and_then(|before| before.failure).filter(|_| wait.is_zero());
+        let mut failure = if wait.is_zero() {
+            recorded(&backups).and_then(|before| before.failure)
+        } else {
+            None
+        };
         loop {
             let every = Millis(self.every.as_millis() as u64);
             let due_at = backups.node.now().plus(Millis(wait.as_millis() as u64));

@@ -112,9 +112,15 @@ fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
             "a frame has 4294967295 bytes",
         ),
         (forged(&[&MAGIC[..], b"\x06../etc"].concat()), "does not know"),
-        (fixture.refusal(&fixture.backup(Digest::of(b"abc"), 3, b"abd")), "has other content"),
-        (fixture.refusal(&fixture.backup(Digest::of(b"abc"), 2, b"abc")), "exceeds its size"),
-        (fixture.refusal(&endless_header), "header of age"),
+        (
+            fixture.refusal(&fixture.backup(Digest::of(b"abc"), 3, b"abd")),
+            "does not match its digest",
+        ),
+        (
+            fixture.refusal(&fixture.backup(Digest::of(b"abc"), 2, b"abc")),
+            "is larger than its recorded size",
+        ),
+        (fixture.refusal(&endless_header), "`age` encryption header"),
     ] {
         assert!(said.contains(expected), "{said}");
     }

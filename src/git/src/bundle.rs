@@ -45,8 +45,12 @@ pub async fn write(
         return Ok(false);
     }
     let mut revisions = String::new();
-    tips.iter().for_each(|(id, _)| revisions.push_str(&format!("{id}\n")));
-    existing.iter().for_each(|id| revisions.push_str(&format!("^{id}\n")));
+    for (id, _) in tips.iter() {
+        revisions.push_str(&format!("{id}\n"));
+    }
+    for id in existing.iter() {
+        revisions.push_str(&format!("^{id}\n"));
+    }
 
     let list = git
         .command("finding what the push builds on")
@@ -61,7 +65,9 @@ pub async fn write(
     for line in String::from_utf8_lossy(&commits).lines().filter(|line| line.starts_with('-')) {
         header.push_str(&format!("{line} \n"));
     }
-    tips.iter().for_each(|(id, name)| header.push_str(&format!("{id} {name}\n")));
+    for (id, name) in tips.iter() {
+        header.push_str(&format!("{id} {name}\n"));
+    }
     header.push('\n');
 
     let mut file = File::options()
@@ -174,7 +180,7 @@ pub async fn apply(
         if first_is_wrong || !line.ends_with(b"\n") {
             return Err(GitError::Failed {
                 what: format!("reading `{}`", path.display()),
-                detail: "it is no git bundle".to_owned(),
+                detail: "the file is not a git bundle".to_owned(),
             });
         }
 

@@ -199,7 +199,9 @@ impl CommitFiles {
                 .split('\0')
                 .filter_map(parse_file)
                 .partition(|(.., size)| *size > bytes_max);
-            large.into_iter().for_each(|(path, ..)| each(path, None));
+            for (path, ..) in large {
+                each(path, None);
+            }
 
             let mut rest = small.as_slice();
             while !rest.is_empty() {
@@ -235,10 +237,9 @@ impl CommitFiles {
         for (path, id, size) in files {
             let begin =
                 rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);
-            let Some((content, after)) = rest[begin..]
-                .split_at_checked(*size)
-                .filter(|_| !rest[..begin].ends_with(b" missing\n"))
-            else {
+            let is_missing = rest[..begin].ends_with(b" missing\n");
+            let found = if is_missing { None } else { rest[begin..].split_at_checked(*size) };
+            let Some((content, after)) = found else {
                 return Err(GitError::Failed {
                     what: format!("reading `{path}`"),
                     detail: format!("its object {id} is missing"),
@@ -256,11 +257,12 @@ impl CommitFiles {
 fn parse_file(entry: &str) -> Option<(&str, &str, usize)> {
     let (about, path) = entry.split_once('\t')?;
     let mut fields = about.split_whitespace();
-    let (Some("100644" | "100755"), Some("blob"), Some(id)) =
-        (fields.next(), fields.next(), fields.next())
-    else {
+    let mode = fields.next()?;
+    let kind = fields.next()?;
+    let id = fields.next()?;
+    if !matches!(mode, "100644" | "100755") || kind != "blob" {
         return None;
-    };
+    }
     // A lost object has the size `BAD`. Reading it later reports it as missing.
     Some((path, id, fields.next()?.parse().unwrap_or(0)))
 }

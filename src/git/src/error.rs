@@ -11,7 +11,7 @@ use swell_system::disk_space::NoSpace;
 pub enum GitError {
     /// There is no repository at the address, or it is hidden from these credentials.
     #[error(
-        "no repository at `{url}`; check the address, and where it is private give the pipeline a login ({detail})"
+        "no repository at `{url}`; check the address, and if the repository is private, give the pipeline a login ({detail})"
     )]
     NoRepository { url: String, detail: String },
     /// The machine at the address does not answer.
@@ -21,7 +21,7 @@ pub enum GitError {
     Unreachable { url: String, detail: String },
     /// The server refuses these credentials, or requires some.
     #[error(
-        "`{url}` refuses access; the pipeline needs a login that may read it (`swell pipeline edit --login`); some forges say this of an unknown repository ({detail})"
+        "`{url}` refuses access; the pipeline needs a login that may read it (`swell pipeline edit --login`); some forges also refuse access if the repository does not exist ({detail})"
     )]
     Denied { url: String, detail: String },
     /// The secret of a pipeline's login could not be opened.
@@ -39,7 +39,7 @@ pub enum GitError {
     /// The operator of this machine does not allow the address. `key` is the `[git]` setting that
     /// could allow it.
     #[error(
-        "`{url}` is not allowed as a source: it is below none of `[git] {key}` in the settings of this server or runner"
+        "`{url}` is not allowed as a source: it matches no entry of `[git] {key}` in the settings of this server or runner"
     )]
     NotAllowed { url: String, key: &'static str },
     /// A key of `[git]` cannot be used.
@@ -47,14 +47,14 @@ pub enum GitError {
     Settings { key: &'static str, why: String },
     /// No such branch, tag or commit; it may have been deleted.
     #[error(
-        "`{reference}` is no branch, tag or commit of `{url}`: it may have been deleted or never pushed; `git ls-remote` lists what there is"
+        "`{reference}` is not a branch, tag or commit of `{url}`: it may have been deleted or never pushed; `git ls-remote` lists the refs"
     )]
     RefNotFound { reference: String, url: String },
     /// No such file in that commit.
     #[error("commit {commit} has no file `{path}`; add it, or correct the path in the pipeline")]
     PathNotFound { commit: String, path: String },
     /// A file or an output exceeds its bound.
-    #[error("{what} is larger than {bytes_max} bytes, the largest that is read; make it smaller")]
+    #[error("{what} is larger than {bytes_max} bytes, which is the limit; make it smaller")]
     TooLarge { what: String, bytes_max: usize },
     /// The command timed out and was stopped.
     #[error("{what} timed out after {} s: the server may be slow or down; try again", after.as_secs())]
@@ -273,7 +273,11 @@ pub fn gist(stderr: &str) -> String {
     let telling: Vec<&str> = lines.iter().copied().filter(says_why).collect();
     let shown = if telling.is_empty() { lines } else { telling };
     let text = shown.into_iter().take(4).collect::<Vec<_>>().join("; ");
-    if text.is_empty() { "git said nothing".to_owned() } else { text.chars().take(300).collect() }
+    if text.is_empty() {
+        "git printed no error message".to_owned()
+    } else {
+        text.chars().take(300).collect()
+    }
 }
 
 #[cfg(test)]

@@ -72,9 +72,8 @@ impl Jail {
         for &path in
             paths.iter().filter(|path| !path.ancestors().skip(1).any(|above| paths.contains(above)))
         {
-            let (Ok(metadata), Ok(place)) = (path.metadata(), path.strip_prefix("/")) else {
-                continue;
-            };
+            let Ok(metadata) = path.metadata() else { continue };
+            let Ok(place) = path.strip_prefix("/") else { continue };
             let folders = place.ancestors().skip(usize::from(!metadata.is_dir()));
             for folder in folders.filter(|folder| folder.file_name().is_some()) {
                 layout.folders.insert(text(folder)?);

@@ -27,10 +27,9 @@ pub async fn remove_locks(git_dir: &Path) {
         let of_packs = below(&git_dir.join("objects/pack")).filter(ends_in("keep"));
         let on_top = below(&git_dir)
             .filter(|path| ends_in("lock")(path) || path.ends_with("packed-refs.new"));
-        on_top
-            .chain(refs.filter(ends_in("lock")))
-            .chain(of_packs)
-            .for_each(|leftover| remove(&leftover));
+        for leftover in on_top.chain(refs.filter(ends_in("lock"))).chain(of_packs) {
+            remove(&leftover);
+        }
     })
     .await;
 }
@@ -40,7 +39,9 @@ pub async fn remove_locks(git_dir: &Path) {
 pub async fn remove_pushes(git_dir: &Path) {
     let objects = git_dir.join("objects");
     run_blocking(move || {
-        below(&objects).filter(|path| begins(path, &["tmp_objdir-"])).for_each(|push| remove(&push))
+        for push in below(&objects).filter(|path| begins(path, &["tmp_objdir-"])) {
+            remove(&push);
+        }
     })
     .await;
 }
@@ -49,7 +50,9 @@ pub async fn remove_pushes(git_dir: &Path) {
 pub async fn remove_half_packs(git_dir: &Path) {
     let packs = git_dir.join("objects/pack");
     run_blocking(move || {
-        below(&packs).filter(|path| begins(path, &["tmp_", ".tmp-"])).for_each(|half| remove(&half))
+        for half in below(&packs).filter(|path| begins(path, &["tmp_", ".tmp-"])) {
+            remove(&half);
+        }
     })
     .await;
 }

@@ -143,9 +143,11 @@ impl Mirrors {
     pub async fn of(&self, url: &str, cluster_token: Option<String>) -> Result<Mirror, GitError> {
         // A hosted repository has one mirror, regardless of the address at which the cluster is
         // reached.
-        let hosted = url.splitn(4, '/').nth(3).filter(|_| cluster_token.is_some());
-        let remote = cluster_token
-            .map_or_else(|| self.sources.remote(url), |token| Remote::of_cluster(url, &token))?;
+        let hosted = if cluster_token.is_some() { url.splitn(4, '/').nth(3) } else { None };
+        let remote = match cluster_token {
+            Some(token) => Remote::of_cluster(url, &token)?,
+            None => self.sources.remote(url)?,
+        };
         let name = Digest::of(
             format!(
                 "{}\n{}",
@@ -210,7 +212,7 @@ fn parse_listing(listing: &str) -> RemoteRefs {
             found.head = if name == "HEAD" { Some(branch.to_owned()) } else { found.head };
         } else if let Ok(id) = left.parse::<CommitId>() {
             match (name.strip_suffix("^{}"), found.refs.last_mut()) {
-                (Some(tag), Some(last)) if last.0 == tag => last.1 = id,
+                (Some(tag), Some((last, commit))) if last.as_str() == tag => *commit = id,
                 _ if name != "HEAD" => found.refs.push((name.to_owned(), id)),
                 _ => {}
             }
@@ -455,7 +457,10 @@ impl Mirror {
             .trim()
             .split_once(' ')
             .and_then(|(commit, at_s)| commit.parse().ok().zip(at_s.parse().ok()));
-        read.filter(|_| output.success).ok_or_else(|| self.not_found(id.as_str()))
+        match read {
+            Some(read) if output.success => Ok(read),
+            _ => Err(self.not_found(id.as_str())),
+        }
     }
 
     /// Checks out `commit` to `dest`, which must be absent or empty. The result is a separate
@@ -577,7 +582,7 @@ impl Mirror {
 /// Quotes `path` for use in a colon-separated list that git reads.
 fn quoted(path: &Path) -> OsString {
     let escaped =
-        |byte: &u8| matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]);
+        |byte: &u8| if matches!(byte, b'"' | b'\\') { vec![b'\\', *byte] } else { vec![*byte] };
     OsString::from_vec(
         [
             b"\"",

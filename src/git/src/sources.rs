@@ -214,9 +214,7 @@ impl Sources {
 fn prefix(text: &str, transports: &[Transport], example: &str) -> Result<Address, String> {
     let address =
         text.parse().ok().filter(|address: &Address| transports.contains(&address.transport()));
-    address.ok_or_else(|| {
-        format!("write the beginning of addresses, without credentials, such as `{example}`")
-    })
+    address.ok_or_else(|| format!("write a URL prefix without credentials, such as `{example}`"))
 }
 
 fn local_root(text: &str, git: &Git) -> Result<Address, String> {
@@ -229,7 +227,7 @@ fn local_root(text: &str, git: &Git) -> Result<Address, String> {
         ));
     }
     if !git.is_confined() {
-        return Err("git cannot be confined on this machine, so a link would lead it anywhere; remove the key".to_owned());
+        return Err("git cannot be confined on this machine, so a symbolic link could expose any file; remove this setting".to_owned());
     }
     Ok(root)
 }

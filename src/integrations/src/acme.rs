@@ -164,7 +164,9 @@ async fn validate(order: &mut Order) -> Result<(), OrderError> {
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, OrderError>>) -> Result<T, OrderError> {
-    tokio::time::timeout(TIMEOUT, work).await.map_err(|_| failed("the authority took too long"))?
+    tokio::time::timeout(TIMEOUT, work)
+        .await
+        .map_err(|_| failed("the certificate authority did not finish the order in time"))?
 }
 
 fn failed(why: impl Display) -> OrderError {
@@ -224,7 +226,8 @@ impl HttpClient for Http {
                 .map_err(broken)?
                 .ok_or(Error::Str("the authority's answer is too long"))?;
             let mut answer = hyper::Response::new(Full::new(Bytes::from(body)));
-            (*answer.status_mut(), *answer.headers_mut()) = (status, headers);
+            *answer.status_mut() = status;
+            *answer.headers_mut() = headers;
             Ok(answer.into())
         })
     }

@@ -69,7 +69,7 @@ impl CommitStatuses {
             200..300 => return Ok(()),
             300..=399 => (true, "the repository may have moved; correct the pipeline's source"),
             401 | 403 => (false, "check that the token is valid and may write commit statuses"),
-            408 | 409 | 429 | 500.. => (false, "it is tried again"),
+            408 | 409 | 429 | 500.. => (false, "the server will retry"),
             _ => {
                 (true, "check that the commit is there, and that the token may see the repository")
             }

@@ -50,7 +50,9 @@ pub struct VaultSettings {
 pub enum VaultError {
     #[error("`[vault]` in the server's file is missing or wrong: {0}")]
     Settings(String),
-    #[error("a place in Vault is written MOUNT/data/PATH#FIELD, such as secret/data/shop#password")]
+    #[error(
+        "a Vault reference must have the form MOUNT/data/PATH#FIELD, such as secret/data/shop#password"
+    )]
     Reference,
     #[error("failed to reach Vault: {0}")]
     Away(String),
@@ -128,10 +130,10 @@ impl Vault {
     /// # Errors
     /// When `place` is malformed, or Vault does not give that field.
     pub async fn newest(&self, place: &str) -> Result<(VaultReference, SecretValue), VaultError> {
-        let (path, field) = place
-            .split_once('#')
-            .filter(|_| place.len() <= REFERENCE_BYTES_MAX)
-            .ok_or(VaultError::Reference)?;
+        if place.len() > REFERENCE_BYTES_MAX {
+            return Err(VaultError::Reference);
+        }
+        let (path, field) = place.split_once('#').ok_or(VaultError::Reference)?;
         let is_plain = |part: &str| {
             !matches!(part, "" | "." | "..")
                 && part.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c))
@@ -207,13 +209,14 @@ impl Vault {
         match status.as_u16() {
             200 => {}
             400..=405 => return Err(VaultError::Refused(path.to_owned(), status)),
-            _ => return Err(VaultError::Away(format!("it answered {status}"))),
+            _ => return Err(VaultError::Away(format!("Vault answered {status}"))),
         }
 
         let bytes =
             client::body(response, ANSWER_BYTES_MAX).await.map_err(away)?.unwrap_or_default();
-        serde_json::from_slice(&bytes)
-            .map_err(|_| VaultError::Away("its answer is not JSON, or too long".to_owned()))
+        serde_json::from_slice(&bytes).map_err(|_| {
+            VaultError::Away("Vault's response is not JSON, or is too long".to_owned())
+        })
     }
 }
 

@@ -95,9 +95,10 @@ impl Acceptor {
     /// The threads that run connections of `protocol`.
     pub fn threads(&self, protocol: &[u8]) -> Handle {
         let consensus = self.handlers(|handlers| handlers.consensus_threads.clone());
-        consensus
-            .filter(|_| protocol == wire::CONSENSUS)
-            .unwrap_or_else(|| self.general_threads.clone())
+        match consensus {
+            Some(threads) if protocol == wire::CONSENSUS => threads,
+            _ => self.general_threads.clone(),
+        }
     }
 
     fn handlers<T>(&self, read: impl FnOnce(&Handlers) -> T) -> T {

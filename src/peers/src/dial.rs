@@ -44,7 +44,7 @@ impl Destination {
             PeerStream::from(TlsConnector::from(Arc::new(config)).connect(name, socket).await?);
         match wire::identifier(&*self.authenticator, &stream)?().map_err(io::Error::other)? {
             found if found == self.server => Ok(stream),
-            found => Err(io::Error::other(format!("server {found} answers there"))),
+            found => Err(io::Error::other(format!("its address belongs to server {found}"))),
         }
     }
 

@@ -221,7 +221,7 @@ impl Peers {
         let address = self.addresses.borrow().get(&server).cloned();
         let address = address.ok_or_else(|| PeerError::Unreachable {
             server,
-            cause: "it is not a member".to_owned(),
+            cause: "that server is not a member of the cluster".to_owned(),
         })?;
         let address = self
             .redirects

@@ -142,10 +142,11 @@ impl Distribution {
 
         let swarm = |environment: &Environment| {
             let listens = info.peer.is_some_and(|peer| peer.port.is_some());
-            let zone = environment
-                .zones
-                .get(&(info.region.clone(), info.zone.clone()))
-                .filter(|_| listens);
+            let zone = if listens {
+                environment.zones.get(&(info.region.clone(), info.zone.clone()))
+            } else {
+                None
+            };
             let neighbors = zone.map(|zone| zone.neighbors(target)).unwrap_or_default();
             let planned = |(id, fetching): (&RolloutId, &Fetching)| {
                 let rollout = fleet.assignments.rollouts().get(id)?;

@@ -39,7 +39,9 @@ impl Flags {
     /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut flags = Self::default();
-        tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?.iter().for_each(|set| flags.insert(set));
+        for set in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?.iter() {
+            flags.insert(set);
+        }
         for (name, environment) in &mut flags.environments {
             environment.members = members(tables, name)?;
         }

@@ -26,7 +26,9 @@ impl Tasks {
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut tasks = Self::default();
         for OpenTask { id } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
-            tables.get(&key(id.0))?.iter().for_each(|run| drop(tasks.set(run)));
+            if let Some(run) = &tables.get(&key(id.0))? {
+                tasks.set(run);
+            }
         }
         Ok(tasks)
     }

@@ -96,10 +96,12 @@ impl Clocks {
     async fn read(&self, consensus: &Consensus, voter: u64) {
         let asked = Instant::now();
         // A process that was suspended may see an old answer before it notices the timeout.
-        let wall =
-            consensus.call(voter, &CLOCK, &()).await.filter(|_| asked.elapsed() <= READ_EVERY);
+        let wall = consensus.call(voter, &CLOCK, &()).await;
+        let is_fresh = asked.elapsed() <= READ_EVERY;
         let mut readings = self.readings();
         let known = readings.entry(voter).or_default();
-        *known = wall.map(|wall| (wall, Instant::now())).or(*known);
+        if is_fresh && let Some(wall) = wall {
+            *known = Some((wall, Instant::now()));
+        }
     }
 }

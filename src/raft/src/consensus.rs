@@ -236,7 +236,10 @@ impl Consensus {
             }
         }
         self.set_in_touch(false);
-        leadership.send_modify(|last| (last.is_leader, last.leader) = (false, None));
+        leadership.send_modify(|last| {
+            last.is_leader = false;
+            last.leader = None;
+        });
     }
 }
 

@@ -12,7 +12,7 @@ pub enum Error {
     Storage(#[from] StorageError),
     /// The node's data directory was emptied, or replaced by an older copy.
     #[error(
-        "the log in {log} lacks entries that server {server} has acknowledged, so it may no longer take part: it was emptied or replaced by \
+        "the log in {log} lacks entries that server {server} has acknowledged, so the server cannot remain a member: the log was emptied or replaced by \
          an older copy; run `swell cluster remove {server}` on another server, move this data directory aside, and join again with --join",
         log = log.display()
     )]

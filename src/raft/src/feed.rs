@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-use super::{Node, View, wake_limit::WakeLimit};
+use super::{View, wake_limit::WakeLimit};
 use swell_model::change::AppliedBatch;
 
 /// How long batches beyond the bound are kept for a starting subscriber. This is several times as
@@ -203,7 +203,8 @@ pub enum FeedItem {
 
 /// A subscription to everything that this node applies.
 pub struct ChangeFeed {
-    node: Node,
+    /// Returns the current state, and keeps the node alive.
+    view: Box<dyn Fn() -> View + Send + Sync>,
     publisher: Publisher,
     subscriber: u64,
     published: watch::Receiver<u64>,
@@ -213,14 +214,17 @@ pub struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    pub(super) fn new(node: Node, publisher: &Publisher) -> Self {
+    pub(super) fn new(
+        view: impl Fn() -> View + Send + Sync + 'static,
+        publisher: &Publisher,
+    ) -> Self {
         let mut queue = publisher.queue();
         queue.subscribers_so_far += 1;
         let subscriber = queue.subscribers_so_far;
         drop(queue);
         let published = publisher.0.end.subscribe();
         Self {
-            node,
+            view: Box::new(view),
             publisher: publisher.clone(),
             subscriber,
             published,
@@ -232,7 +236,7 @@ impl ChangeFeed {
     /// Waits for the next item, which under load may be some milliseconds old by then. Cancel safe.
     ///
     /// Never returns `None`, since a subscription keeps the publisher alive. Once the node has
-    /// stopped, this call waits forever; use [`Node::stopped`] to detect that.
+    /// stopped, this call waits forever; use [`crate::Node::stopped`] to detect that.
     pub async fn next(&mut self) -> Option<FeedItem> {
         // A subscriber with a backlog never waits below, and would starve all other tasks on its
         // thread.
@@ -296,7 +300,7 @@ impl ChangeFeed {
         let place = Subscriber { next: queue.end(), starting_since: Some(Instant::now()) };
         queue.subscribers.insert(self.subscriber, place);
         drop(queue);
-        let view = self.node.view();
+        let view = (self.view)();
         self.seen = Some(view.applied());
         FeedItem::StartOver(view)
     }

@@ -24,7 +24,10 @@ impl History {
             return Some(Digest::default());
         }
         let view = self.state.view();
-        let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
+        if view.applied() < at.index {
+            return None;
+        }
+        let cluster = Cluster::load(&view).ok()?;
         if cluster.last_event <= at {
             Some(cluster.event_head)
         } else {

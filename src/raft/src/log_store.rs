@@ -178,9 +178,9 @@ impl RaftLogStorage<Types> for LogStore {
             self.is_sole_voter = members.voter_ids().count() == 1;
         }
 
-        entries
-            .iter()
-            .for_each(|(bytes, entry)| self.parts.append(entry.log_id.index, bytes.len()));
+        for (bytes, entry) in entries.iter() {
+            self.parts.append(entry.log_id.index, bytes.len());
+        }
         let last = entries.last().map(|(_, entry)| entry.log_id.index);
         let entries = {
             let mut recent = self.recent();

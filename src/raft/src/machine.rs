@@ -232,7 +232,9 @@ impl Machine {
         // Answers from this thread, so that proposers need not wait until openraft's task runs
         // again.
         self.progress.applied(position.last, answers);
-        responders.into_iter().for_each(|responder| responder.send(()));
+        for responder in responders {
+            responder.send(());
+        }
 
         let forgotten = applied.changes.iter().rev().find_map(|change| match change {
             Change::Cluster(cluster) => Some(cluster.events_archived_to),
@@ -393,7 +395,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let begun = self
             .begun
             .take()
-            .unwrap_or_else(|| Err(io::Error::other("a snapshot is built once")))?;
+            .unwrap_or_else(|| Err(io::Error::other("this snapshot was already built")))?;
         // A server that loses events in a power loss falls back to this snapshot, so the events
         // that the snapshot covers must be on disk.
         self.machine.sync().await?;

@@ -78,7 +78,7 @@ pub enum MembersChange {
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum MembersError {
     /// The membership has changed since the caller read it.
-    #[error("the servers of the cluster changed meanwhile; try again")]
+    #[error("the cluster's membership changed during the request; try again")]
     Changed,
     /// The change is not possible with the current servers.
     #[error("{0}")]

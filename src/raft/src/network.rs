@@ -140,11 +140,10 @@ impl Link {
     fn replication(&self, vote: &Vote) -> Replication {
         let term = vote.leader_id.term;
         let acknowledged = self.metrics(|metrics| {
-            let matched = metrics
-                .replication
-                .as_ref()
-                .filter(|_| metrics.current_term == term)?
-                .get(&self.to)?;
+            if metrics.current_term != term {
+                return None;
+            }
+            let matched = metrics.replication.as_ref()?.get(&self.to)?;
             // A voter has acknowledged at least the first entry, since no server becomes a voter
             // before it has one.
             let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.to);
@@ -266,7 +265,7 @@ impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
             let answer = match answer {
                 None if in_flight == 0 && !is_open => return Ok(None),
                 Some(answer) if in_flight > 0 => answer,
-                _ => return Err(io::Error::other("it stopped taking entries")),
+                _ => return Err(io::Error::other("the follower stopped accepting log entries")),
             };
             let counts = self.appends.answer();
             return Ok(Some(match answer {

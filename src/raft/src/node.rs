@@ -152,14 +152,7 @@ impl Node {
                 .map_err(Error::stopped)?;
             network.metrics.get_or_init(|| raft.metrics());
 
-            // Once this call returns, the metrics reflect the contents of the data directory.
-            if !raft.is_initialized().await.map_err(Error::stopped)?
-                && let Some(founder) = founder
-            {
-                raft.initialize(BTreeMap::from([(node_id, founder)]))
-                    .await
-                    .map_err(Error::stopped)?;
-            }
+            found_if_empty(&raft, node_id, founder).await?;
 
             if is_sole_voter && !options.awaits_conversion {
                 // A sole voter has no other server to wait for, so it elects itself without waiting
@@ -186,7 +179,7 @@ impl Node {
 
         let started = threads.run(starting).await;
         let (queue, clocks, reads, elections, consensus) =
-            started.ok_or_else(|| Error::stopped("consensus panicked at its start"))??;
+            started.ok_or_else(|| Error::stopped("Raft panicked while starting"))??;
         let log = Mutex::new(Some(log));
         let verifier = Mutex::new(Some(verifier));
         let shared = Shared {
@@ -245,7 +238,7 @@ impl Node {
         let synced = tokio::task::spawn_blocking(close).await;
         match (stopped, before) {
             (_, Some(why)) => Err(Error::Stopped(why)),
-            (Err(_), None) => Err(Error::Stopped("it did not end in time".to_owned())),
+            (Err(_), None) => Err(Error::Stopped("the shutdown timed out".to_owned())),
             (Ok(Err(error)), None) => Err(Error::Stopped(error.to_string())),
             (Ok(Ok(())), None) => Ok(synced.map_err(|error| Error::Stopped(error.to_string()))??),
         }
@@ -371,7 +364,8 @@ impl Node {
 
     /// Everything that this node applies from now on, beginning with a view of what it has applied.
     pub fn changes(&self) -> ChangeFeed {
-        ChangeFeed::new(self.clone(), &self.shared.machine.feed)
+        let node = self.clone();
+        ChangeFeed::new(move || node.view(), &self.shared.machine.feed)
     }
 
     /// The current leadership, as this node knows it.
@@ -415,6 +409,21 @@ impl Node {
     pub(super) fn purged(&self) -> Option<u64> {
         self.shared.consensus.metrics(|metrics| metrics.purged).map(|id| id.index)
     }
+}
+
+/// Makes `founder` the only voter, unless the data directory already belongs to a cluster.
+async fn found_if_empty(
+    raft: &Raft,
+    node_id: u64,
+    founder: Option<BasicNode>,
+) -> Result<(), Error> {
+    // Once this call returns, the metrics reflect the contents of the data directory.
+    if !raft.is_initialized().await.map_err(Error::stopped)?
+        && let Some(founder) = founder
+    {
+        raft.initialize(BTreeMap::from([(node_id, founder)])).await.map_err(Error::stopped)?;
+    }
+    Ok(())
 }
 
 impl Proposer for Node {

@@ -162,7 +162,7 @@ impl OfflineFolder {
         let term = self.known_term()?.max(cluster.epoch.0);
         let index = after.max(self.last_index());
         if term.max(index) > u64::MAX / 2 {
-            return Err(io::Error::other("no cluster reaches this term or log index"));
+            return Err(io::Error::other("the Raft term or log index is too large to be valid"));
         }
 
         let id = LogId::new_term_index(term + 1, index + 1);

@@ -80,7 +80,9 @@ impl Progress {
     /// Records that views include a state up to `last` whose entries were not applied on this
     /// server.
     pub fn skipped(&self, last: Option<LogId>) {
-        self.expected().values_mut().for_each(|entry| entry.has_gap = true);
+        for entry in self.expected().values_mut() {
+            entry.has_gap = true;
+        }
         self.applied(last, Vec::new());
     }
 

@@ -18,9 +18,15 @@ pub struct Reads {
     consensus: Arc<Consensus>,
     /// The number of the newest reader. Readers are numbered as they arrive.
     asked: watch::Sender<u64>,
-    /// The newest reader that arrived before the last answered request, and the read index from
-    /// that answer.
-    answered: watch::Sender<(u64, u64)>,
+    answered: watch::Sender<Answered>,
+}
+
+/// The answer to the last request for a read index.
+#[derive(Default)]
+struct Answered {
+    /// The newest reader that arrived before the request.
+    last_reader: u64,
+    index: u64,
 }
 
 impl Reads {
@@ -49,9 +55,9 @@ impl Reads {
         let index = self
             .answered
             .subscribe()
-            .wait_for(|(last, _)| *last >= number)
+            .wait_for(|answer| answer.last_reader >= number)
             .await
-            .map_or(u64::MAX, |answer| answer.1);
+            .map_or(u64::MAX, |answer| answer.index);
         self.consensus.progress.reached(index).await;
     }
 
@@ -79,7 +85,7 @@ impl Reads {
             tokio::select! {
                 index = retry(|| self.ask(leader)) => {
                     served = last;
-                    self.answered.send_replace((last, index));
+                    self.answered.send_replace(Answered { last_reader: last, index });
                 }
                 _ = self.consensus.leader_after(term) => {}
             }

@@ -30,7 +30,8 @@ impl RecentEntries {
         let follows =
             self.entries.back().is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);
         if !follows {
-            (self.bytes, self.entries) = (0, VecDeque::new());
+            self.bytes = 0;
+            self.entries = VecDeque::new();
         }
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));

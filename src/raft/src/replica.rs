@@ -126,7 +126,7 @@ impl Replica {
         let _only = self
             .receiving
             .try_acquire()
-            .map_err(|_| "it is receiving another snapshot".to_owned())?;
+            .map_err(|_| "the follower is already receiving another snapshot".to_owned())?;
         let folder = self.snapshots.unfinished();
         let index = offer.manifest.applied;
         let installed = self.install(folder.clone(), leader, offer, bytes).await;

@@ -51,7 +51,7 @@ pub async fn write(
     .await?;
     stored.map_err(|error| match error {
         StorageError::Damaged { path, cause } => {
-            let hint = "the leader's snapshot or the receiver's disk is damaged; the leader logs an error if it is its snapshot";
+            let hint = "the leader's snapshot or the receiver's disk is damaged; the leader logs an error if its snapshot is the cause";
             io::Error::new(io::ErrorKind::InvalidData, format!("failed to verify {}: {cause}; {hint}", path.display()))
         }
         error => error.into(),

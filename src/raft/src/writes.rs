@@ -144,9 +144,9 @@ impl Writer {
 
     fn stamp(&self, commands: &mut Arc<Vec<Command>>) {
         let now = self.clocks.now();
-        Arc::make_mut(commands)
-            .iter_mut()
-            .for_each(|command| (command.at, command.monotonic) = now);
+        for command in Arc::make_mut(commands).iter_mut() {
+            (command.at, command.monotonic) = now;
+        }
     }
 
     /// Appends the entry as the leader. Returns false only if the entry is certainly not in the

@@ -208,19 +208,19 @@ async fn read_head(stdout: &mut BufReader<pipe::Receiver>) -> Result<Head, Strin
         let mut line = String::new();
         left.read_line(&mut line).await.map_err(|error| error.to_string())?;
         if !line.ends_with('\n') {
-            return Err("the program ended before its headers did".to_owned());
+            return Err("git exited before it had written all headers".to_owned());
         }
         let line = line.trim_end();
         if line.is_empty() {
             return Ok(head);
         }
-        let (name, value) = line.split_once(':').ok_or("the program wrote a malformed header")?;
+        let (name, value) = line.split_once(':').ok_or("git wrote a malformed header")?;
         if name.eq_ignore_ascii_case("status") {
             let code = value.trim().get(..3).and_then(|code| code.parse().ok());
-            head.status = code.ok_or("the program wrote a malformed status")?;
+            head.status = code.ok_or("git wrote a malformed status")?;
         } else {
-            let name = name.parse().map_err(|_| "the program wrote a malformed header")?;
-            let value = value.trim().parse().map_err(|_| "the program wrote a malformed header")?;
+            let name = name.parse().map_err(|_| "git wrote a malformed header")?;
+            let value = value.trim().parse().map_err(|_| "git wrote a malformed header")?;
             head.headers.push((name, value));
         }
     }
@@ -285,7 +285,7 @@ impl Running {
     async fn next_chunk(&mut self) -> io::Result<Bytes> {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
         let read = self.life.span(self.stdout.read_buf(&mut chunk)).await;
-        read.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "git fell silent"))??;
+        read.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "git stopped sending output"))??;
         self.keep_tail(&chunk);
         Ok(chunk.freeze())
     }
@@ -306,7 +306,7 @@ impl Running {
             Err(_) => {
                 return Some(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "git closed its output and does not end",
+                    "git closed its output but did not exit",
                 ));
             }
         };

@@ -50,7 +50,7 @@ pub enum ResolveError {
         place: String,
     },
     /// This server was started without mirrors of remote repositories.
-    #[error("this server reads no remote repositories")]
+    #[error("this server is not set up to read remote repositories")]
     NoMirrors,
     /// The source is not a valid address, or this server's operator does not allow it.
     #[error(transparent)]

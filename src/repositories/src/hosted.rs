@@ -222,7 +222,7 @@ impl HostedRepositories {
         let Some(place) = self.places.take(&client, is_push) else {
             let kind = if is_push { "pushes" } else { "fetches" };
             let why = format!(
-                "{client} has its share of the {kind} that this server serves at once; try again when some have ended"
+                "{client} has reached its limit of concurrent {kind} on this server; try again when some have ended"
             );
             return Ok(cgi::plain(StatusCode::TOO_MANY_REQUESTS, why));
         };
@@ -429,7 +429,7 @@ impl HostedRepositories {
         if !self.has_all(git_dir, &wanted, &present).await? {
             self.apply_bundles(git_dir, &self.bundles(name).await?).await?;
             if !self.has_all(git_dir, &wanted, &present).await? {
-                let detail = "objects of its refs are in none of its bundles".to_owned();
+                let detail = "the stored bundles lack objects that the refs point to".to_owned();
                 return Err(GitError::Failed {
                     what: "rebuilding a repository".to_owned(),
                     detail,
@@ -565,7 +565,7 @@ async fn is_current(cache: &Cache, git_dir: &Path, revision: Option<u64>) -> boo
 fn no_repository(name: &RepositoryName) -> GitError {
     GitError::NoRepository {
         url: name.to_string(),
-        detail: "this cluster hosts none of that name".to_owned(),
+        detail: "this cluster hosts no repository with that name".to_owned(),
     }
 }
 

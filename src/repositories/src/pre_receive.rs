@@ -260,7 +260,7 @@ impl PushSession {
         match tokio::time::timeout(SINK_TIMEOUT, self.sink.push(push)).await {
             Ok(answer) => answer.map_err(|error| error.for_pusher()),
             Err(_) => Err(format!(
-                "the cluster did not agree within {} s; fetch to see whether it did since, and push again",
+                "the cluster did not confirm the push within {} s; fetch to see whether it was accepted, and otherwise push again",
                 SINK_TIMEOUT.as_secs()
             )),
         }
@@ -299,11 +299,11 @@ impl PushSession {
         quarantine: &Quarantine,
     ) -> Result<(), String> {
         for update in updates {
-            let (Some(old), Some(new), true) =
-                (&update.old, &update.new, update.name.starts_with("refs/heads/"))
-            else {
+            if !update.name.starts_with("refs/heads/") {
                 continue;
-            };
+            }
+            let Some(old) = &update.old else { continue };
+            let Some(new) = &update.new else { continue };
             let check = self
                 .git
                 .command("comparing commits")
@@ -366,7 +366,9 @@ async fn read_hook(
         if line.is_empty() {
             return Ok(Some(HookRequest { quarantine, updates }));
         }
-        updates.push(parse_update(&line).ok_or_else(|| format!("`{line}` is no change of a ref"))?);
+        updates.push(
+            parse_update(&line).ok_or_else(|| format!("`{line}` is not a valid ref update"))?,
+        );
     }
     Err(format!("a push may change at most {UPDATES_MAX} refs; push in several parts"))
 }
@@ -393,7 +395,7 @@ fn check_names<'a>(
         let is_ours = name.starts_with("refs/heads/") || name.starts_with("refs/tags/");
         if !is_ours || !is_ref_name(name) {
             return Err(format!(
-                "`{name}` is not kept here; push to `refs/heads/…` or `refs/tags/…`"
+                "`{name}` is not a branch or tag; push to `refs/heads/…` or `refs/tags/…`"
             ));
         }
         if !seen.insert(name.as_str()) {

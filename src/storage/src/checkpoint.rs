@@ -130,7 +130,7 @@ impl SnapshotDir {
         let applied = applied_of_checkpoint(&self.path.join(DATABASE))?.unwrap_or_default();
         if applied.index != self.manifest.applied {
             let cause = format!(
-                "its state is at {}, its manifest says {}",
+                "the snapshot's state is at log index {}, but its manifest says {}",
                 applied.index, self.manifest.applied
             );
             return Err(StorageError::damaged(&self.path, cause));
@@ -149,7 +149,7 @@ impl SnapshotDir {
             let (size, sha256) = hash(&path)?;
             if size != record.size || sha256 != record.sha256 {
                 let cause = format!(
-                    "it has {size} bytes and {sha256}, not {} and {}",
+                    "the file has {size} bytes and the digest {sha256}, but should have {} bytes and {}",
                     record.size, record.sha256
                 );
                 return Err(StorageError::damaged(&path, cause));
@@ -167,7 +167,7 @@ impl SnapshotDir {
             if size != record.size {
                 return Err(StorageError::damaged(
                     &path,
-                    format!("it has {size} bytes, not {}", record.size),
+                    format!("the file has {size} bytes, but should have {}", record.size),
                 ));
             }
         }

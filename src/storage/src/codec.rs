@@ -39,7 +39,9 @@ pub enum CodecError {
     #[error("the value is empty")]
     Empty,
     /// The value was written by a newer program.
-    #[error("the value has format {0}, and this program knows {FORMAT}: start a newer one")]
+    #[error(
+        "the value has format {0}, but this version of swell reads format {FORMAT}; run a newer version"
+    )]
     UnknownFormat(u8),
     /// The bytes are not a valid value of this type.
     #[error("the value cannot be decoded: {0}")]

@@ -47,7 +47,7 @@ pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageE
     while !run.is_empty() {
         let record = take_field(&mut run).zip(take_field(&mut run));
         let (key, value) = record
-            .ok_or_else(|| StorageError::damaged(db.path(), "a record to import is cut short"))?;
+            .ok_or_else(|| StorageError::damaged(db.path(), "a record to import is truncated"))?;
         batch.put_cf(family, key, value);
     }
     let mut options = WriteOptions::default();

@@ -14,7 +14,7 @@ pub enum StorageError {
     /// A file's content differs from what was written.
     #[error(
         "failed to read {path}: it is damaged: {cause}; nothing was changed; check the disk, then move this server's \
-         data directory aside (keep it) and join the server again, or restore a backup where it is the only server",
+         data directory aside (keep it) and join the server again, or restore a backup if it is the only server",
         path = path.display()
     )]
     Damaged {
@@ -27,7 +27,7 @@ pub enum StorageError {
     #[error(
         "the log in {log} ends at entry {end}, but it had entry {flushed} on disk when {state} was written: acknowledged entries are missing; \
          nothing was changed; check the disk, then move this server's data directory aside (keep it) and join the server again, or restore a \
-         backup where it is the only server",
+         backup if it is the only server",
         log = log.display(), state = state.display(), end = end.map_or("none".to_owned(), |end| end.to_string())
     )]
     LogLost {
@@ -43,8 +43,8 @@ pub enum StorageError {
     /// State lacks entries that were already purged from the log.
     #[error(
         "the state in {state} goes to entry {applied}, but the log in {log} was purged up to entry {purged} and no snapshot covers the \
-         entries between; nothing was changed; put the missing snapshots back where they were moved, else move this server's data directory \
-         aside (keep it) and join the server again, or restore a backup where it is the only server",
+         entries between; nothing was changed; put the missing snapshots back if they were moved; otherwise move this server's data directory \
+         aside (keep it) and join the server again, or restore a backup if it is the only server",
         state = state.display(), log = log.display()
     )]
     StateBehindLog {

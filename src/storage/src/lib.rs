@@ -4,6 +4,7 @@
 //! - `log`: the database `raft/`, with the log and the vote
 //! - `state`: the database `state/`, with the entities and the log index up to which entries were
 //!   applied
+//! - `state_store`: the current generation of that database, which a snapshot replaces
 //! - `events`: the database `events/`, with the event log
 //! - `tx`, `view`: a transaction on state, and consistent reads of state
 //! - `records`: how transactions and views read records from the database
@@ -32,6 +33,7 @@ mod records;
 mod reports;
 mod rocks;
 pub mod state;
+mod state_store;
 mod tx;
 mod view;
 
@@ -39,6 +41,6 @@ pub use error::StorageError;
 pub use events::{EventStore, EventsError};
 pub use files::size_of_dir;
 pub use planted_bug::PlantedBug;
-pub use state::StateStore;
+pub use state_store::StateStore;
 pub use tx::StateTx;
 pub use view::View;

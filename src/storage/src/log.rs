@@ -103,15 +103,16 @@ impl RaftLog {
 
         let mut state = State { vote: shared.meta(VOTE)?, ..State::default() };
         if let Some(value) = shared.meta(PURGED)? {
-            let (first, id) = value
-                .split_at_checked(8)
-                .ok_or_else(|| shared.damaged("the purge point is cut short"))?;
+            let (first, id) = value.split_at_checked(8).ok_or_else(|| {
+                shared.damaged("the record of the last purged entry is truncated")
+            })?;
             state.first = shared.index_of(first)?;
             state.purged = Some(id.to_vec());
         }
 
         let held = shared.verify(state.first)?;
-        (state.first, state.next) = (held.start, held.end);
+        state.first = held.start;
+        state.next = held.end;
         shared.flushed.set_end(state.next);
         *shared.state() = state;
 
@@ -328,7 +329,7 @@ impl RaftLog {
     }
 
     fn ended_error(&self) -> StorageError {
-        let cause = "its writer has ended".to_owned();
+        let cause = "the thread that writes the log has stopped".to_owned();
         StorageError::Failed { tried: "write", path: self.shared().path.clone(), cause }
     }
 }

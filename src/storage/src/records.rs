@@ -13,7 +13,8 @@ pub(super) fn failed(tried: &'static str, table: Table, cause: impl ToString) ->
 }
 
 fn family(db: &DB, table: Table) -> Result<&ColumnFamily, TablesError> {
-    db.cf_handle(table.name()).ok_or_else(|| failed("read", table, "it has no column family"))
+    db.cf_handle(table.name())
+        .ok_or_else(|| failed("read", table, "the table has no column family"))
 }
 
 pub(super) fn decode<R: Record>(value: &[u8]) -> Result<R, TablesError> {

@@ -1,10 +1,5 @@
 //! The database `state/`: entities, and the log index up to which entries were applied.
 //!
-//! Each time a snapshot from another server is installed, a new generation of the database replaces
-//! the old one. A generation is a numbered directory, and becomes valid when it is renamed into
-//! `state/`. The generation with the highest number is the current one. Readers of an old
-//! generation keep it until they are done.
-//!
 //! The write-ahead log is written but not synced. After a power loss its tail may be missing, and
 //! consensus applies those entries again. The database is therefore opened at its last consistent
 //! point (`PointInTime`). The state that remains is exactly the result of some prefix of the log,
@@ -29,10 +24,7 @@ use rocksdb::{
     checkpoint::Checkpoint,
 };
 
-use super::{
-    StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase,
-    recent_writes::RecentWrites, rocks,
-};
+use super::{StorageError, open_database::OpenDatabase, recent_writes::RecentWrites, rocks};
 use swell_model::tables::Table;
 
 const META: &str = "meta";
@@ -134,7 +126,7 @@ impl Drop for GenerationFolder {
 }
 
 impl StateDb {
-    fn open(path: &Path) -> Result<Self, StorageError> {
+    pub(super) fn open(path: &Path) -> Result<Self, StorageError> {
         let failed = |error| StorageError::rocks("open", path, error);
         let flush_trigger = format!("memtable_op_scan_flush_trigger={TOMBSTONES_MAX}");
         let mut options =
@@ -184,6 +176,11 @@ impl StateDb {
         self.recent_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Marks this generation as replaced, so that its directory is removed after the last read.
+    pub(super) fn retire(&self) {
+        self.folder.is_retired.store(true, Ordering::Release);
+    }
+
     /// Returns the directory of the database.
     pub fn path(&self) -> &Path {
         &self.folder.path
@@ -191,14 +188,11 @@ impl StateDb {
 
     pub(super) fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
         self.db.cf_handle(name).ok_or_else(|| {
-            StorageError::damaged(&self.folder.path, format!("it has no column family {name}"))
+            StorageError::damaged(
+                &self.folder.path,
+                format!("the database has no column family {name}"),
+            )
         })
-    }
-
-    /// Begins a transaction. Only one may be open at a time, since two would overwrite each other's
-    /// records.
-    pub fn transaction(&self) -> StateTx<'_> {
-        StateTx::new(self)
     }
 
     /// The position up to which state is applied, or `None` if nothing was applied yet.
@@ -242,7 +236,7 @@ impl StateDb {
 
     /// Clears `log_flushed` after a snapshot is installed. The value describes the log of the
     /// server that took the snapshot, and means nothing for this server.
-    fn forget_flushed_log(&self) -> Result<(), StorageError> {
+    pub(super) fn forget_flushed_log(&self) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.delete_cf(self.family(META)?, LOG_FLUSHED);
         self.write(
@@ -280,12 +274,12 @@ impl StateDb {
 fn read_applied(db: &DB, path: &Path) -> Result<Option<Applied>, StorageError> {
     let meta = db
         .cf_handle(META)
-        .ok_or_else(|| StorageError::damaged(path, "it has no column family meta"))?;
+        .ok_or_else(|| StorageError::damaged(path, "the database has no column family meta"))?;
     let get =
         |key: &[u8]| db.get_cf(meta, key).map_err(|error| StorageError::rocks("read", path, error));
     let number = |bytes: Vec<u8>| match bytes.try_into() {
         Ok(bytes) => Ok(u64::from_be_bytes(bytes)),
-        Err(_) => Err(StorageError::damaged(path, "the applied index has not eight bytes")),
+        Err(_) => Err(StorageError::damaged(path, "the applied index is not eight bytes long")),
     };
     let Some(index) = get(APPLIED_INDEX)?.map(number).transpose()? else { return Ok(None) };
     let log_flushed = get(LOG_FLUSHED)?.map(number).transpose()?;
@@ -306,104 +300,6 @@ pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageErro
         &OpenDatabase::new(db.map_err(|error| StorageError::rocks("open", path, error))?),
         path,
     )
-}
-
-/// A shared handle to the current generation of the database.
-#[derive(Clone)]
-pub struct StateStore {
-    dir: PathBuf,
-    current: Arc<ArcSwap<StateDb>>,
-}
-
-impl StateStore {
-    /// Opens the database in `dir`, or creates an empty one. Opening does not read all records, so
-    /// a large state does not slow down a start. Most damage is found only by a later read, or by
-    /// [`StateDb::verify`].
-    ///
-    /// # Errors
-    /// When the database is damaged, in use, or not writable.
-    pub fn open(dir: &Path) -> Result<Self, StorageError> {
-        files::create_dir(dir)?;
-        let mut generations = Vec::new();
-        for path in files::entries(dir)? {
-            match generation_of(&path) {
-                Some(generation) => generations.push(generation),
-                // A generation that was never renamed into place was never valid.
-                None => files::remove(&path)?,
-            }
-        }
-
-        let present = generations.iter().copied().max().unwrap_or(1);
-        for old in generations.into_iter().filter(|old| *old < present) {
-            files::remove(&folder(dir, old))?;
-        }
-        let db = StateDb::open(&folder(dir, present))?;
-        Ok(Self { dir: dir.to_owned(), current: Arc::new(ArcSwap::from_pointee(db)) })
-    }
-
-    /// Returns the current generation.
-    pub fn current(&self) -> Arc<StateDb> {
-        self.current.load_full()
-    }
-
-    /// State as it is now.
-    pub fn view(&self) -> View {
-        View::new(self.current())
-    }
-
-    /// Number of clones of this store, including this one.
-    pub fn holders(&self) -> usize {
-        Arc::strong_count(&self.current)
-    }
-
-    /// Replaces the current state with the snapshot. The snapshot's files remain unchanged. This
-    /// call compares only file sizes, so first verify a snapshot that came over the network with
-    /// [`SnapshotDir::verify`].
-    ///
-    /// # Errors
-    /// When the snapshot is damaged or cannot be copied. The current state then remains.
-    pub fn install(&self, snapshot: &SnapshotDir) -> Result<(), StorageError> {
-        self.replace(|coming| {
-            snapshot.copy_database(coming)?;
-            StateDb::open(coming)?.forget_flushed_log()
-        })
-    }
-
-    /// Replaces the current state with an empty database, so that it can be rebuilt from a log that
-    /// still has every entry.
-    ///
-    /// # Errors
-    /// When the database cannot be created. The current state then remains.
-    pub fn start_over(&self) -> Result<(), StorageError> {
-        self.replace(|coming| StateDb::open(coming)?.sync())
-    }
-
-    fn replace(
-        &self,
-        fill: impl FnOnce(&Path) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let old = self.current();
-        let generation = generation_of(old.path()).unwrap_or(0) + 1;
-        let coming = self.dir.join(format!("coming-{generation}"));
-        files::remove(&coming)?;
-        fill(&coming)?;
-        let path = folder(&self.dir, generation);
-        swell_system::crash::point("storage::before_install");
-        files::rename(&coming, &path)?;
-        swell_system::crash::point("storage::after_install");
-        let new = StateDb::open(&path)?;
-        self.current.store(Arc::new(new));
-        old.folder.is_retired.store(true, Ordering::Release);
-        Ok(())
-    }
-}
-
-fn folder(dir: &Path, generation: u64) -> PathBuf {
-    dir.join(format!("{generation:06}"))
-}
-
-fn generation_of(path: &Path) -> Option<u64> {
-    path.file_name()?.to_str()?.parse().ok()
 }
 
 #[cfg(test)]

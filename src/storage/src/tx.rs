@@ -37,8 +37,16 @@ pub struct StateTx<'a> {
     written_bytes: usize,
 }
 
+impl StateDb {
+    /// Begins a transaction. Only one may be open at a time, since two would overwrite each other's
+    /// records.
+    pub fn transaction(&self) -> StateTx<'_> {
+        StateTx::new(self)
+    }
+}
+
 impl<'a> StateTx<'a> {
-    pub(super) fn new(db: &'a StateDb) -> Self {
+    fn new(db: &'a StateDb) -> Self {
         let writes = BTreeMap::new();
         let undo_log = Vec::new();
         Self {

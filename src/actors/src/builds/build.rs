@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use crate::{
-    builds::runner_liveness::HEARTBEAT_EVERY,
-    supervision::{
-        awake_clock,
+    fleet::runner_liveness::HEARTBEAT_EVERY,
+    reconcile::{
         leader_context::LeaderContext,
         reconciler::{ReconcileError, Reconciler, Requeue},
     },
+    supervision::awake_clock,
 };
 use swell_model::{
     build::{AttemptEnd, Build, decide::lost},

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };

@@ -8,10 +8,12 @@ use std::{
 
 use futures::{StreamExt as _, stream};
 
-use crate::supervision::{
-    awake_clock,
-    leader_context::LeaderContext,
-    reconciler::{ReconcileError, Reconciler, Requeue},
+use crate::{
+    reconcile::{
+        leader_context::LeaderContext,
+        reconciler::{ReconcileError, Reconciler, Requeue},
+    },
+    supervision::awake_clock,
 };
 use swell_model::{
     build::{pool::POOLED_RUNNER_KEPT, queue::is_queue_held},

@@ -9,8 +9,11 @@ use std::{
 use roaring::RoaringBitmap;
 use tokio::time::timeout;
 
-use crate::supervision::{
-    awake_clock, leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+use crate::{
+    reconcile::{
+        leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+    },
+    supervision::awake_clock,
 };
 use swell_model::{
     condition::{

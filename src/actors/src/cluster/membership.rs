@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext,
     periodic::PeriodicTask,
     reconciler::{ReconcileError, Reconciler, Requeue},

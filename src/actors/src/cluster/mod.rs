@@ -1,6 +1,7 @@
-//! The servers' membership, their connections to each other, and outgoing notifications.
+//! Actors for the whole cluster: membership, lost machines, certificates and notifications.
 
+pub mod certificates;
 pub(crate) mod conditions;
+pub mod fleet_check;
 pub mod membership;
-pub mod mesh;
 pub mod notifier;

@@ -8,9 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::supervision::{
-    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
-    supervise::blocking,
+use crate::{
+    reconcile::{
+        leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+    },
+    supervision::supervise::blocking,
 };
 use swell_model::{
     command::ClusterAction,
@@ -167,7 +169,9 @@ fn read_batch(
         page.retain(|event| event.seq <= up_to);
         let Some(last) = page.last() else { break };
         end = last.seq;
-        page.iter().for_each(|event| coalesce(&mut batch, topics, event));
+        for event in page.iter() {
+            coalesce(&mut batch, topics, event);
+        }
     }
     Ok((batch, end))
 }

@@ -217,7 +217,8 @@ impl GatewaySessions {
             tokio::select! {
                 items = feed.next_chunk(FEED_ITEMS_MAX) => {
                     let Some(items) = items else { return Ok(()) };
-                    let (view, next_at) = (node.view(), Instant::now() + FOLLOW_EVERY);
+                    let view = node.view();
+                    let next_at = Instant::now() + FOLLOW_EVERY;
                     // This may block, because a comparison holds the lock on the routes for a few
                     // milliseconds.
                     let follow = move || items.into_iter().try_for_each(|item| shared.follow(item, &view));
@@ -459,7 +460,9 @@ impl Session {
             self.compare(gateway).await.ok_or(DisconnectReason::ComparisonFailed)?;
         pace.next_update =
             Instant::now() + (UPDATE_EVERY_COMPARISONS * took).clamp(UPDATE_EVERY, UPDATE_WITHIN);
-        pace.behind_since = pace.behind_since.filter(|_| step == Step::Stale);
+        if step != Step::Stale {
+            pace.behind_since = None;
+        }
         match step {
             Step::Wait => self.note_progress(&gateway),
             Step::Stale => {

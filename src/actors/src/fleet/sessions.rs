@@ -42,8 +42,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    builds::{runner_liveness::RunnerLiveness, runner_sessions::RunnerSessions},
-    fleet::gateway_sessions::{GATEWAY_GRACE, GatewaySessions},
+    fleet::{
+        gateway_sessions::{GATEWAY_GRACE, GatewaySessions},
+        runner_liveness::RunnerLiveness,
+        runner_sessions::RunnerSessions,
+    },
     supervision::{
         lease::{self, Lease},
         supervise::keep_running,
@@ -154,27 +157,34 @@ impl Sessions {
                 keep_running("routes", move || gateways.clone().publish(node.clone()))
             }),
             threads.enter(|| {
-                let (node, sessions) = (node.clone(), Arc::clone(&sessions));
+                let node = node.clone();
+                let sessions = Arc::clone(&sessions);
                 keep_running("fleet view", move || {
-                    let (node, sessions, view) =
-                        (node.clone(), Arc::clone(&sessions), Arc::clone(&view));
+                    let node = node.clone();
+                    let sessions = Arc::clone(&sessions);
+                    let view = Arc::clone(&view);
                     async move { view.follow(node, sessions).await }
                 })
             }),
             {
-                let (proposer, awaited_routes): (Arc<dyn Proposer>, _) =
-                    (Arc::new(node.clone()), awaited_routes.clone());
+                let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
+                let awaited_routes = awaited_routes.clone();
                 let sessions = Arc::clone(&sessions);
                 keep_running("reports", move || {
-                    let (inbox, awaited_routes) = (Arc::clone(&inbox), awaited_routes.clone());
-                    let (proposer, content, sessions) =
-                        (Arc::clone(&proposer), Arc::clone(&content), Arc::clone(&sessions));
-                    Reports { proposer, content, inbox, sessions, awaited_routes }.run()
+                    let reports = Reports {
+                        proposer: Arc::clone(&proposer),
+                        content: Arc::clone(&content),
+                        inbox: Arc::clone(&inbox),
+                        sessions: Arc::clone(&sessions),
+                        awaited_routes: awaited_routes.clone(),
+                    };
+                    reports.run()
                 })
             },
             keep_running("routed", move || awaited_routes.clone().run()),
             {
-                let (node, sessions) = (node.clone(), Arc::clone(&sessions));
+                let node = node.clone();
+                let sessions = Arc::clone(&sessions);
                 keep_running("presence", move || {
                     recorder::record_presence(node.clone(), server, Arc::clone(&sessions))
                 })

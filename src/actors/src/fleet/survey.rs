@@ -30,9 +30,9 @@ const SIGHTED_TARGETS_MAX: usize = 1000;
 /// Why a machine could not be surveyed. Its session ends, and it keeps what it has.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SurveyError {
-    #[error("it did not answer")]
+    #[error("the machine did not answer")]
     NoAnswer,
-    #[error("it has more than {HELD_ENTRIES_MAX} routes")]
+    #[error("the gateway has more than {HELD_ENTRIES_MAX} routes")]
     TooLarge,
     #[error(transparent)]
     Tables(#[from] TablesError),

@@ -12,9 +12,11 @@ use std::{
 
 use futures::future::BoxFuture;
 
-use crate::supervision::{
-    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
-    supervise::blocking,
+use crate::{
+    reconcile::{
+        leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+    },
+    supervision::supervise::blocking,
 };
 use swell_artifacts::{
     segments::{
@@ -63,14 +65,14 @@ const EVENTS_READ: usize = 1000;
 pub enum ArchiveError {
     #[error(transparent)]
     Segment(#[from] SegmentError),
-    #[error("failed to read events to be sealed: {0}")]
+    #[error("failed to read the events to archive: {0}")]
     Events(#[from] EventsError),
     #[error(transparent)]
     Tables(#[from] TablesError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The process is ending.
-    #[error("failed to archive what is due: the server is stopping")]
+    #[error("failed to archive old records: the server is stopping")]
     Ending,
 }
 
@@ -394,7 +396,7 @@ impl PeriodicTask for Archiver {
                 // The data that is due stays in place. Builds and rollouts do not depend on the
                 // archive.
                 Err(error) => {
-                    tracing::warn!(%error, retry_in_s = POLL_INTERVAL.as_secs(), "failed to archive what is due");
+                    tracing::warn!(%error, retry_in_s = POLL_INTERVAL.as_secs(), "failed to archive old records");
                     context.task_failures.count(Self::NAME, Subject::Archive, error.to_string());
                     return Ok(POLL_INTERVAL);
                 }

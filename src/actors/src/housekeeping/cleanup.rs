@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::{
     housekeeping::retention::RetentionTask,
-    supervision::{
+    reconcile::{
         leader_context::LeaderContext,
         periodic::PeriodicTask as _,
         reconciler::{ReconcileError, Reconciler, Requeue},

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use crate::{
     housekeeping::archiver::Propose,
-    supervision::{
+    reconcile::{
         leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
     },
 };

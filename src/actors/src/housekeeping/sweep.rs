@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
 use swell_artifacts::{
@@ -92,19 +92,19 @@ impl PeriodicTask for SweepTask {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SweepError {
     /// The latest state cannot be read. Without it, no object is known to be garbage.
-    #[error("the cluster's state cannot be read, so nothing is swept: {0}")]
+    #[error("the cluster's state cannot be read, so no content is deleted: {0}")]
     NoState(#[from] ProposeError),
     /// State cannot be read at all.
     #[error(transparent)]
     Tables(#[from] TablesError),
     /// A list of segments cannot be read, so the objects that the archive refers to are unknown.
-    #[error("the archive cannot be read, so nothing more is swept: {0}")]
+    #[error("the archive cannot be read, so no more content is deleted: {0}")]
     Archive(#[from] SegmentError),
     /// The store does not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The process is ending.
-    #[error("failed to read state to its end: {0}")]
+    #[error("reading the cluster's state was interrupted: {0}")]
     Ending(#[from] tokio::task::JoinError),
 }
 

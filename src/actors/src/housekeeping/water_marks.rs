@@ -10,10 +10,10 @@ use futures::future::BoxFuture;
 
 use crate::{
     housekeeping::retention::{DELETED_AT_ONCE, delete_artifacts},
-    supervision::{
+    reconcile::{
         leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
-        supervise::blocking,
     },
+    supervision::supervise::blocking,
 };
 use swell_model::{
     build::cache::{CacheAction, CacheTotals},
@@ -95,7 +95,7 @@ impl PeriodicTask for WaterMarksTask {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::{housekeeping::sweep::SweepTask, supervision::leader_context::tests::arguments};
+    use crate::{housekeeping::sweep::SweepTask, reconcile::leader_context::tests::arguments};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn caches_are_forgotten_again_only_after_a_sweep() {

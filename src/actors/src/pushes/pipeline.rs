@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::{
     pushes::push_steps::{ACTOR, BRANCH_PAUSE, BRANCHES_AT_ONCE, PushSteps},
-    rollouts::stragglers::{NextSteps, Stragglers},
-    supervision::{
+    reconcile::{
         leader_context::LeaderContext,
         reconciler::{ReconcileError, Reconciler, Requeue},
     },
+    rollouts::stragglers::{NextSteps, Stragglers},
 };
 use swell_model::{
     ids::{PipelineName, RepositoryName},
@@ -35,7 +35,11 @@ const STRAGGLERS_EVERY: Duration = Duration::from_secs(1);
 
 /// The revisions of a pipeline and of its hosted repository. While both are unchanged, no branch
 /// has moved or been forgotten.
-type Revisions = (u64, Option<u64>);
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Revisions {
+    pipeline: u64,
+    repository: Option<u64>,
+}
 
 /// Reconciles one pipeline.
 pub(crate) struct PipelineReconciler {
@@ -73,19 +77,23 @@ impl PipelineReconciler {
         since: impl FnOnce(u64) -> Option<MovedSince>,
     ) -> Result<(Vec<MovedRef>, Revisions), TablesError> {
         let pushed: Option<Repository> = tables.get(&key(repository.as_str()))?;
-        let revisions = (pipeline.revision, pushed.map(|repository| repository.revision));
+        let revisions = Revisions {
+            pipeline: pipeline.revision,
+            repository: pushed.map(|repository| repository.revision),
+        };
         if self.considered == Some(revisions) {
             return Ok((Vec::new(), revisions));
         }
-        if let (Some((of_pipeline, Some(considered))), Some(present)) =
-            (self.considered, revisions.1)
-            && of_pipeline == pipeline.revision
+        if let Some(before) = self.considered
+            && before.pipeline == pipeline.revision
+            && let Some(considered) = before.repository
+            && let Some(present) = revisions.repository
             && let Some(since) = since(considered)
         {
             // Either the projection or the view may be ahead, so use the lower revision.
             return Ok((
                 self.moved_among(tables, repository, &since.refs)?,
-                (of_pipeline, Some(present.min(since.up_to))),
+                Revisions { repository: Some(present.min(since.up_to)), ..revisions },
             ));
         }
 
@@ -286,7 +294,7 @@ mod tests {
         let pushed = world.index;
         world.ok(push("d"));
         let since = |revision| {
-            assert_eq!(Some(revision), revisions.1);
+            assert_eq!(Some(revision), revisions.repository);
             Some(MovedSince { refs: vec!["refs/heads/c".into()], up_to: pushed })
         };
         let (moved, revisions) =
@@ -295,7 +303,11 @@ mod tests {
             moved.iter().map(|moved| moved.git_ref.as_str()).collect::<Vec<_>>(),
             ["refs/heads/c"]
         );
-        assert_eq!(revisions.1, Some(pushed), "what was pushed since is still to be considered");
+        assert_eq!(
+            revisions.repository,
+            Some(pushed),
+            "what was pushed since is still to be considered"
+        );
     }
 
     #[test]

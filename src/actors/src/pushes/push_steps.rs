@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    pushes::push_reads::PushedRange,
-    supervision::{leader_context::LeaderContext, reconciler::ReconcileError},
+    reconcile::{leader_context::LeaderContext, reconciler::ReconcileError},
+    sources::push_reads::PushedRange,
 };
 use swell_model::{
     build::Cause,
@@ -97,7 +97,7 @@ async fn consider_once(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::supervision::leader_context::tests::arguments;
+    use crate::reconcile::leader_context::tests::arguments;
     use swell_model::{
         apply::testing::{commit, name},
         build::Build,

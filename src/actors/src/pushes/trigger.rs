@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     pushes::push_steps::{BRANCH_PAUSE, BRANCHES_AT_ONCE, PushSteps},
-    supervision::{
+    reconcile::{
         leader_context::LeaderContext,
         reconciler::{ReconcileError, Reconciler, Requeue},
     },
@@ -121,7 +121,8 @@ impl TriggerReconciler {
                 } else {
                     poll
                 };
-                (self.moved, self.retry_delay) = (moved.into(), RETRY_DELAY_FIRST);
+                self.moved = moved.into();
+                self.retry_delay = RETRY_DELAY_FIRST;
             }
             Err(error) => {
                 let why = error_chain::chain(&*error);
@@ -191,7 +192,8 @@ impl Reconciler for TriggerReconciler {
         let by_name = key(self.name.as_str());
         let trigger: Option<Trigger> = context.node.view().get(&by_name)?;
         let pipeline: Option<Pipeline> = context.node.view().get(&by_name)?;
-        let (Some(trigger), Some(pipeline)) = (trigger, pipeline) else { return Ok(Requeue::Done) };
+        let Some(trigger) = trigger else { return Ok(Requeue::Done) };
+        let Some(pipeline) = pipeline else { return Ok(Requeue::Done) };
         let Source::Remote(url) = &pipeline.source else { return Ok(Requeue::Done) };
         if self.is_requested(&trigger) {
             self.moved.clear();

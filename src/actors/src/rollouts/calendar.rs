@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
 use swell_model::{

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
 use swell_model::{

@@ -10,11 +10,12 @@ use std::time::Duration;
 use roaring::RoaringBitmap;
 
 use self::checks::{Checks, READ_EVERY};
-use crate::supervision::{
-    awake_clock,
-    leader_context::LeaderContext,
-    reconciler::{ReconcileError, Reconciler, Requeue},
-    supervise::blocking,
+use crate::{
+    reconcile::{
+        leader_context::LeaderContext,
+        reconciler::{ReconcileError, Reconciler, Requeue},
+    },
+    supervision::{awake_clock, supervise::blocking},
 };
 use swell_model::{
     command::RolloutAction,
@@ -94,7 +95,7 @@ impl RolloutReconciler {
             Some(checks) => checks,
             None => Checks::start(context, &head, elapsed)?,
         };
-        self.checks.insert(checks).next(context, &head, (elapsed, now)).await
+        self.checks.insert(checks).next(context, &head, elapsed, now).await
     }
 
     /// Like [`RolloutReconciler::step`], but skips the decision during a cooldown. The rollout's
@@ -103,25 +104,24 @@ impl RolloutReconciler {
         &mut self,
         tables: &T,
         presence: (RoaringBitmap, RoaringBitmap),
-        clocks: (Millis, Millis),
+        now: Millis,
+        led_for: Millis,
     ) -> Result<Step, TablesError> {
         let head: Option<RolloutHead> = tables.get(&key(self.id.0))?;
         let Some(head) = head.filter(|head| !head.state.is_end()) else {
             return Ok(Step::Wait(Requeue::Done));
         };
-        if let Some(left) =
-            self.cooldown.as_ref().and_then(|cooldown| cooldown.left(&head, clocks.0))
-        {
+        if let Some(left) = self.cooldown.as_ref().and_then(|cooldown| cooldown.left(&head, now)) {
             return Ok(Step::Wait(Requeue::After(left.as_duration())));
         }
 
         let rollout = Rollout::with_head(tables, head)?;
-        let step = self.step(tables, &rollout, presence, clocks)?;
+        let step = self.step(tables, &rollout, presence, now, led_for)?;
         self.cooldown = match &step {
             Step::Wait(Requeue::After(wait)) => {
-                Some(Cooldown::new(&rollout, clocks.0, Some(Millis(wait.as_millis() as u64))))
+                Some(Cooldown::new(&rollout, now, Some(Millis(wait.as_millis() as u64))))
             }
-            Step::Wait(_) => Some(Cooldown::new(&rollout, clocks.0, None)),
+            Step::Wait(_) => Some(Cooldown::new(&rollout, now, None)),
             _ => None,
         };
         Ok(step)
@@ -134,7 +134,8 @@ impl RolloutReconciler {
         tables: &T,
         rollout: &Rollout,
         presence: (RoaringBitmap, RoaringBitmap),
-        (now, led_for): (Millis, Millis),
+        now: Millis,
+        led_for: Millis,
     ) -> Result<Step, TablesError> {
         let elapsed = self.clock.elapsed(rollout, now);
         let (connected, lost) = presence;
@@ -187,8 +188,8 @@ impl Reconciler for RolloutReconciler {
             }
 
             let (presence, view) = context.presence_and_view();
-            let clocks = (now(), context.absence_clock.watched_for());
-            match self.step_unless_cooling(&view, presence, clocks)? {
+            let led_for = context.absence_clock.watched_for();
+            match self.step_unless_cooling(&view, presence, now(), led_for)? {
                 Step::Propose(action) => {
                     context.propose(Self::NAME, action).await?;
                 }
@@ -255,7 +256,7 @@ mod tests {
             let tables = CountedReads::new(&world.tables);
             let rollout = Rollout::load(&tables, id).unwrap().unwrap();
             let presence = (connected(&world.tables).unwrap(), lost(&world.tables).unwrap());
-            let step = reconciler.step(&tables, &rollout, presence, (now, HOUR)).unwrap();
+            let step = reconciler.step(&tables, &rollout, presence, now, HOUR).unwrap();
             reads += if has_waited { tables.reads() } else { 0 };
             match step {
                 Step::Propose(action) => {
@@ -298,7 +299,7 @@ mod tests {
         let mut left_out = RolloutReconciler::new(id);
         let presence = (RoaringBitmap::new(), world.members());
         let step =
-            left_out.step(&world.tables, &world.rollout(id), presence, (Millis(0), HOUR)).unwrap();
+            left_out.step(&world.tables, &world.rollout(id), presence, Millis(0), HOUR).unwrap();
         let Step::Propose(action) = step else { panic!("{step:?}") };
         world.ok(action);
         assert_eq!(idle_hour(&mut world, id), (0, 0), "nobody is connected");
@@ -317,7 +318,7 @@ mod tests {
             let tables = CountedReads::new(&world.tables);
             let presence = (world.members(), RoaringBitmap::new());
             let step =
-                reconciler.step_unless_cooling(&tables, presence, (Millis(millis), HOUR)).unwrap();
+                reconciler.step_unless_cooling(&tables, presence, Millis(millis), HOUR).unwrap();
             (step, tables.reads())
         };
 
@@ -352,7 +353,7 @@ mod tests {
         let mut at = |world: &World, secs| {
             let presence = (world.members(), RoaringBitmap::new());
             reconciler
-                .step(&world.tables, &world.rollout(id), presence, (Millis::from_secs(secs), HOUR))
+                .step(&world.tables, &world.rollout(id), presence, Millis::from_secs(secs), HOUR)
                 .unwrap()
         };
         assert_eq!(at(&world, 0), Step::Wait(Requeue::After(Duration::from_secs(5))));

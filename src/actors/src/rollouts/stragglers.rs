@@ -92,7 +92,8 @@ impl Stragglers {
         // Restarts go last, because when they are applied they use whatever part of the limit the
         // stragglers have left.
         next.actions.extend(restarts);
-        (self.steps, self.batches) = (steps, batches);
+        self.steps = steps;
+        self.batches = batches;
         Ok(next)
     }
 }

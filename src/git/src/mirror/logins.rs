@@ -18,9 +18,8 @@ impl Mirrors {
     /// Returns the same mirrors with the login for the source of `pipeline`, using the secret's
     /// current value. Errors: `Login`.
     pub async fn for_pipeline(&self, pipeline: &Pipeline) -> Result<Self, GitError> {
-        let (Some(login), Some(secrets)) = (pipeline.source_login(), &self.secrets) else {
-            return Ok(self.clone());
-        };
+        let Some(login) = pipeline.source_login() else { return Ok(self.clone()) };
+        let Some(secrets) = &self.secrets else { return Ok(self.clone()) };
         let value = secrets.open(&login.secret, login.purpose(&pipeline.name)).await;
         self.with_logins(vec![(
             login.clone(),

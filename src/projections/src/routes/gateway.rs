@@ -99,11 +99,11 @@ impl GatewayRoutes {
     /// The route that this gateway should have to `service`.
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
         let reported = self.subset.route(routes, service);
-        match self.inherited.get(service).filter(|_| routes.detachment(service).is_some()) {
-            Some(inherited) => {
+        match self.inherited.get(service) {
+            Some(inherited) if routes.detachment(service).is_some() => {
                 Some(inherited::complete(routes, service, reported.unwrap_or_default(), inherited))
             }
-            None => reported,
+            _ => reported,
         }
     }
 
@@ -118,7 +118,7 @@ impl GatewayRoutes {
         }
 
         let step = match self.claimed {
-            Some(claimed) => self.begin(routes, claimed),
+            Some((state_version, hash)) => self.begin(routes, state_version, hash),
             None => self.compare(routes),
         };
         self.compared = now;
@@ -200,13 +200,10 @@ impl GatewayRoutes {
     }
 
     /// Checks whether the gateway has the current table. If not, it is sent the whole table.
-    fn begin(
-        &mut self,
-        routes: &Routes,
-        (state_version, claimed): (StateVersion, RoutesHash),
-    ) -> Step {
+    fn begin(&mut self, routes: &Routes, state_version: StateVersion, claimed: RoutesHash) -> Step {
         let mut services = BTreeMap::new();
-        (self.services, self.hash) = (BTreeMap::new(), RoutesHash::default());
+        self.services = BTreeMap::new();
+        self.hash = RoutesHash::default();
         let keys: BTreeSet<&ServiceKey> = routes.services().chain(self.inherited.keys()).collect();
         for key in keys.into_iter().filter(|key| self.serves.contains(key)) {
             let Some(route) = self.route(routes, key) else { continue };
@@ -219,7 +216,8 @@ impl GatewayRoutes {
         self.claimed = None;
         let now = routes.state_version();
         if self.in_force == StateVersion::default() {
-            (self.in_force, self.applied_routes) = (now, now);
+            self.in_force = now;
+            self.applied_routes = now;
         }
         if self.hash == claimed && state_version.cluster == now.cluster {
             return Step::Wait;
@@ -260,8 +258,12 @@ impl GatewayRoutes {
             if before == hash {
                 continue;
             }
-            before.into_iter().for_each(|before| self.hash.remove(before));
-            hash.into_iter().for_each(|hash| self.hash.add(hash));
+            if let Some(before) = before {
+                self.hash.remove(before);
+            }
+            if let Some(hash) = hash {
+                self.hash.add(hash);
+            }
             let Some((route, hash)) = route.zip(hash) else {
                 self.services.remove(&key);
                 update.removed.insert(key);

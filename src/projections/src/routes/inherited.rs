@@ -23,8 +23,9 @@ pub(super) fn complete(
 ) -> ServiceRoute {
     // A split between two other releases would starve the release of the first deploy.
     let is_deploying = routes.detachment(service).is_some_and(|known| known.has_deploy_started);
-    route.split = inherited.split.clone().filter(|_| !is_deploying);
-    let idle = inherited.split.as_deref().and_then(Split::idle_release).filter(|_| is_deploying);
+    route.split = if is_deploying { None } else { inherited.split.clone() };
+    let idle =
+        if is_deploying { inherited.split.as_deref().and_then(Split::idle_release) } else { None };
 
     for (release, instances) in
         inherited.releases.iter().filter(|(release, _)| Some(*release) != idle)

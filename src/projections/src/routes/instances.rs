@@ -149,7 +149,9 @@ impl ServiceInstances {
             }
             is_changed = true;
             let keys: Vec<(u32, u32)> = before.map(|(key, _)| *key).collect();
-            keys.iter().for_each(|key| drop(by_target.remove(key)));
+            for key in keys.iter() {
+                by_target.remove(key);
+            }
             insert(by_target, target, now);
         }
 

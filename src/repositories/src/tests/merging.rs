@@ -55,7 +55,8 @@ async fn bundles_that_build_on_what_is_gone_are_merged_with_earlier_ones() {
     let commits = pushes(&world, &work, 2).await;
     {
         let mut order = world.cluster.order.lock().unwrap();
-        (order[0].size, order[1].size) = (ByteSize(1 << 30), ByteSize(1 << 28));
+        order[0].size = ByteSize(1 << 30);
+        order[1].size = ByteSize(1 << 28);
     }
     ok(&work, &["push", "-q", "swell", ":topic"]).await;
     let git_dir = world.path("hosted/shop.git");

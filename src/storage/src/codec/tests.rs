@@ -417,7 +417,8 @@ pub fn any_key() -> impl Strategy<Value = Key> {
 proptest! {
     #[test]
     fn encoded_keys_are_ordered_as_keys(a in any_key(), b in any_key()) {
-        let (bytes_a, bytes_b) = (encode_key(&a), encode_key(&b));
+        let bytes_a = encode_key(&a);
+        let bytes_b = encode_key(&b);
         prop_assert_eq!(a.cmp(&b), bytes_a.cmp(&bytes_b));
         let within = bytes_b >= bytes_a && bytes_b < end_of_prefix(bytes_a);
         prop_assert_eq!(b.0.starts_with(&a.0), within);

@@ -98,7 +98,7 @@ struct Shared {
 impl Shared {
     fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
         self.db.cf_handle(name).ok_or_else(|| {
-            StorageError::damaged(&self.path, format!("it has no column family {name}"))
+            StorageError::damaged(&self.path, format!("the database has no column family {name}"))
         })
     }
 
@@ -433,7 +433,7 @@ impl EventStore {
             let (key, _) = item.map_err(shared.failed("read"))?;
             let seq =
                 key.split_at_checked(prefix).map(|(_, seq)| shared.seq_of(seq)).transpose()?;
-            let seq = seq.ok_or_else(|| shared.unusable("a key of an index is cut short"))?;
+            let seq = seq.ok_or_else(|| shared.unusable("an index key is truncated"))?;
             // The event may have been forgotten between the two reads.
             let Some(value) = shared
                 .db
@@ -551,7 +551,10 @@ impl EventStore {
     /// When the events cannot be written.
     pub fn fill(&self, after: EventSeq, events: &[Event]) -> Result<(), StorageError> {
         let forgotten = self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(last) = events.last().filter(|_| *forgotten <= after) else { return Ok(()) };
+        if *forgotten > after {
+            return Ok(());
+        }
+        let Some(last) = events.last() else { return Ok(()) };
         self.append(events)?;
         self.shared
             .change_gaps(WriteBatch::default(), |gaps| gaps.remove(Gap { after, up_to: last.seq }))

@@ -85,7 +85,7 @@ impl Shared {
 
     pub fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
         self.db.cf_handle(name).ok_or_else(|| {
-            StorageError::damaged(&self.path, format!("it has no column family {name}"))
+            StorageError::damaged(&self.path, format!("the database has no column family {name}"))
         })
     }
 
@@ -122,7 +122,7 @@ impl Shared {
             next = index + 1;
         }
 
-        if let Some((first, _)) = entries.first().filter(|_| empty) {
+        if empty && let Some((first, _)) = entries.first() {
             state.first = *first;
         }
         state.next = next;

@@ -18,20 +18,21 @@ pub enum Passage {
 /// A gate that the writer must pass before every write to the log. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct WriterGate {
-    inner: Arc<(Mutex<Passage>, Condvar)>,
+    passage: Arc<Mutex<Passage>>,
+    changed: Arc<Condvar>,
 }
 
 impl WriterGate {
     /// Changes what the writer may do from its next write on.
     pub fn set(&self, passage: Passage) {
-        *self.inner.0.lock().unwrap_or_else(PoisonError::into_inner) = passage;
-        self.inner.1.notify_all();
+        *self.passage.lock().unwrap_or_else(PoisonError::into_inner) = passage;
+        self.changed.notify_all();
     }
 
     /// Waits while the gate is held.
     pub(super) fn wait(&self) -> Passage {
-        let passage = self.inner.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let passed = self.inner.1.wait_while(passage, |passage| *passage == Passage::Held);
+        let passage = self.passage.lock().unwrap_or_else(PoisonError::into_inner);
+        let passed = self.changed.wait_while(passage, |passage| *passage == Passage::Held);
         *passed.unwrap_or_else(PoisonError::into_inner)
     }
 }

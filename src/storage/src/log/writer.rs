@@ -65,13 +65,15 @@ fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
     for request in group {
         match &request.change {
             Change::Append(appended) => {
-                appended
-                    .iter()
-                    .for_each(|(index, bytes)| batch.put_cf(entries, index.to_be_bytes(), bytes));
+                for (index, bytes) in appended.iter() {
+                    batch.put_cf(entries, index.to_be_bytes(), bytes);
+                }
             }
             Change::Vote(vote) => batch.put_cf(meta, VOTE, vote),
             Change::Truncate(removed) => {
-                removed.clone().for_each(|index| batch.delete_cf(entries, index.to_be_bytes()));
+                for index in removed.clone() {
+                    batch.delete_cf(entries, index.to_be_bytes());
+                }
             }
             Change::Purge(removed, id) => {
                 if !removed.is_empty() {

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::*;
-use crate::checkpoint::SnapshotStore;
+use crate::{StateStore, StateTx, checkpoint::SnapshotStore};
 use swell_model::{
     apply::{apply, testing::World},
     build::{Cause, Resources},
@@ -398,7 +398,9 @@ proptest! {
         let dir = TempDir::new().unwrap();
         let state = StateStore::open(dir.path()).unwrap();
         let db = state.current();
-        let (mut tx, mut memory, mut saved) = (db.transaction(), MemoryTables::new(), MemoryTables::new());
+        let mut tx = db.transaction();
+        let mut memory = MemoryTables::new();
+        let mut saved = MemoryTables::new();
         for (index, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Put(at, name) => {

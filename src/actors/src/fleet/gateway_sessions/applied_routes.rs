@@ -130,7 +130,8 @@ impl AppliedRoutes {
     /// Restarts the grace period of lost gateways, unless it is already over.
     pub fn renew_grace(&mut self, now: Duration) {
         for (since, gateway) in &mut self.lost {
-            (*since, gateway.unconfirmed_since) = (now, Some(now));
+            *since = now;
+            gateway.unconfirmed_since = Some(now);
         }
     }
 
@@ -176,7 +177,9 @@ impl AppliedRoutes {
                 _ => {}
             }
         }
-        before.into_values().for_each(|ended| self.disconnect(ended, now));
+        for ended in before.into_values() {
+            self.disconnect(ended, now);
+        }
     }
 
     /// Adds the session of a gateway, and returns the session's number. `held` is the state version
@@ -233,10 +236,9 @@ impl AppliedRoutes {
         let current = |gateway: &&mut Gateway| {
             gateway.is_confirmed && gateway.applied_routes >= Some(self.changed)
         };
-        self.connected
-            .values_mut()
-            .filter(current)
-            .for_each(|gateway| gateway.applied_routes = Some(state));
+        for gateway in self.connected.values_mut().filter(current) {
+            gateway.applied_routes = Some(state);
+        }
     }
 
     /// Records that the session's gateway routes by a table that this server does not know, or not
@@ -247,8 +249,9 @@ impl AppliedRoutes {
     /// until a person intervenes.
     pub fn found_ahead(&mut self, session: u64) {
         if let Some(gateway) = self.connected.get_mut(&session) {
-            (gateway.applied_routes, gateway.unconfirmed_since, gateway.is_excluded) =
-                (Some(StateVersion::default()), None, false);
+            gateway.applied_routes = Some(StateVersion::default());
+            gateway.unconfirmed_since = None;
+            gateway.is_excluded = false;
         }
     }
 
@@ -258,9 +261,14 @@ impl AppliedRoutes {
         if let Some(gateway) = self.connected.get_mut(&session) {
             // A gateway that had confirmed everything counts as having applied all states up to
             // this change.
-            let since_confirmed =
-                gateway.applied_routes.filter(|_| std::mem::take(&mut gateway.is_confirmed));
-            gateway.applied_routes = since_confirmed.max(Some(applied_routes));
+            if gateway.is_confirmed
+                && let Some(confirmed) = gateway.applied_routes
+            {
+                gateway.is_confirmed = false;
+                gateway.applied_routes = Some(confirmed.max(applied_routes));
+            } else {
+                gateway.applied_routes = Some(applied_routes);
+            }
             gateway.unconfirmed_since.get_or_insert(now);
         }
     }
@@ -274,7 +282,8 @@ impl AppliedRoutes {
         } else {
             applied_routes
         });
-        (gateway.unconfirmed_since, gateway.is_confirmed) = (None, true);
+        gateway.unconfirmed_since = None;
+        gateway.is_confirmed = true;
         if std::mem::take(&mut gateway.is_excluded) {
             tracing::info!(gateway = %gateway.name, "gateway confirmed its routes, departures wait for it again");
         }
@@ -351,7 +360,7 @@ impl Gateway {
                 "gateway did not confirm its routes, departures no longer wait for it; see its log"
             );
         }
-        self.applied_routes.filter(|_| !self.is_excluded)
+        if self.is_excluded { None } else { self.applied_routes }
     }
 }
 

@@ -92,8 +92,9 @@ impl Measured {
     pub fn trial(&self, key: &TrialKey, now: Duration) -> TrialTraffic {
         let mut traffic = TrialTraffic::default();
         for gateway in self.0.values() {
-            fresh(&gateway.trials, now, TRIAL_FRESH_FOR)
-                .for_each(|trial| traffic.add(key, &gateway.id, &gateway.name, trial));
+            for trial in fresh(&gateway.trials, now, TRIAL_FRESH_FOR) {
+                traffic.add(key, &gateway.id, &gateway.name, trial);
+            }
         }
         traffic
     }
@@ -102,8 +103,11 @@ impl Measured {
     pub fn recent(&self, pipeline: Option<&PipelineName>, now: Duration) -> RecentTotals {
         let mut sum = RecentTotals::default();
         let all = self.0.values().flat_map(|gateway| fresh(&gateway.recent, now, RECENT_FRESH_FOR));
-        all.filter(|recent| pipeline.is_none_or(|name| recent.service.pipeline == *name))
-            .for_each(|recent| sum.add(recent));
+        for recent in
+            all.filter(|recent| pipeline.is_none_or(|name| recent.service.pipeline == *name))
+        {
+            sum.add(recent);
+        }
         sum
     }
 }

@@ -415,11 +415,11 @@ impl Session<'_> {
         let desired = self.changed_desired(&projections);
         // Send no plan while this server is behind, because it could name neighbors that have since
         // been revoked.
-        let plan =
-            projections.distribution_plan(self.target).filter(|_| !self.is_behind).filter(|plan| {
-                let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
-                self.plan_hash.replace(hash) != Some(hash)
-            });
+        let plan = if self.is_behind { None } else { projections.distribution_plan(self.target) };
+        let plan = plan.filter(|plan| {
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
+            self.plan_hash.replace(hash) != Some(hash)
+        });
         let state_version = projections.assignments.state_version();
         let flags = projections
             .flags
@@ -466,8 +466,9 @@ impl Session<'_> {
         }
 
         let change = assigned.since(&identity, &self.known);
-        (self.desired_hash, self.assigned_by, self.known) =
-            (Some(identity.hash), assigned.assigned_by, identity.releases);
+        self.desired_hash = Some(identity.hash);
+        self.assigned_by = assigned.assigned_by;
+        self.known = identity.releases;
         self.following = change.desired.state_version;
 
         let is_whole = change.unchanged.is_empty();

@@ -19,9 +19,11 @@ use tokio::{
 
 use super::{fetches::Fetches, series::RunningSeries, table::SessionTable};
 use crate::{
-    builds::runner_liveness::{RelayedHeartbeat, RunnerLiveness},
-    cluster::mesh::{Mesh, for_each_member},
-    fleet::gateway_sessions::{GatewaySessions, GatewayStatus},
+    fleet::{
+        gateway_sessions::{GatewaySessions, GatewayStatus},
+        runner_liveness::{RelayedHeartbeat, RunnerLiveness},
+    },
+    mesh::{Mesh, for_each_member},
     supervision::lease::Lease,
 };
 use swell_model::{
@@ -171,9 +173,9 @@ impl OtherServers {
         let mut spreads = self.fetches.ledger().spreads(rollout);
         for answer in self.ask_all(&Question::Spreads(rollout)).await {
             if let PeerReply::Spreads(others) = answer {
-                others
-                    .into_iter()
-                    .for_each(|(id, other)| spreads.entry(id).or_default().merge(other));
+                for (id, other) in others {
+                    spreads.entry(id).or_default().merge(other);
+                }
             }
         }
         spreads

@@ -67,7 +67,8 @@ pub(super) async fn record_changes(
     let recorded = recorded?;
     let connected = sessions.connected();
     if recorded != connected {
-        let (connected, disconnected) = (&connected - &recorded, &recorded - &connected);
+        let disconnected = &recorded - &connected;
+        let connected = &connected - &recorded;
         let action = FleetAction::RecordPresence { server, connected, disconnected };
         node.propose(Proposal::new(action, Principal::system("presence"))).await?;
     }

@@ -157,10 +157,9 @@ impl SessionTable {
     /// Tells the sessions of `targets` that their distribution plans may have changed. Reports do
     /// not wait for these changes.
     pub fn plan_changed(&self, targets: &RoaringBitmap) {
-        targets
-            .iter()
-            .filter_map(|target| self.outbox(target))
-            .for_each(|outbox| outbox.desired_changed());
+        for outbox in targets.iter().filter_map(|target| self.outbox(target)) {
+            outbox.desired_changed();
+        }
     }
 
     /// Waits, with a short timeout, until every session has read the changes of its desired state.

@@ -75,6 +75,14 @@ impl Server {
         Agent { sending, receiving, last: None, unchanged: BTreeSet::new(), served }
     }
 
+    /// A session whose agent has received its welcome and its first desired state.
+    async fn admit(&self, hello: AgentHello) -> Agent {
+        let mut agent = self.connect(hello);
+        agent.welcome().await;
+        agent.desired().await;
+        agent
+    }
+
     /// A gateway's session.
     fn connect_gateway(&self, hello: GatewayHello) -> Gateway {
         let (sending, incoming) = mpsc::channel(8);
@@ -120,6 +128,11 @@ impl Server {
             }
         };
         timeout(WAIT_MAX, are_recorded).await.unwrap();
+    }
+
+    /// The recorded report of the first target.
+    fn observation(&self) -> Observation {
+        self.node.view().get(&observation_key(&deployment(), 0)).unwrap().unwrap()
     }
 
     fn targets(&self) -> Vec<Target> {
@@ -171,7 +184,8 @@ impl Agent {
             }
             other => panic!("not a desired state: {other:?}"),
         };
-        (self.last, self.unchanged) = (Some(desired.clone()), unchanged);
+        self.last = Some(desired.clone());
+        self.unchanged = unchanged;
         desired
     }
 
@@ -285,9 +299,7 @@ async fn agent_of_another_version_or_with_a_used_address_is_refused() {
         Some(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }))
     );
 
-    let mut first = server.connect(hello("a", 1));
-    first.welcome().await;
-    first.desired().await;
+    let _first = server.admit(hello("a", 1)).await;
     server.recorded([0]).await;
 
     let same_ports = TargetInfo { ports: hello("a", 1).info.ports, ..hello("b", 2).info };
@@ -336,12 +348,7 @@ async fn what_the_agent_knows_is_not_sent_again() {
         Some(ServerToAgent::Acknowledged { sequence: 1 }),
         "no desired state before it: it is the same"
     );
-    let kept: Observation = server
-        .node
-        .view()
-        .get(&observation_key(&"shop/production".parse().unwrap(), 0))
-        .unwrap()
-        .unwrap();
+    let kept = server.observation();
     assert_eq!(
         kept.report,
         report(Progress::Healthy),
@@ -475,12 +482,7 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
 
     late.report(3, Progress::Healthy).await;
     server.recorded([0, 1]).await;
-    let kept: Observation = server
-        .node
-        .view()
-        .get(&observation_key(&"shop/production".parse().unwrap(), 0))
-        .unwrap()
-        .unwrap();
+    let kept = server.observation();
     assert_eq!(kept.report, report(Progress::Healthy));
 }
 
@@ -498,21 +500,14 @@ async fn what_ran_on_a_replaced_machine_is_recorded_as_stopped_before_the_new_on
     let mut new = server.connect(hello("b", 1));
     assert!(!new.welcome().await);
     server.recorded([0]).await;
-    let kept: Observation = server
-        .node
-        .view()
-        .get(&observation_key(&"shop/production".parse().unwrap(), 0))
-        .unwrap()
-        .unwrap();
+    let kept = server.observation();
     assert_eq!((kept.report.progress, kept.report.serving), (Progress::Stopped, false));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn desired_state_is_sent_only_to_targets_that_it_concerns() {
     let server = Server::start().await;
-    let mut agent = server.connect(hello("a", 1));
-    agent.welcome().await;
-    agent.desired().await;
+    let mut agent = server.admit(hello("a", 1)).await;
 
     let name = "production".parse().unwrap();
     let action = EnvironmentAction::Create {
@@ -545,9 +540,7 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
             its_server.connect_gateway(outdated.clone()).routes().await;
         }
     }));
-    let mut agent = server.connect(hello("a", 1));
-    agent.welcome().await;
-    agent.desired().await;
+    let mut agent = server.admit(hello("a", 1)).await;
 
     let mut last = 0;
     let mut routed = None;
@@ -584,9 +577,7 @@ async fn slow_gateway_keeps_departures_waiting_until_it_confirms() {
     let server = Server::start().await;
     let mut gateway = server.connect_gateway(server.outdated_gateway().await);
     let state_version = gateway.routes().await;
-    let mut agent = server.connect(hello("a", 1));
-    agent.welcome().await;
-    agent.desired().await;
+    let mut agent = server.admit(hello("a", 1)).await;
     for sequence in 1..=3 {
         agent
             .report(sequence, [Progress::Healthy, Progress::Fetching][sequence as usize % 2])
@@ -611,9 +602,7 @@ async fn slow_gateway_keeps_departures_waiting_until_it_confirms() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agent_whose_target_is_removed_joins_anew() {
     let server = Server::start().await;
-    let mut agent = server.connect(hello("a", 1));
-    agent.welcome().await;
-    agent.desired().await;
+    let mut agent = server.admit(hello("a", 1)).await;
     server.recorded([0]).await;
 
     let remove = || FleetAction::Remove { name: info(1).name };
@@ -643,9 +632,7 @@ async fn agent_whose_target_is_removed_joins_anew() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_target_that_returns_to_a_used_address_is_refused() {
     let server = Server::start().await;
-    let mut first = server.connect(hello("a", 1));
-    first.welcome().await;
-    first.desired().await;
+    let first = server.admit(hello("a", 1)).await;
     server.recorded([0]).await;
     first.leave().await;
     server.recorded([]).await;
@@ -656,9 +643,7 @@ async fn lost_target_that_returns_to_a_used_address_is_refused() {
         info: TargetInfo { name: info(2).name, ..hello("a", 1).info },
         ..hello("b", 2)
     };
-    let mut second = server.connect(heir());
-    second.welcome().await;
-    second.desired().await;
+    let second = server.admit(heir()).await;
     server.recorded([1]).await;
     second.leave().await;
     server.recorded([]).await;

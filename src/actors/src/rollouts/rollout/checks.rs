@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::gates::GateTasks;
-use crate::{fleet::sessions::series::BakeSeries, supervision::leader_context::LeaderContext};
+use crate::{fleet::sessions::series::BakeSeries, reconcile::leader_context::LeaderContext};
 use swell_artifacts::store::stream_of;
 use swell_model::{
     command::RolloutAction,
@@ -59,7 +59,8 @@ impl Checks {
         &mut self,
         context: &LeaderContext,
         rollout: &RolloutHead,
-        (elapsed, now): (Millis, Millis),
+        elapsed: Millis,
+        now: Millis,
     ) -> Result<Option<RolloutAction>, TablesError> {
         if self
             .read_at

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::supervision::leader_context::LeaderContext;
+use crate::reconcile::leader_context::LeaderContext;
 use swell_analysis::Weight;
 use swell_model::{
     interfaces::{GateClient, QueryError},
@@ -62,11 +62,7 @@ impl GateTasks {
             let client = Arc::clone(&context.gates);
             let (latest, reading) = watch::channel(None);
             let query = gate.query(&head.release, &head.environment);
-            let task = match (
-                &gate.http,
-                release.file.service_of(&gate),
-                head.stable.as_ref().filter(|_| gate.compare.is_some()),
-            ) {
+            let task = match (&gate.http, release.file.service_of(&gate), head.stable.as_ref()) {
                 (Some(path), Some(service), _) => {
                     let key = ServiceKey {
                         pipeline: head.pipeline.clone(),
@@ -77,11 +73,12 @@ impl GateTasks {
                     tokio::spawn(check(
                         client,
                         instances::checked(&view, &rollout, &release, service)?,
-                        (host, path.clone()),
+                        host,
+                        path.clone(),
                         latest,
                     ))
                 }
-                (_, _, Some(old)) => {
+                (_, _, Some(old)) if gate.compare.is_some() => {
                     // If the new release has all traffic, compare it with the old release's values
                     // from before the switch.
                     let is_idle =
@@ -91,10 +88,13 @@ impl GateTasks {
                         .iter()
                         .map(|ago| Millis(ago.0 + if is_idle { duration.0 } else { 0 }))
                         .collect();
-                    let series = [(query, times), (gate.query(old, &head.environment), old_times)];
+                    let new = SeriesQuery { query, times };
+                    let old =
+                        SeriesQuery { query: gate.query(old, &head.environment), times: old_times };
                     tokio::spawn(compare(
                         client,
-                        series,
+                        new,
+                        old,
                         Millis(duration.0.saturating_sub(elapsed.0)),
                         latest,
                     ))
@@ -125,7 +125,8 @@ impl GateTasks {
 async fn check(
     client: Arc<dyn GateClient>,
     instances: Vec<SocketAddr>,
-    (host, path): (String, String),
+    host: String,
+    path: String,
     latest: Latest,
 ) {
     let mut reading = HttpReading::default();
@@ -136,7 +137,9 @@ async fn check(
         let requests: Vec<_> =
             chosen.map(|place| client.check(instances[place], &host, &path)).collect();
         let next_second = sleep(Duration::from_secs(1));
-        join_all(requests).await.into_iter().for_each(|result| reading.record(result));
+        for result in join_all(requests).await {
+            reading.record(result);
+        }
         latest.send_replace(Some(GateReading::Http(reading.clone())));
         turn += HTTP_REQUESTS_PER_SECOND as usize;
         next_second.await;
@@ -158,18 +161,27 @@ async fn poll(
     }
 }
 
+/// A query, and the offsets before now at which it is evaluated.
+struct SeriesQuery {
+    query: String,
+    times: Vec<Millis>,
+}
+
 /// Waits for the remaining bake time `left`, and then reads the series of the new and the old
 /// release.
 async fn compare(
     client: Arc<dyn GateClient>,
-    [new, old]: [(String, Vec<Millis>); 2],
+    new: SeriesQuery,
+    old: SeriesQuery,
     left: Millis,
     latest: Latest,
 ) {
     sleep(left.as_duration()).await;
     loop {
-        let (new, old) =
-            tokio::join!(series(&*client, &new.0, &new.1), series(&*client, &old.0, &old.1));
+        let (new, old) = tokio::join!(
+            series(&*client, &new.query, &new.times),
+            series(&*client, &old.query, &old.times)
+        );
         latest.send_replace(Some(GateReading::Series(new.and_then(|new| Ok((new, old?))))));
         sleep(COMPARE_EVERY).await;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
 use swell_model::{
@@ -42,7 +42,9 @@ impl PeriodicTask for CertificatesTask {
             self.unrecorded = None;
         }
 
-        if let (None, Some(orders)) = (&self.running, &context.certificates) {
+        if self.running.is_none()
+            && let Some(orders) = &context.certificates
+        {
             let all: Vec<HostCertificate> =
                 context.node.view().scan(&Scan::all(), CERTIFICATES_MAX)?;
             let first = all.iter().min_by_key(|certificate| certificate.due_at());

@@ -10,25 +10,25 @@ use crate::{
         scheduler::SchedulerReconciler,
     },
     cluster::{
+        certificates::CertificatesTask,
         conditions::ConditionsTask,
         membership::{ChainsTask, MembershipReconciler},
         notifier::NotifierTask,
     },
-    fleet::certificates::CertificatesTask,
     housekeeping::{
         archiver::Archiver, cleanup::CleanupReconciler, retention::RetentionTask, sweep::SweepTask,
         water_marks::WaterMarksTask,
     },
     pushes::{bundles::BundlesTask, pipeline::PipelineReconciler, trigger::TriggerReconciler},
+    reconcile::{
+        leader_context::LeaderContext,
+        periodic::Periodic,
+        reconciler::{self, Waker},
+    },
     rollouts::{
         attachments::AttachmentsTask, calendar::CalendarTask,
         failing_requests::FailingRequestsTask, instances::InstancesTask,
         rollout::RolloutReconciler,
-    },
-    supervision::{
-        leader_context::LeaderContext,
-        periodic::Periodic,
-        reconciler::{self, Waker},
     },
 };
 use swell_model::{

@@ -17,7 +17,8 @@ use roaring::RoaringBitmap;
 
 use crate::{
     fleet::sessions::Sessions,
-    supervision::{awake_clock, leader_context::LeaderContext, supervise::blocking},
+    reconcile::leader_context::LeaderContext,
+    supervision::{awake_clock, supervise::blocking},
 };
 use swell_model::{
     cluster::Cluster,

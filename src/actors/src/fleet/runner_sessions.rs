@@ -24,8 +24,11 @@ use tokio::{
 };
 
 use crate::{
-    builds::runner_liveness::{HEARTBEAT_EVERY, RunnerLiveness},
-    fleet::{machine_versions, session_bounds::check_version},
+    fleet::{
+        machine_versions,
+        runner_liveness::{HEARTBEAT_EVERY, RunnerLiveness},
+        session_bounds::check_version,
+    },
     supervision::supervise::blocking,
 };
 use logs::LogRelay;
@@ -59,9 +62,9 @@ type RunnerLink = Link<RunnerToServer, ServerToRunner>;
 enum SessionEnd {
     #[error("the connection was closed")]
     Closed,
-    #[error("the runner was silent, or took no frames")]
+    #[error("the runner stopped sending or receiving messages")]
     Silent,
-    #[error("the runner sent what it was not asked for")]
+    #[error("the runner sent an unexpected message")]
     Unexpected,
     #[error("the runner was refused: {0:?}")]
     Refused(RunnerRefusal),
@@ -247,7 +250,11 @@ impl RunnerSessions {
                 send(link, ServerToRunner::Pool(advice)).await
             }
             RunnerToServer::Log { reader, chunks } => {
-                session.logs.deliver(reader, chunks).then_some(()).ok_or(SessionEnd::Unexpected)
+                if session.logs.deliver(reader, chunks) {
+                    Ok(())
+                } else {
+                    Err(SessionEnd::Unexpected)
+                }
             }
             RunnerToServer::Hello { .. } => Err(SessionEnd::Unexpected),
         }

@@ -157,8 +157,8 @@ impl Mesh {
         }
 
         let opened = |actor| {
-            if let Some(session) =
-                self.sessions().get_mut(&server).filter(|_| !ended.is_cancelled())
+            if let Some(session) = self.sessions().get_mut(&server)
+                && !ended.is_cancelled()
             {
                 session.actor = Some(actor);
             }

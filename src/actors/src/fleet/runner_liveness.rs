@@ -121,7 +121,7 @@ impl RunnerLiveness {
         self.heartbeats()
             .get(runner)?
             .iter()
-            .find_map(|(server, last)| server.filter(|_| last.is_connected))
+            .find_map(|(server, last)| if last.is_connected { *server } else { None })
     }
 
     /// Returns the last heartbeat of `runner`, as far as it concerns `attempt`.

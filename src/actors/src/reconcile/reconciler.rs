@@ -18,7 +18,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument as _, Span};
 
-use crate::supervision::leader_context::LeaderContext;
+use crate::reconcile::leader_context::LeaderContext;
 use swell_model::{interfaces::ProposeError, tables::TablesError};
 use swell_system::backoff::Backoff;
 
@@ -155,10 +155,8 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
         state.timer = None;
         swell_system::crash::panic_point(R::NAME);
 
-        let (Some(mut reconciler), context) = (state.reconciler.take(), Arc::clone(&state.context))
-        else {
-            return Ok(());
-        };
+        let Some(mut reconciler) = state.reconciler.take() else { return Ok(()) };
+        let context = Arc::clone(&state.context);
         let span = reconciler.span();
         let reconciling = async move {
             let outcome = reconciler.reconcile(&context).await;

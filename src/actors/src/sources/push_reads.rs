@@ -13,7 +13,7 @@ use futures::{
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::pushes::remotes::Remotes;
+use crate::sources::remotes::Remotes;
 use swell_git::{CommitFiles, GitError};
 use swell_model::{
     pipeline::{

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::supervision::{
+use crate::reconcile::{
     leader_context::LeaderContext,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
@@ -54,7 +54,7 @@ impl<T: PeriodicTask> Reconciler for Periodic<T> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::supervision::leader_context::tests::arguments;
+    use crate::reconcile::leader_context::tests::arguments;
 
     const HOUR: Duration = Duration::from_secs(3600);
 

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::builds::runner_liveness::RunnerLiveness;
+use crate::fleet::runner_liveness::RunnerLiveness;
 use swell_model::{
     build::{
         messages::PoolAdvice,

@@ -140,7 +140,9 @@ impl LeaderProjections {
     }
 
     fn remove_pipeline(&mut self, name: &PipelineName) {
-        self.pipelines.values_mut().for_each(|of_repository| drop(of_repository.remove(name)));
+        for of_repository in self.pipelines.values_mut() {
+            of_repository.remove(name);
+        }
         self.pipelines.retain(|_, of_repository| !of_repository.is_empty());
     }
 

@@ -10,12 +10,10 @@ use roaring::RoaringBitmap;
 use tokio::sync::{Semaphore, watch};
 
 use crate::{
-    builds::runner_liveness::RunnerLiveness,
-    fleet::{absence_clock::AbsenceClock, sessions::Sessions},
-    pushes::{push_reads::PushReads, remotes::Remotes, skipped_pushes::SkippedPushes},
-    supervision::{
-        leader_projections::LeaderProjections, task_failures::TaskFailures, threads::Threads,
-    },
+    fleet::{absence_clock::AbsenceClock, runner_liveness::RunnerLiveness, sessions::Sessions},
+    reconcile::leader_projections::LeaderProjections,
+    sources::{push_reads::PushReads, remotes::Remotes, skipped_pushes::SkippedPushes},
+    supervision::{task_failures::TaskFailures, threads::Threads},
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{

@@ -82,7 +82,7 @@ impl MeshActors {
     ) -> io::Result<ActorCell> {
         let label = CONNECTIONS.fetch_add(1, Ordering::Relaxed).to_string();
         self.send(NodeServerMessage::ConnectionOpenedExternal {
-            stream: Box::new(Labeled(stream, label.clone())),
+            stream: Box::new(Labeled { stream, label: label.clone() }),
             is_server,
         })?;
         loop {
@@ -137,16 +137,19 @@ pub async fn call(actor: &ActorCell, question: Vec<u8>, limit: Duration) -> Opti
     answer.await.ok()
 }
 
-struct Labeled(DuplexStream, String);
+struct Labeled {
+    stream: DuplexStream,
+    label: String,
+}
 
 impl ClusterBidiStream for Labeled {
     fn split(self: Box<Self>) -> (BoxRead, BoxWrite) {
-        let (read, write) = tokio::io::split(self.0);
+        let (read, write) = tokio::io::split(self.stream);
         (Box::new(read), Box::new(write))
     }
 
     fn peer_label(&self) -> Option<String> {
-        Some(self.1.clone())
+        Some(self.label.clone())
     }
 }
 

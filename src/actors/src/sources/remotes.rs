@@ -57,16 +57,22 @@ struct Listing {
     refs: OnceCell<Listed>,
 }
 
-struct HostPlaces(RandomState, [Semaphore; HOST_GROUPS]);
+struct HostPlaces {
+    hasher: RandomState,
+    groups: [Semaphore; HOST_GROUPS],
+}
 
 impl HostPlaces {
     fn new(places_each: usize) -> Self {
-        Self(RandomState::new(), std::array::from_fn(|_| Semaphore::new(places_each)))
+        Self {
+            hasher: RandomState::new(),
+            groups: std::array::from_fn(|_| Semaphore::new(places_each)),
+        }
     }
 
     async fn enter(&self, url: &str) -> Option<SemaphorePermit<'_>> {
-        let hash = url.parse::<Address>().map_or(0, |address| self.0.hash_one(address.host()));
-        self.1[hash as usize % HOST_GROUPS].acquire().await.ok()
+        let hash = url.parse::<Address>().map_or(0, |address| self.hasher.hash_one(address.host()));
+        self.groups[hash as usize % HOST_GROUPS].acquire().await.ok()
     }
 }
 
