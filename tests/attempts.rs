@@ -151,7 +151,10 @@ impl State {
 }
 
 /// A fake server that gives direct access to the state and the content store, without a network.
-struct Server(Arc<State>, Arc<Embedded>);
+struct Server {
+    state: Arc<State>,
+    content: Arc<Embedded>,
+}
 
 impl Cluster for Server {
     fn report(
@@ -160,12 +163,12 @@ impl Cluster for Server {
         report: AttemptReport,
     ) -> BoxFuture<'_, Result<(), ClusterError>> {
         async move {
-            let mut deaf_for = self.0.deaf_for.lock().unwrap();
+            let mut deaf_for = self.state.deaf_for.lock().unwrap();
             if *deaf_for > 0 {
                 *deaf_for -= 1;
                 return Err(ClusterError::Unavailable("no leader".into()));
             }
-            match self.0.say(report.into_action(attempt).unwrap()) {
+            match self.state.say(report.into_action(attempt).unwrap()) {
                 Ok(_) => Ok(()),
                 Err(ProposeError::Rejected(Rejection::StaleAttempt(..))) => {
                     Err(ClusterError::Fenced)
@@ -225,7 +228,7 @@ impl Cluster for Server {
         _: UploadKind,
         digest: Digest,
     ) -> BoxFuture<'_, Option<u64>> {
-        self.1.upload_offset(digest.hex().parse().unwrap()).map(Result::ok).boxed()
+        self.content.upload_offset(digest.hex().parse().unwrap()).map(Result::ok).boxed()
     }
 
     /// Interrupts each upload of an artifact after its first byte, so that the runner must resume
@@ -244,7 +247,10 @@ impl Cluster for Server {
                 content =
                     Box::pin(futures::stream::iter([Ok(first), Err(std::io::Error::other("cut"))]));
             }
-            match self.1.put_resumable(digest.hex().parse().unwrap(), offset, content, digest).await
+            match self
+                .content
+                .put_resumable(digest.hex().parse().unwrap(), offset, content, digest)
+                .await
             {
                 Ok(_) => Ok(()),
                 Err(error) if error.retryable() => {
@@ -343,10 +349,13 @@ impl Place {
             fetch_timeout,
         };
 
-        let attempts =
-            Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone())))
-                .await
-                .unwrap();
+        let attempts = Attempts::open(
+            options,
+            mirrors,
+            Arc::new(Server { state: state.clone(), content: content.clone() }),
+        )
+        .await
+        .unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
     }
 
@@ -498,8 +507,12 @@ fn require_isolation() {
 
 #[path = "attempts/abuse.rs"]
 mod abuse;
+#[path = "attempts/crashes.rs"]
+mod crashes;
 #[path = "attempts/limits.rs"]
 mod limits;
+#[path = "attempts/outcomes.rs"]
+mod outcomes;
 #[path = "attempts/output.rs"]
 mod output;
 #[path = "attempts/sources.rs"]
@@ -510,326 +523,6 @@ fn failure(build: &Build) -> BuildFailure {
         Some(AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure)) => failure,
         other => panic!("it ended otherwise: {other:?}"),
     }
-}
-
-#[tokio::test]
-async fn a_commit_becomes_the_same_artifact_each_time() {
-    require_isolation();
-    let place = Place::new(GOOD).await;
-    let first = place.build().await;
-    assert_eq!(first.state, BuildState::ReadyToDeploy, "{:?}", first.attempts);
-
-    let second = place.build().await;
-    assert_eq!((second.artifact, second.state), (first.artifact, BuildState::ReadyToDeploy));
-    let artifact = place.state.artifact(&first);
-    let stored = place.content.stat(artifact.digest).await.unwrap().unwrap();
-    assert_eq!(artifact.size, ByteSize(stored.size));
-
-    let manifest = place.state.artifact(&second).manifest;
-    let size = place.content.stat(manifest).await.unwrap().unwrap().size;
-    let chunks = place.content.get_range(manifest, 0..size).await.unwrap();
-    let manifest =
-        Manifest::from_bytes(&chunks.try_collect::<Vec<_>>().await.unwrap().concat()).unwrap();
-
-    // The manifest of the first build is kept, because releases that refer to it may be rolling
-    // out.
-    assert_eq!(
-        (manifest.digest, manifest.commit, manifest.build),
-        (artifact.digest, place.head(), Some(first.id))
-    );
-    assert!(manifest.host_fingerprint.unwrap().starts_with("sha256:"));
-
-    let phases = &first.attempts[0].phases;
-    assert_eq!(phases.iter().map(|phase| phase.phase).collect::<Vec<_>>(), Phase::ALL);
-    assert!(phases.iter().all(|phase| phase.ended_at.is_some() && !phase.skipped), "{phases:?}");
-    assert!(
-        phases[1].exit_code == Some(0)
-            && phases[1].memory_peak.is_some()
-            && phases[1].cpu_time.is_some(),
-        "{phases:?}"
-    );
-
-    assert_eq!(first.attempts[0].unisolated, None);
-    let log = place.log(&first).await;
-    let line = |text: &str| {
-        log.iter()
-            .find(|chunk| chunk.text.contains(text))
-            .unwrap_or_else(|| panic!("{text} is not in {log:?}"))
-    };
-    assert_eq!(
-        (line("checking out").phase.as_str(), line("compiling").phase.as_str()),
-        ("checkout", "build")
-    );
-    assert!(line("café\n").phase == "test" && line("warned").stderr && !line("café").stderr);
-    assert!(line("packed 2 files").text.contains(&artifact.digest.to_string()));
-    assert!(log.windows(2).all(|pair| pair[0].end == pair[1].start) && log[0].start == 0);
-    place.close().await;
-}
-
-#[tokio::test]
-async fn a_phase_that_fails_says_which_and_why() {
-    require_isolation();
-    let script = |build: &str, test: &str, package: &str| {
-        format!(
-            "[build]\nrun = '''{build}'''\n[test]\nrun = '''{test}'''\n[package]\nrun = '''{package}'''\n"
-        )
-    };
-    let cases = [
-        (
-            script("echo broken; exit 2", "true", "true"),
-            BuildState::BuildFailed,
-            Phase::Build,
-            "`echo broken; exit 2` ended with exit code 2",
-            "broken",
-        ),
-        (
-            script("true", "echo no >&2\nexit 1", "true"),
-            BuildState::TestFailed,
-            Phase::Test,
-            "`echo no >&2 …` ended with exit code 1",
-            "no",
-        ),
-        (
-            script("true", "true", "no-such-command"),
-            BuildState::BuildFailed,
-            Phase::Package,
-            "`no-such-command` ended with exit code 127",
-            "not found",
-        ),
-        (
-            script("true", "true", "mkdir $OUT/empty"),
-            BuildState::BuildFailed,
-            Phase::Package,
-            "[package] left nothing under $OUT",
-            "",
-        ),
-        (
-            script("true", "true", "mkfifo $OUT/fifo"),
-            BuildState::BuildFailed,
-            Phase::Package,
-            "fifo",
-            "",
-        ),
-    ];
-
-    for (file, state, phase, reason, output) in cases {
-        let place = Place::new(&file).await;
-        let build = place.build().await;
-        let failure = failure(&build);
-        assert_eq!((build.state, failure.phase), (state, phase), "{failure:?}");
-        assert!(
-            failure.reason.contains(reason)
-                && failure.output.contains(output)
-                && !failure.hint.is_empty(),
-            "{failure:?}"
-        );
-        assert!(place.log_text(&build).await.contains(&failure.reason));
-        assert!(build.attempts[0].phases.iter().all(|phase| phase.ended_at.is_some()));
-        place.close().await;
-    }
-}
-
-#[tokio::test]
-async fn phases_that_are_not_given_are_skipped() {
-    require_isolation();
-    let place = Place::new(
-        "[package]\nrun = \"env | sort > $OUT/env; pwd >> $OUT/env; echo $HOME > $HOME/x\"\n",
-    )
-    .await;
-    let build = place.build().await;
-    assert_eq!(build.state, BuildState::ReadyToDeploy, "{:?}", build.attempts);
-
-    let skipped: Vec<_> = build.attempts[0].phases.iter().map(|phase| phase.skipped).collect();
-    assert_eq!(skipped, [false, true, true, false, false]);
-    let env =
-        fs::read_to_string(place.root.join(format!("runner/attempts/{}-1/disk/out/env", build.id)))
-            .unwrap();
-    for expected in [
-        "CI=true",
-        "SOURCE_DATE_EPOCH=1700000000",
-        "TZ=UTC",
-        "LC_ALL=C.UTF-8",
-        "OUT=/out",
-        "HOME=/tmp",
-        "SWELL_BRANCH=main",
-        "/workspace",
-    ] {
-        assert!(env.lines().any(|line| line == expected), "{expected} is not in {env}");
-    }
-
-    assert!(
-        env.contains(&format!("SWELL_COMMIT={}", place.head()))
-            && env.contains(&format!("SWELL_BUILD={}", build.id))
-    );
-    place.close().await;
-}
-
-#[tokio::test]
-async fn archive_with_other_owners_is_unpacked_by_plain_tar() {
-    require_isolation();
-    let place = Place::new(
-        "[package]\nrun = 'touch f; tar --owner=1000 -cf a.tar f; tar -xf a.tar -C $OUT'\n",
-    )
-    .await;
-    let build = place.build().await;
-    let log = place.log_text(&build).await;
-    assert_eq!(build.state, BuildState::ReadyToDeploy, "{log}");
-    place.close().await;
-}
-
-#[tokio::test]
-async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_is_lost() {
-    require_isolation();
-    let place = Place::new("[build]\nrun = \"make\"\nmemroy = \"1GiB\"\n").await;
-    let wrong = place.build().await;
-    let told = failure(&wrong);
-    assert_eq!((wrong.state, told.phase), (BuildState::BuildFailed, Phase::Checkout));
-    assert!(
-        told.output.contains("--> swell.toml:3:1") && told.output.contains("did you mean `memory`"),
-        "{told:?}"
-    );
-    assert!(place.log_text(&wrong).await.contains("did you mean `memory`"));
-
-    let gone = place.run_to_end(place.assign(&"1".repeat(40))).await;
-    let told = failure(&gone);
-    assert!(
-        gone.state == BuildState::BuildFailed
-            && told.reason.contains("deleted or never pushed")
-            && told.hint.contains("swell build"),
-        "{told:?}"
-    );
-
-    let build = place.assign(&place.head());
-    let job = AttemptJob {
-        source: GitSource { url: "https://127.0.0.1:1/x.git".into(), token: None },
-        ..place.job(build)
-    };
-    let impatient = Place::open_with(&place.root, Level::Full, Duration::from_millis(300)).await;
-    impatient.attempts.run(job, watch::channel(false).1).await;
-    let unreachable = impatient.state.build(build);
-    assert_eq!(unreachable.state, BuildState::Queued, "{:?}", unreachable.attempts);
-    assert!(
-        matches!(&unreachable.attempts[0].end, Some(AttemptEnd::Lost(LossReason::Reported(why))) if why.contains("cannot reach")),
-        "{unreachable:?}"
-    );
-
-    let build = place.assign(&place.head());
-    let job = AttemptJob {
-        source: GitSource {
-            url: place.root.join("repository/none").display().to_string(),
-            token: None,
-        },
-        ..place.job(build)
-    };
-    place.attempts.run(job, watch::channel(false).1).await;
-    assert_eq!(place.state.build(build).state, BuildState::BuildFailed);
-    place.close().await;
-}
-
-#[tokio::test]
-async fn limits_end_a_phase_and_are_told_as_such() {
-    require_isolation();
-    let package = "[package]\nrun = \"true\"\n";
-    // The timeout includes the checkout.
-    let slow = Place::new(&format!(
-        "[build]\nrun = \"echo begun; sleep 600 & sleep 600\"\ntimeout = \"8s\"\n{package}"
-    ))
-    .await;
-    let build = slow.build().await;
-    assert_eq!(build.state, BuildState::TimedOut);
-    assert!(
-        failure(&build).reason.contains("not done after the 8s")
-            && failure(&build).output.contains("begun"),
-        "{build:?}"
-    );
-    slow.close().await;
-
-    let hungry =
-        Place::new(&format!("[build]\nrun = \"tail /dev/zero\"\nmemory = \"32MiB\"\n{package}"))
-            .await;
-    let build = hungry.build().await;
-    assert!(
-        failure(&build).reason.contains("out of memory (limit 32MiB, peak"),
-        "{:?}",
-        failure(&build)
-    );
-    hungry.close().await;
-
-    let fat = Place::new(&format!(
-        "[build]\nrun = \"head -c 40M /dev/zero > fat; sleep 600\"\ndisk = \"16MiB\"\n{package}"
-    ))
-    .await;
-    let build = fat.build().await;
-    assert!(
-        failure(&build).reason.contains("more than the 16MiB of [build].disk"),
-        "{:?}",
-        failure(&build)
-    );
-    fat.close().await;
-}
-
-#[tokio::test]
-async fn a_build_is_followed_live_and_canceled() {
-    require_isolation();
-    let place =
-        Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
-    let build = place.assign(&place.head());
-    assert!(place.attempts.follow(build, 1, 0).is_none());
-
-    let (stop, stopped) = watch::channel(false);
-    let attempts = place.attempts.clone();
-    let job = place.job(build);
-    let run = tokio::spawn(async move { attempts.run(job, stopped).await });
-    eventually("the attempt is on disk", || place.attempts.on_disk() == [(build, 1)]).await;
-
-    let mut lines = place.attempts.follow(build, 1, 0).unwrap();
-    let mut text = String::new();
-    while !text.contains("begun\n") {
-        text += &tokio::time::timeout(WAIT_MAX, lines.next()).await.unwrap().unwrap().text;
-    }
-
-    place.state.say(BuildAction::Cancel { build, why: None }).unwrap();
-    stop.send(true).unwrap();
-    tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
-    assert_eq!(place.state.build(build).state, BuildState::Canceled);
-
-    while let Some(chunk) = tokio::time::timeout(WAIT_MAX, lines.next()).await.unwrap() {
-        text += &chunk.text;
-    }
-    assert!(text.ends_with("canceled\n"), "{text}");
-    assert_eq!(text, place.log_text(&place.state.build(build)).await);
-    place.close().await;
-}
-
-#[tokio::test]
-async fn an_attempt_that_is_not_live_is_killed_and_removed() {
-    require_isolation();
-    let place =
-        Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
-    let build = place.assign(&place.head());
-    let job = place.job(build);
-    let end = AttemptEnd::Lost(LossReason::RunnerSilent);
-
-    // The attempt is fenced before it begins.
-    place
-        .state
-        .say(BuildAction::EndAttempt { build, attempt: 1, end: end.clone(), log: None })
-        .unwrap();
-    place.attempts.run(job, watch::channel(false).1).await;
-    place.assert_nothing_left();
-
-    // The attempt is fenced while it runs, and finds out when it sends its next report.
-    place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
-    let attempts = place.attempts.clone();
-    let job = place.job(build);
-    let (stop, stopped) = watch::channel(false);
-    let run = tokio::spawn(async move { attempts.run(job, stopped).await });
-    eventually("the phase runs", || place.state.build(build).attempts[1].phases.len() == 2).await;
-    place.state.say(BuildAction::EndAttempt { build, attempt: 2, end, log: None }).unwrap();
-    stop.send(true).unwrap();
-    tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
-    place.assert_nothing_left();
-    assert_eq!(place.state.build(build).state, BuildState::Queued);
 }
 
 /// A file system that stays mounted until drop. Its directory cannot be removed in the meantime.
@@ -899,8 +592,8 @@ fn times_built(place: &Place, build: BuildId) -> usize {
     kept.lines().count()
 }
 
-/// The child process of [`kill_9_at_any_point_leads_to_the_same_artifact`]. It acts as a server
-/// that runs the attempt in the given directory.
+/// The child process of the tests that kill a runner. It acts as a server that runs the attempt
+/// in the given directory.
 #[tokio::test]
 async fn child() {
     let Some(root) = std::env::var_os("ATTEMPTS_TEST_ROOT") else { return };
@@ -921,243 +614,4 @@ fn child_command(place: &Place, build: BuildId, crash_at: Option<&str>) -> Comma
         None => command.env_remove("SWELL_CRASH_AT"),
     };
     command
-}
-
-#[tokio::test]
-async fn kill_9_at_any_point_leads_to_the_same_artifact() {
-    require_isolation();
-    let reference = Place::new(GOOD).await;
-    let expected = reference.build().await.artifact.unwrap();
-    let commit = reference.head();
-    reference.close().await;
-
-    let points = [
-        "acknowledging",
-        "begun",
-        "before_checkout",
-        "checked_out",
-        "checkout_recorded",
-        "before_phase",
-        "phase_recorded:2",
-        "phase_started",
-        "phase_ended",
-        "phase_done:2",
-        "phase_started:3",
-        "packed",
-        "artifact_stored",
-        "manifest_stored",
-        "upload_done",
-        "log_stored",
-        "end_recorded",
-        "end_told",
-    ];
-
-    for point in points
-        .map(|point| format!("attempt::{point}"))
-        .into_iter()
-        .chain(["runtime::before_shim".into(), "runtime::after_shim".into()])
-    {
-        let place = Place::new(GOOD).await;
-        assert_eq!(place.head(), commit);
-        let build = place.assign(&commit);
-        let status = child_command(&place, build, Some(&point)).status().unwrap();
-        assert_eq!(status.signal(), Some(9), "{point} was not passed");
-
-        let after = Place::open(&place.root, Level::Full).await;
-        if after.state.build(build).live_attempt().is_some() {
-            after.run_to_end(build).await;
-        }
-
-        let built = after.state.build(build);
-        assert_eq!(
-            (built.state, built.artifact),
-            (BuildState::ReadyToDeploy, Some(expected)),
-            "{point}: {:?}",
-            built.attempts
-        );
-        assert_eq!(built.attempts.len(), 1, "{point}");
-        assert!(
-            built.attempts[0].phases.iter().all(|phase| phase.ended_at.is_some()),
-            "{point}: {:?}",
-            built.attempts
-        );
-        assert_eq!(times_built(&after, build), 1, "{point}: a phase was run twice");
-
-        let log = after.log_text(&built).await;
-        assert!(
-            log.matches("compiling\n").count() == 1 && log.matches("café\n").count() == 1,
-            "{point}: {log}"
-        );
-        after.close().await;
-    }
-}
-
-#[tokio::test]
-async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
-    require_isolation();
-    let script = "[build]\nrun = \"echo begun >> built; while ! test -f go; do sleep 0.05; done\"\n[package]\nrun = \"mkdir $OUT/bin; cp built $OUT/bin/app\"\n";
-    let place = Place::new(script).await;
-    for adopt in [true, false] {
-        let build = place.assign(&place.head());
-        let mut child = child_command(&place, build, None).spawn().unwrap();
-        let workspace = place.root.join(format!("runner/attempts/{build}-1/disk/workspace"));
-        eventually("the phase runs", || workspace.join("built").exists()).await;
-        child.kill().unwrap();
-        child.wait().unwrap();
-        assert_ne!(
-            processes_of(place.root.to_str().unwrap()),
-            [] as [String; 0],
-            "the shim died with its server"
-        );
-
-        let after = Place::open(&place.root, Level::Full).await;
-        assert_eq!(after.attempts.on_disk(), [(build, 1)]);
-        if adopt {
-            fs::write(workspace.join("go"), "").unwrap();
-            let built = after.run_to_end(build).await;
-            assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
-            assert_eq!(times_built(&after, build), 1);
-        }
-
-        // If the attempt was not adopted, this discards it like an attempt that was fenced in the
-        // meantime.
-        after.close().await;
-    }
-}
-
-#[tokio::test]
-async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
-    require_isolation();
-    let ends = [
-        ("canceled", BuildState::Canceled),
-        ("disk", BuildState::BuildFailed),
-        ("a stranger", BuildState::Queued),
-    ];
-    for (why, expected) in ends {
-        let place =
-            Place::new("[build]\nrun = \"head -c 40M /dev/zero > fat 2>&- || true; touch begun; exec sleep 600\"\ndisk = \"16MiB\"\n[package]\nrun = \"true\"\n")
-                .await;
-        let build = place.assign(&place.head());
-        let mut child = child_command(&place, build, None).spawn().unwrap();
-        let begun = place.root.join(format!("runner/attempts/{build}-1/disk/workspace/begun"));
-        eventually("the phase runs", || begun.exists()).await;
-
-        // Simulates a server that asks the phase to stop and dies right afterward.
-        child.kill().unwrap();
-        child.wait().unwrap();
-        let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build"));
-        let process = swell_sandbox::shim::read_process(&shim, "shim.pid").unwrap().unwrap();
-        nix::sys::signal::kill(
-            nix::unistd::Pid::from_raw(process.pid),
-            nix::sys::signal::Signal::SIGUSR1,
-        )
-        .unwrap();
-        eventually("it ended", || shim.join("exit.json").exists()).await;
-        if why != "disk" {
-            fs::remove_file(begun.with_file_name("fat")).unwrap();
-        }
-
-        let after = Place::open(&place.root, Level::Full).await;
-        if why == "canceled" {
-            after.state.say(BuildAction::Cancel { build, why: None }).unwrap();
-        }
-
-        let (_stop, stopped) = watch::channel(why == "canceled");
-        tokio::time::timeout(WAIT_MAX, after.attempts.run(after.job(build), stopped))
-            .await
-            .unwrap();
-
-        let ended = after.state.build(build);
-        assert_eq!(ended.state, expected, "{why}: {:?}", ended.attempts);
-        if why == "disk" {
-            assert!(
-                failure(&ended).reason.contains("more than the 16MiB of [build].disk"),
-                "{ended:?}"
-            );
-        }
-        after.close().await;
-    }
-}
-
-#[tokio::test]
-async fn a_clock_that_steps_while_a_phase_runs_costs_the_build_no_time() {
-    require_isolation();
-    let place = Place::new(
-        "[build]\nrun = \"true\"\ntimeout = \"5m\"\n[package]\nrun = \"echo x > $OUT/x\"\n",
-    )
-    .await;
-    let build = place.assign(&place.head());
-    let status = child_command(&place, build, Some("attempt::phase_ended")).status().unwrap();
-    assert_eq!(status.signal(), Some(9));
-
-    let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build"));
-    let mut exit = swell_sandbox::shim::read_exit(&shim).unwrap().unwrap();
-    exit.ended_at.0 += 86_400_000;
-    fs::write(shim.join("exit.json"), serde_json::to_vec(&exit).unwrap()).unwrap();
-
-    let after = Place::open(&place.root, Level::Full).await;
-    let built = after.run_to_end(build).await;
-    assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
-    after.close().await;
-}
-
-#[tokio::test]
-async fn a_killed_shim_loses_the_attempt() {
-    require_isolation();
-    let place =
-        Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
-    let build = place.assign(&place.head());
-    let attempts = place.attempts.clone();
-    let job = place.job(build);
-    let run = tokio::spawn(async move { attempts.run(job, watch::channel(false).1).await });
-    let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build/child.pid"));
-    eventually("the phase runs", || shim.exists()).await;
-
-    let pid: serde_json::Value =
-        serde_json::from_slice(&fs::read(shim.with_file_name("shim.pid")).unwrap()).unwrap();
-    let pid = nix::unistd::Pid::from_raw(pid["pid"].as_i64().unwrap() as i32);
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-    tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
-
-    let lost = place.state.build(build);
-    assert!(
-        matches!(&lost.attempts[0].end, Some(AttemptEnd::Lost(_)))
-            && lost.state == BuildState::Queued,
-        "{:?}",
-        lost.attempts
-    );
-    place.close().await;
-}
-
-/// Simulates an actor that keeps being restarted. The task is dropped at an arbitrary point, and
-/// the next task resumes the attempt.
-#[tokio::test]
-async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
-    require_isolation();
-    let place = Place::new(GOOD).await;
-    let build = place.assign(&place.head());
-    let mut max_wait = Duration::from_millis(1);
-    let mut drops = 0;
-    while place.state.build(build).live_attempt().is_some() {
-        let (_stop, stopped) = watch::channel(false);
-        if tokio::time::timeout(max_wait, place.attempts.run(place.job(build), stopped))
-            .await
-            .is_err()
-        {
-            drops += 1;
-        }
-        max_wait += Duration::from_millis(7);
-        assert!(max_wait < WAIT_MAX, "never ended");
-    }
-
-    let built = place.state.build(build);
-    assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
-    assert!(drops > 3 && times_built(&place, build) == 1, "{drops}");
-    let log = place.log_text(&built).await;
-    assert_eq!(
-        (log.matches("compiling\n").count(), log.matches("café\n").count()),
-        (1, 1),
-        "{log}"
-    );
-    place.close().await;
 }

@@ -268,9 +268,10 @@ impl Users {
                 let request = Request::get(format!("http://{gateway}/"))
                     .header("host", "web.shop.production")
                     .body(Empty::new());
-                let Some(request) = request.ok().filter(|_| requests.len() < IN_FLIGHT_MAX) else {
+                let Ok(request) = request else { continue };
+                if requests.len() >= IN_FLIGHT_MAX {
                     continue;
-                };
+                }
                 let answer = client.request(request);
                 let met = Arc::clone(&counted);
 

@@ -280,7 +280,8 @@ fn seccomp() -> Value {
 fn running(dir: &Path) -> Option<(Value, PathBuf)> {
     let process =
         |file| Some(PathBuf::from(format!("/proc/{}", shim::read_process(dir, file).ok()??.pid)));
-    let (shim, child) = (process(shim::SHIM_PID_FILE)?, process(shim::CHILD_PID_FILE)?);
+    let shim = process(shim::SHIM_PID_FILE)?;
+    let child = process(shim::CHILD_PID_FILE)?;
     // Waits until the child has executed the command. Before that, its root is still being set up.
     if fs::read_to_string(child.join("comm")).ok()?.trim() != "sleep" {
         return None;

@@ -14,6 +14,13 @@ pub struct Report {
     bench: &'static str,
 }
 
+/// The figures of one row. A case without a peer has only `ours`.
+struct Medians {
+    ours: f64,
+    peer: Option<f64>,
+    ratio: Option<f64>,
+}
+
 impl Report {
     pub fn new(bench: &'static str) -> Self {
         Self { bench }
@@ -43,7 +50,8 @@ impl Report {
         let ours = of(values(|round| round.ours))?;
         let peer = of(values(|round| round.peer))?;
         let ratio = of(values(Paired::ratio))?;
-        self.row(case, (ours, Some((peer, ratio))), unit, goal, rounds.len(), note);
+        let medians = Medians { ours, peer: Some(peer), ratio: Some(ratio) };
+        self.row(case, medians, unit, goal, rounds.len(), note);
         Ok(())
     }
 
@@ -57,20 +65,20 @@ impl Report {
         note: &str,
     ) -> Result<()> {
         let ours = median(values).with_context(|| format!("{case} was not measured"))?;
-        self.row(case, (ours, None), unit, goal, values.len(), note);
+        self.row(case, Medians { ours, peer: None, ratio: None }, unit, goal, values.len(), note);
         Ok(())
     }
 
     fn row(
         &self,
         case: &str,
-        (ours, peer): (f64, Option<(f64, f64)>),
+        medians: Medians,
         unit: &str,
         goal: Option<Goal>,
         runs: usize,
         note: &str,
     ) {
-        let (peer, ratio) = peer.unzip();
+        let Medians { ours, peer, ratio } = medians;
         let met = goal.map(|goal| goal.is_met(ours, ratio));
         println!(
             "{}",

@@ -110,7 +110,8 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     target.start();
     server.until_healthy("shop", 1).await;
     server.until_healthy("evil", 1).await;
-    let (shop, pid) = (ports[0], target.running("shop").pop_first().unwrap().1);
+    let shop = ports[0];
+    let (_, pid) = target.running("shop").pop_first().unwrap();
     // The victim leaves its files and its shared memory open to everyone.
     let careless = "chmod 777 $DATA/state; for d in $DATA/state /tmp /var/tmp /dev/shm; do echo x > $d/secret; done; ipcmk -M 77 -p 666";
     assert!(run(shop, careless).starts_with("Shared memory id"));

@@ -20,7 +20,9 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     let ports = free_ports();
     let packs =
         [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
-    packs.iter().for_each(|pack| server.keep(pack));
+    for pack in &packs {
+        server.keep(pack);
+    }
     let releases = [1, 2].map(|version| {
         let mut api = web(version, "", &ports);
         // Leaves time for a request in flight to finish, even on a busy machine.
@@ -514,7 +516,9 @@ async fn the_last_three_releases_stay_on_the_disk() {
     let packs: Vec<Packed> = (1..=5_u64)
         .map(|version| packed(&[("bin/web", WEB), ("version", &version.to_string())]))
         .collect();
-    packs.iter().for_each(|pack| server.keep(pack));
+    for pack in &packs {
+        server.keep(pack);
+    }
     target.start();
 
     for version in 1..=5 {

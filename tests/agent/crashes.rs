@@ -17,7 +17,9 @@ async fn dies_at(point: &str) {
     let ports = free_ports();
     let packs =
         [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
-    packs.iter().for_each(|pack| server.keep(pack));
+    for pack in &packs {
+        server.keep(pack);
+    }
     let release = |version: u64, mode: &str| {
         release(
             "shop",

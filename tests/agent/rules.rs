@@ -110,19 +110,22 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
 }
 
 /// Makes a file unparsable, and restores its content on drop.
-struct Broken(std::path::PathBuf, Vec<u8>);
+struct Broken {
+    path: std::path::PathBuf,
+    whole: Vec<u8>,
+}
 
 impl Broken {
     fn of(path: std::path::PathBuf) -> Self {
         let whole = fs::read(&path).unwrap();
         fs::write(&path, "{").unwrap();
-        Self(path, whole)
+        Self { path, whole }
     }
 }
 
 impl Drop for Broken {
     fn drop(&mut self) {
-        fs::write(&self.0, &self.1).unwrap();
+        fs::write(&self.path, &self.whole).unwrap();
     }
 }
 

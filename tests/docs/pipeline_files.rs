@@ -40,7 +40,11 @@ fn toml_blocks(text: &str) -> Vec<(usize, String)> {
             {
                 open = Some((line_at(text, range.start), String::new()));
             }
-            Event::Text(lines) => open.iter_mut().for_each(|(_, block)| block.push_str(&lines)),
+            Event::Text(lines) => {
+                if let Some((_, block)) = &mut open {
+                    block.push_str(&lines);
+                }
+            }
             Event::End(TagEnd::CodeBlock) => blocks.extend(open.take()),
             _ => {}
         }

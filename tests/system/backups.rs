@@ -101,7 +101,9 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     // The fleet moves on to a release that the backup does not have.
     deploy("1002", 1);
     let traffic = Traffic::start(client.gateway, HOST, 1);
-    (1..=3).for_each(|server| servers.empty(server));
+    for server in 1..=3 {
+        servers.empty(server);
+    }
     assert_says(
         &mut offline(&servers, 1, &["backup", "restore", flipped, "--key", key, "--yes"]),
         1,
@@ -201,7 +203,9 @@ fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
     repo.write("swell.toml", "[package]\nrun = 'echo 1 > $OUT/version'\n").commit("first");
     repo.push(&servers.at(1), "shop");
     let build = client.newest_build("shop", 0);
-    (1..=2).for_each(|server| servers.empty(server));
+    for server in 1..=2 {
+        servers.empty(server);
+    }
     servers.kill(3);
     for folder in ["content/objects", "repositories"] {
         fs::remove_dir_all(servers.data(3).join(folder)).unwrap();

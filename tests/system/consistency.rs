@@ -50,7 +50,9 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
     }
 
     let alone = servers.leader();
-    servers.others(alone).into_iter().for_each(|other| servers.kill(other));
+    for other in servers.others(alone) {
+        servers.kill(other);
+    }
     let (status, problem) = get(alone, "/v1/environments/stage-0");
     assert_eq!((status, &problem["code"]), (503, &json!("no_leader")));
     let (status, list) = get(alone, "/v1/environments");

@@ -146,7 +146,9 @@ fn silent_server_with_the_only_copy_of_a_push_is_not_removed() {
     let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
     repo.commit("first");
     repo.push(&client, "shop");
-    (1..=3).for_each(|server| servers.kill(server));
+    for server in 1..=3 {
+        servers.kill(server);
+    }
     for server in [1, 2] {
         std::fs::remove_dir_all(servers.data(server).join("content")).unwrap();
         servers.restart(server);

@@ -123,12 +123,14 @@ mod full {
         let members = |(region, zone): (&'static str, &'static str)| {
             (1..=5).map(move |number| format!("{region}-{zone}-{number}"))
         };
-        ["eu", "us"].into_iter().for_each(|region| {
-            fleet.add(&format!("cache-{region}"), region, "a", "--cache=100MiB")
-        });
-        zones.into_iter().for_each(|place| {
-            members(place).for_each(|name| fleet.add(&name, place.0, place.1, "--label=role=web"))
-        });
+        for region in ["eu", "us"] {
+            fleet.add(&format!("cache-{region}"), region, "a", "--cache=100MiB");
+        }
+        for (region, zone) in zones {
+            for name in members((region, zone)) {
+                fleet.add(&name, region, zone, "--label=role=web");
+            }
+        }
         fleet.wait_for_agents();
         let users = fleet.serve();
         let before = fleet.metric(SERVED);
@@ -181,9 +183,13 @@ mod full {
             .take(4)
             .collect();
 
-        killed.iter().for_each(|name| fleet.servers.kill(*name));
+        for name in &killed {
+            fleet.servers.kill(*name);
+        }
         fleet.wait_for_complete(&rollout, 4);
-        killed.iter().for_each(|name| fleet.servers.restart(*name));
+        for name in &killed {
+            fleet.servers.restart(*name);
+        }
         fleet.wait_for_complete(&rollout, 8);
 
         let fetched_again: u64 = killed
@@ -332,7 +338,9 @@ mod full {
         let users = fleet.serve();
         assert!(doctor().contains("blocked on none"), "{}", doctor());
 
-        fleet.machines.values().for_each(|machine| machine.block(PEER_PORT));
+        for machine in fleet.machines.values() {
+            machine.block(PEER_PORT);
+        }
         let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_for_complete(&rollout, 5);
         fleet.finish(&rollout);
@@ -353,8 +361,9 @@ mod full {
         enter_network();
         let mut fleet = Fleet::start(one_server());
         fleet.disk = Some("100m");
-        (1..=4)
-            .for_each(|number| fleet.add(&format!("web-{number}"), "eu", "a", "--label=role=web"));
+        for number in 1..=4 {
+            fleet.add(&format!("web-{number}"), "eu", "a", "--label=role=web");
+        }
         fleet.wait_for_agents();
         let users = fleet.serve();
         let early = fleet.deploy("other", SIZE, CANARY);

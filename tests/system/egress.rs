@@ -135,9 +135,9 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
     let build = assert_built_once(&client, &id);
     let shown = client.ok(&["build", "show", &id]);
     for (outcome, hosts) in outcomes.iter().copied().chain([("not-listed", "leak.index.test")]) {
-        hosts.split(' ').for_each(|host| {
-            assert!(shown.contains(&format!(" {host} {outcome} ")), "{host} {outcome}: {shown}")
-        });
+        for host in hosts.split(' ') {
+            assert!(shown.contains(&format!(" {host} {outcome} ")), "{host} {outcome}: {shown}");
+        }
     }
     let ledger = &build["attempts"][0]["egress"];
     let reached: Vec<&Value> = ledger["entries"]

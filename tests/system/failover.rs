@@ -23,7 +23,9 @@ fn deploy(servers: &Servers, runner: u64, gateway: u64, agents: [u64; 3]) -> Pus
     let client = servers.at(runner);
     servers.add_runner(1, Some(runner));
     servers.add_gateway(Some(gateway));
-    (1..).zip(agents).for_each(|(number, server)| servers.add_agent(number, Some(server)));
+    for (number, server) in (1..).zip(agents) {
+        servers.add_agent(number, Some(server));
+    }
     client.ok(&["env", "create", "production"]);
     client.wait_for_agents(3);
 
@@ -44,7 +46,7 @@ fn started_and_stopped(client: &Client) -> (usize, usize) {
 }
 
 /// Asks for the stream of events, and returns the answer's status with the connection.
-fn follow_events(client: &Client, token: &str) -> (u16, BufReader<TcpStream>) {
+fn follow_events(client: &Client, token: &str) -> EventStream {
     let mut stream = TcpStream::connect(client.api).unwrap();
     stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     write!(
@@ -55,11 +57,18 @@ fn follow_events(client: &Client, token: &str) -> (u16, BufReader<TcpStream>) {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     stream.read_line(&mut line).unwrap();
-    (line.split(' ').nth(1).unwrap().parse().unwrap(), stream)
+    EventStream { status: line.split(' ').nth(1).unwrap().parse().unwrap(), stream }
+}
+
+/// A response of which only the status line has been read.
+struct EventStream {
+    status: u16,
+    stream: BufReader<TcpStream>,
 }
 
 #[track_caller]
-fn assert_ends(client: &Client, (status, mut stream): (u16, BufReader<TcpStream>)) {
+fn assert_ends(client: &Client, events: EventStream) {
+    let EventStream { status, mut stream } = events;
     assert_eq!(status, 200);
     client.wait_until("the stream of events has ended", |_| {
         !matches!(stream.read(&mut [0; 65536]), Ok(1..))
@@ -220,7 +229,7 @@ fn server_that_is_cut_off_sends_everybody_away_and_instances_wait_for_its_gatewa
     servers.leader_among(&majority);
     client.ok(&["restart", "shop", "--target", "web-1", "--detach"]);
     assert_ends(&minority, events);
-    assert_eq!(follow_events(&minority, &token).0, 503);
+    assert_eq!(follow_events(&minority, &token).status, 503);
     client.wait_until("the agent of the silent server is away", |client| {
         client.get("/v1/targets/web-3")["state"] == "disconnected"
     });
@@ -238,7 +247,7 @@ fn server_that_is_cut_off_sends_everybody_away_and_instances_wait_for_its_gatewa
 
     servers.links().heal();
     minority.wait_until("the server serves streams again", |minority| {
-        follow_events(minority, &token).0 == 200
+        follow_events(minority, &token).status == 200
     });
     minority.wait_until("it finds all agents", |minority| started_and_stopped(minority) == (4, 1));
     assert_nobody_was_given_up(&client, &targets);

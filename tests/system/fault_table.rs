@@ -103,8 +103,14 @@ fn isolated_leader_acknowledges_nothing_and_returns_without_an_election() {
 fn fleet_serves_while_all_servers_are_down_in_the_middle_of_a_switch() {
     row(Setup::fleet(), |work, servers| {
         begin_work(work);
-        stay_away(|| (1..=3).for_each(|server| servers.kill(server)));
-        (1..=3).for_each(|server| servers.restart(server));
+        stay_away(|| {
+            for server in 1..=3 {
+                servers.kill(server);
+            }
+        });
+        for server in 1..=3 {
+            servers.restart(server);
+        }
         work.assert_right_endings(servers.leader());
     });
 }

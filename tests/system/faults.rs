@@ -130,7 +130,8 @@ impl Ledger {
     }
 
     pub fn users_met(&mut self, met: &Met) {
-        (self.requests, self.failed) = (met.requests(), met.failures.len() as u64);
+        self.requests = met.requests();
+        self.failed = met.failures.len() as u64;
     }
 
     #[track_caller]

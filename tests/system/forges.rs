@@ -182,7 +182,7 @@ fn piped(
 
 /// The event name and the body of the webhook by which `provider` reports that `trunk` is at
 /// `commit`.
-pub fn push_event(provider: &str, commit: &str) -> (&'static str, String) {
+pub fn push_event(provider: &str, commit: &str) -> Webhook {
     let git_ref = "refs/heads/trunk";
     let repository = json!({ "full_name": "Team/shop" });
     let (event, body) = match provider {
@@ -209,12 +209,19 @@ pub fn push_event(provider: &str, commit: &str) -> (&'static str, String) {
         }
         _ => ("push", json!({ "ref": git_ref, "after": commit, "repository": repository })),
     };
-    (event, body.to_string())
+    Webhook { event, body: body.to_string() }
+}
+
+/// An unsigned webhook, with the provider's name for its event.
+pub struct Webhook {
+    pub event: &'static str,
+    pub body: String,
 }
 
 /// Signs as the provider does and delivers once to `/hooks/HOOK`. Returns the status, if the server
 /// answered.
-pub fn deliver(server: &Client, hook: &str, (event, body): (&str, String)) -> Option<u16> {
+pub fn deliver(server: &Client, hook: &str, webhook: Webhook) -> Option<u16> {
+    let Webhook { event, body } = webhook;
     let signature = hex::encode(hmac_sha256(HOOK_SECRET.as_bytes(), &[body.as_bytes()]));
     let (of_event, of_proof, proof) = match hook.split('/').next().unwrap() {
         "github" => ("x-github-event", "x-hub-signature-256", format!("sha256={signature}")),

@@ -211,9 +211,9 @@ bake = "1s"
             &format!("/pipelines/{pipeline}~production/"),
         ]) {
             // A probe may have ended meanwhile.
-            descendants(shim)
-                .into_iter()
-                .for_each(|process| _ = kill(Pid::from_raw(process), Signal::SIGSTOP));
+            for process in descendants(shim) {
+                _ = kill(Pid::from_raw(process), Signal::SIGSTOP);
+            }
         }
 
         let broken = Instant::now();
@@ -301,7 +301,11 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
     let mut dev = Dev::start(TARGETS.len() as u16);
     dev.ok(&["env", "create", "prod"]);
     dev.ok(&["env", "rename", "prod", "production"]);
-    std::thread::scope(|scope| KINDS.iter().for_each(|kind| drop(scope.spawn(|| kind.live(&dev)))));
+    std::thread::scope(|scope| {
+        for kind in KINDS.iter() {
+            drop(scope.spawn(|| kind.live(&dev)));
+        }
+    });
     dev.ok(&["env", "rm", "production"]);
 
     for list in [

@@ -57,7 +57,9 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
     let mut possible = vec![(0, BTreeSet::new())];
     for (_, is_answer, number) in moments {
         if !is_answer {
-            possible.iter_mut().for_each(|(_, open)| open.extend([number]));
+            for (_, open) in &mut possible {
+                open.extend([number]);
+            }
             continue;
         }
 

@@ -71,7 +71,9 @@ impl Links {
 
     /// Separates a server from all other servers; clients and the fleet still reach it.
     pub fn isolate(&self, server: u64) {
-        self.cables.processes.lock().unwrap().keys().for_each(|other| self.cut(server, *other));
+        for other in self.cables.processes.lock().unwrap().keys() {
+            self.cut(server, *other);
+        }
     }
 
     pub fn heal(&self) {
@@ -92,26 +94,28 @@ impl Cables {
         back: SocketAddr,
     ) -> io::Result<()> {
         let mut back = TcpStream::connect(back).await?;
-        let ports = (front.peer_addr()?.port(), front.local_addr()?.port());
+        let source = front.peer_addr()?.port();
+        let destination = front.local_addr()?.port();
         let processes = self.processes.lock().unwrap().clone();
-        let from = tokio::task::spawn_blocking(move || owner(ports, &processes))
+        let from = tokio::task::spawn_blocking(move || owner(source, destination, &processes))
             .await?
             .ok_or(io::ErrorKind::NotFound)?;
         front.set_nodelay(true)?;
         back.set_nodelay(true)?;
 
-        let front = front.split();
-        let back = back.split();
+        let (front_read, front_write) = front.split();
+        let (back_read, back_write) = back.split();
         tokio::try_join!(
-            self.copy((from, to), front.0, back.1),
-            self.copy((from, to), back.0, front.1)
+            self.copy(from, to, front_read, back_write),
+            self.copy(from, to, back_read, front_write)
         )
         .map(drop)
     }
 
     async fn copy(
         &self,
-        cable: (u64, u64),
+        from: u64,
+        to: u64,
         mut source: ReadHalf<'_>,
         mut sink: WriteHalf<'_>,
     ) -> io::Result<()> {
@@ -119,7 +123,10 @@ impl Cables {
         let mut cut = self.cut.subscribe();
         loop {
             let read = source.read(&mut buffer).await;
-            cut.wait_for(|cut| !cut.contains(&cable)).await.map(drop).map_err(io::Error::other)?;
+            cut.wait_for(|cut| !cut.contains(&(from, to)))
+                .await
+                .map(drop)
+                .map_err(io::Error::other)?;
             match read? {
                 0 => return sink.shutdown().await,
                 length => sink.write_all(&buffer[..length]).await?,
@@ -130,7 +137,7 @@ impl Cables {
 
 /// The server that owns the socket between these two ports. All servers share one IP address, so
 /// only the kernel can tell.
-fn owner((source, destination): (u16, u16), processes: &BTreeMap<u64, u32>) -> Option<u64> {
+fn owner(source: u16, destination: u16, processes: &BTreeMap<u64, u32>) -> Option<u64> {
     let filter = format!("sport = :{source} and dport = :{destination}");
     let listed = std::process::Command::new("ss")
         .args(["-4tneH", "state", "established", &filter])

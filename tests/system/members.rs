@@ -29,9 +29,11 @@ fn members(servers: &Servers, at: u64) -> Vec<Value> {
 fn wait_for_voters(servers: &Servers, at: u64, ids: &[u64]) {
     servers.wait_until(&format!("{ids:?} are the members, and healthy"), |_| {
         let voter = |member: &Value| {
-            member["id"]
-                .as_u64()
-                .filter(|_| member["healthy"] == true && member["state"] == "voter")
+            if member["healthy"] == true && member["state"] == "voter" {
+                member["id"].as_u64()
+            } else {
+                None
+            }
         };
         members(servers, at).iter().map(voter).eq(ids.iter().copied().map(Some))
     });
@@ -344,7 +346,9 @@ fn server_without_a_majority_is_not_ready_until_it_has_one_again() {
     let last = servers.leader();
     let client = servers.at(last);
     let others = servers.others(last);
-    others.iter().for_each(|server| servers.kill(*server));
+    for server in &others {
+        servers.kill(*server);
+    }
     client.wait_until("it is not ready", |client| {
         client.request(Method::GET, "/readyz", |request| request).unwrap().0 == 503
     });

@@ -122,7 +122,9 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
             let process = if victim == Victim::Runner { RUNNER } else { "server-1" };
             servers.kill(process);
             // In half of the cases the phase ends while the victim is down.
-            if let Some(waiting) = waiting.filter(|_| dice.below(100) < 50) {
+            if let Some(waiting) = waiting
+                && dice.below(100) < 50
+            {
                 let running = shims();
                 Dev::kill(waiting);
                 client.wait_until("the phase has ended", |_| {

@@ -27,9 +27,9 @@ struct Bug<'a> {
 impl Bug<'_> {
     fn switch(&self, is_on: bool) {
         let Some(bug) = self.planted else { return };
-        (1..=3).for_each(|server| {
-            self.servers.inject(server, &format!("planted-bug::{bug:?}"), is_on.into())
-        });
+        for server in 1..=3 {
+            self.servers.inject(server, &format!("planted-bug::{bug:?}"), is_on.into());
+        }
     }
 }
 
@@ -53,9 +53,13 @@ fn assert_catches(
 
 /// Makes a write, waits until all servers have it, and returns the leader.
 fn settle(servers: &Servers, register: &Register) -> u64 {
-    (1..=3).for_each(|server| servers.wait_ready(server));
+    for server in 1..=3 {
+        servers.wait_ready(server);
+    }
     register.write_until_acknowledged(&servers.at(1));
-    (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
+    for server in 1..=3 {
+        register.read_until_answered(&servers.at(server));
+    }
     servers.leader()
 }
 
@@ -81,7 +85,9 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
 
             for server in 1..=3 {
                 servers.kill(server);
-                folders(server).iter().for_each(|(live, kept)| copy(live, kept));
+                for (live, kept) in &folders(server) {
+                    copy(live, kept);
+                }
                 servers.restart(server);
             }
 
@@ -89,9 +95,13 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
             // The bug is on for this write only. If a single server lost data that it had
             // acknowledged, the others would detect that and the server would stop.
             bug.switch(true);
-            (1..=3).for_each(|server| servers.delay_disk(server, STALLED_MS));
+            for server in 1..=3 {
+                servers.delay_disk(server, STALLED_MS);
+            }
             register.write(&servers.at(leader), None);
-            (1..=3).for_each(|server| servers.kill(server));
+            for server in 1..=3 {
+                servers.kill(server);
+            }
             bug.switch(false);
 
             for server in 1..=3 {
@@ -102,7 +112,9 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
                 servers.delay_disk(server, 0);
                 servers.restart(server);
             }
-            (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
+            for server in 1..=3 {
+                register.read_until_answered(&servers.at(server));
+            }
             register.check().and_then(|()| servers.compare_chains())
         },
     );

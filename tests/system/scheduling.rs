@@ -82,9 +82,9 @@ fn second_runner_reproduces_an_artifact_or_says_that_it_differs_and_dependents_a
     repo.push(&client, "code");
     let [first, rolled] = ["shop", "dice"]
         .map(|pipeline| assert_built_once(&client, &client.newest_build(pipeline, 0)));
-    ["runners/runner-1", "runners/runner-2"]
-        .iter()
-        .for_each(|runner| wait_for(&client, runner, "state", "ready"));
+    for runner in ["runners/runner-1", "runners/runner-2"].iter() {
+        wait_for(&client, runner, "state", "ready");
+    }
 
     let differs = client.swell(&["build", "dice", "--verify"]);
     assert!(

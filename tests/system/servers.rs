@@ -128,8 +128,12 @@ impl Servers {
             servers.add_server();
         }
 
-        (1..=setup.runners).for_each(|number| servers.add_runner(number, None));
-        (1..=setup.agents).for_each(|number| servers.add_agent(number, None));
+        for number in 1..=setup.runners {
+            servers.add_runner(number, None);
+        }
+        for number in 1..=setup.agents {
+            servers.add_agent(number, None);
+        }
         if setup.gateway {
             servers.add_gateway(None);
         }
@@ -306,7 +310,9 @@ impl Servers {
             .stderr(self.client.open_log(&name))
             .spawn()
             .unwrap();
-        if let (Some(links), Some(server)) = (&self.links, number_of(&name)) {
+        if let Some(links) = &self.links
+            && let Some(server) = number_of(&name)
+        {
             links.set_process(server, child.id());
         }
         self.lock().insert(name, Process { command, child, is_paused: false });
@@ -611,7 +617,9 @@ impl Drop for Servers {
         }
 
         let names: Vec<String> = self.lock().keys().cloned().collect();
-        names.iter().for_each(|name| self.kill(name.as_str()));
+        for name in &names {
+            self.kill(name.as_str());
+        }
         let data = self.client.data();
         end_containers(&data);
         self.client.processes(&[&data.to_string_lossy()]).into_iter().for_each(Dev::kill);

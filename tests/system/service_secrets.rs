@@ -260,7 +260,9 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
 
     client.ok(&["backup", "keygen", "recovery"]);
     client.ok(&["backup", "create", "backup", "--to", "recovery.pub"]);
-    (1..=3).for_each(|server: u64| servers.kill(server));
+    for server in 1..=3_u64 {
+        servers.kill(server);
+    }
     servers.kill_machine("web-1");
     assert!(instances_below(&client, &servers.data("web-1")).is_empty());
     servers.restart("web-1");

@@ -107,7 +107,9 @@ impl Shop {
         fs::create_dir_all(&source).unwrap();
         fs::write(source.join("README"), "").unwrap();
         let repo = Repo::of(self.client.folder.path(), "shop", &source);
-        files.iter().for_each(|(path, content)| _ = repo.write(path, content));
+        for (path, content) in files {
+            repo.write(path, content);
+        }
         repo
     }
 

@@ -9,11 +9,15 @@ use crate::{
 fn servers_whose_disks_are_too_slow_to_elect_say_so_and_elect_with_a_longer_timeout() {
     let servers = Servers::start(Setup::default());
     let register = Register::create(&servers.at(1));
-    (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
+    for server in 1..=3 {
+        register.read_until_answered(&servers.at(server));
+    }
     let first = servers.leader();
     let others = servers.others(first);
     // The delay is longer than a candidate waits for a vote.
-    (1..=3).for_each(|server| servers.delay_disk(server, 600));
+    for server in 1..=3 {
+        servers.delay_disk(server, 600);
+    }
     servers.kill(first);
     servers.wait_until("a server names the cause", |_| {
         others.iter().any(|server| servers.log(*server).contains("disk is too slow"))

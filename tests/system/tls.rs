@@ -30,11 +30,14 @@ struct Person {
 }
 
 /// A running command that follows a stream of output. Killed when dropped.
-struct Follower(Child, PathBuf);
+struct Follower {
+    child: Child,
+    output: PathBuf,
+}
 
 impl Follower {
     fn lines(&self) -> Vec<Value> {
-        fs::read_to_string(&self.1)
+        fs::read_to_string(&self.output)
             .unwrap()
             .lines()
             .filter_map(|line| serde_json::from_str(line).ok())
@@ -55,8 +58,8 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
+        self.child.kill().ok();
+        self.child.wait().ok();
     }
 }
 
@@ -75,14 +78,12 @@ impl Person {
     fn follows(&self, words: &str) -> Follower {
         let file = self.client.folder.path().join(words);
         let mut command = self.command(&format!("{words} --follow --json"));
-        Follower(
-            command
-                .stdout(fs::File::create(&file).unwrap())
-                .stderr(self.client.open_log(words))
-                .spawn()
-                .unwrap(),
-            file,
-        )
+        let child = command
+            .stdout(fs::File::create(&file).unwrap())
+            .stderr(self.client.open_log(words))
+            .spawn()
+            .unwrap();
+        Follower { child, output: file }
     }
 
     /// Pushes to the first server with the git settings in `said`, the output of

@@ -129,9 +129,13 @@ impl<'a> Turn<'a> {
     }
 
     fn kill(&mut self, servers: &[u64]) {
-        servers.iter().for_each(|server| self.servers.kill(*server));
+        for server in servers {
+            self.servers.kill(*server);
+        }
         self.last();
-        servers.iter().for_each(|server| self.servers.restart(*server));
+        for server in servers {
+            self.servers.restart(*server);
+        }
     }
 
     fn pause(&mut self, server: u64) {
@@ -218,7 +222,9 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
                 inject(work, FLEET_FAULTS, dice(1), end, || ());
             });
             inject(work, SERVER_FAULTS, dice(0), end, || {
-                (1..=3).for_each(|server| work.servers.wait_ready(server))
+                for server in 1..=3 {
+                    work.servers.wait_ready(server);
+                }
             });
         });
 

@@ -19,7 +19,7 @@ use swell_security::hook_signatures::verify;
 
 use crate::{
     faults::{Dice, number_from},
-    forges::{Forges, HOOK_SECRET, PROVIDERS, TOKEN, deliver, push_event},
+    forges::{Forges, HOOK_SECRET, PROVIDERS, TOKEN, Webhook, deliver, push_event},
     harness::{Client, git, require_root},
     servers::{Servers, Setup},
 };
@@ -139,9 +139,13 @@ fn corpus_of_deliveries_is_accepted_or_refused_as_its_index_says() {
             None => status == 401,
         };
 
-        wrong.extend((!is_right).then(|| {
-            format!("{number} {}: {}, but {status} {answer}", field("file"), field("expect"))
-        }));
+        if !is_right {
+            wrong.push(format!(
+                "{number} {}: {}, but {status} {answer}",
+                field("file"),
+                field("expect")
+            ));
+        }
     }
     eprintln!("{} of {} deliveries as expected", entries.len() - wrong.len(), entries.len());
     assert!(wrong.is_empty() && !entries.is_empty(), "{wrong:#?}");
@@ -205,12 +209,16 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     built(&server, "shop", &pushed, "ready-to-deploy");
     let form = format!("payload=%7B%22ref%22:+%22{trunk}%22,%22after%22:%22{old_fork}%22%7D");
     assert_eq!(
-        deliver(&server, "github/shop", ("push", form)),
+        deliver(&server, "github/shop", Webhook { event: "push", body: form }),
         Some(202),
         "a lie, which builds nothing"
     );
     assert!(matches!(
-        deliver(&server, "github/shop", ("push", " ".repeat((25 << 20) + 1))),
+        deliver(
+            &server,
+            "github/shop",
+            Webhook { event: "push", body: " ".repeat((25 << 20) + 1) }
+        ),
         Some(413) | None
     ));
 
@@ -219,7 +227,10 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     register(&server, &forges, "github");
     let pull = json!({ "number": 1, "state": "open", "head": { "repo": { "id": 2 } }, "base": { "repo": { "id": 1 } } });
     let body = json!({ "pull_request": pull, "repository": { "full_name": "team/shop" } });
-    assert_eq!(deliver(&server, "github", ("pull_request", body.to_string())), Some(202));
+    assert_eq!(
+        deliver(&server, "github", Webhook { event: "pull_request", body: body.to_string() }),
+        Some(202)
+    );
     has_status(&old_fork, "failure");
 
     // Nothing is delivered from here on.
@@ -276,7 +287,7 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
 
             // One delivery in ten is lost, including the last of each round. Another one in ten is
             // followed by a late delivery of an older commit.
-            let late = before.filter(|_| number % 10 == 4);
+            let late = if number % 10 == 4 { before } else { None };
             for commit in (number % 10 != 9).then_some(head).into_iter().chain(late) {
                 let hook = if number % 2 == 0 {
                     provider.to_owned()
@@ -300,7 +311,9 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
         servers.restart(servers.leader());
         kills += 1;
         let returned = Instant::now();
-        (1..=3).for_each(|server| servers.wait_ready(server));
+        for server in 1..=3 {
+            servers.wait_ready(server);
+        }
         for (provider, head) in &heads {
             built(&servers.at(1), provider, head, "ready-to-deploy");
         }

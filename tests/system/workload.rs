@@ -49,7 +49,9 @@ impl Workload {
         let register = Register::create(&first);
         let ledger = Mutex::new(Ledger::of(kinds));
         let work = &Self { servers, register, ledger, pushers, versions: AtomicU64::new(1) };
-        (0..PIPELINES.len()).for_each(|pipeline| work.push(pipeline, 1, Version::Good));
+        for pipeline in 0..PIPELINES.len() {
+            work.push(pipeline, 1, Version::Good);
+        }
         work.assert_right_endings(1);
 
         let users = Traffic::start_on_all(first.gateway, &PIPELINES.map(host), 1);
@@ -76,9 +78,9 @@ impl Workload {
         for server in work.servers.numbers() {
             work.register.read_until_answered(&work.servers.at(server));
             work.register.write_until_acknowledged(&work.servers.at(server));
-            work.pushers.iter().for_each(|pusher| {
-                pusher.lock().unwrap().assert_nothing_repeated(&work.servers.at(server))
-            });
+            for pusher in &work.pushers {
+                pusher.lock().unwrap().assert_nothing_repeated(&work.servers.at(server));
+            }
         }
         work.register
             .check()
@@ -86,7 +88,9 @@ impl Workload {
             .unwrap_or_else(|why| panic!("{why}"));
         let log = first.log();
         assert_eq!(log.lines().find(|line| line.contains("panicked at")), None);
-        work.register.kinds().into_iter().for_each(|kind| ledger.injected(kind, 1));
+        for kind in work.register.kinds() {
+            ledger.injected(kind, 1);
+        }
         ledger.assert_complete();
     }
 
@@ -120,6 +124,8 @@ impl Workload {
 
     #[track_caller]
     pub fn assert_right_endings(&self, server: u64) {
-        (0..PIPELINES.len()).for_each(|pipeline| self.assert_right_ending(pipeline, server));
+        for pipeline in 0..PIPELINES.len() {
+            self.assert_right_ending(pipeline, server);
+        }
     }
 }

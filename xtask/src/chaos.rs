@@ -145,8 +145,12 @@ fn sum(ledger: &str) -> Result<Summed> {
 fn shown(summed: &Summed) -> Table {
     let mut table = Table::new(&[("WHAT", Align::Left), ("TIMES", Align::Right)]);
     let mut row = |what: String, times: u64| table.push(vec![what, times.to_string()]);
-    summed.injected.iter().for_each(|(kind, times)| row(kind.clone(), *times));
-    summed.endings.iter().for_each(|(ending, times)| row(format!("rollout {ending}"), *times));
+    for (kind, times) in &summed.injected {
+        row(kind.clone(), *times);
+    }
+    for (ending, times) in &summed.endings {
+        row(format!("rollout {ending}"), *times);
+    }
     row("request sent".to_owned(), summed.requests);
     row("request failed".to_owned(), summed.failed);
     table

@@ -294,7 +294,9 @@ impl Fleet {
 impl Drop for Fleet {
     /// Also stops the services, which would outlive their agents.
     fn drop(&mut self) {
-        self.agents.iter().for_each(|agent| drop(agent.halt(false)));
+        for agent in &self.agents {
+            drop(agent.halt(false));
+        }
         let listed = |folder: PathBuf| {
             std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
         };

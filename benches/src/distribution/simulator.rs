@@ -86,7 +86,9 @@ impl Scenario {
             world.transfer(step_ms);
             world.announce();
             if world.now as f64 >= self.bound_ms() / 2.0 {
-                world.targets.iter_mut().for_each(|target| target.is_dead = target.will_die);
+                for target in &mut world.targets {
+                    target.is_dead = target.will_die;
+                }
             }
             first_ms = first_ms.or(world
                 .targets
@@ -180,7 +182,9 @@ impl World {
         for zone in 0..zones {
             let members = zone * scenario.targets_each..(zone + 1) * scenario.targets_each;
             let mut neighborhood = Neighborhood::default();
-            members.clone().for_each(|number| neighborhood.insert(number as u32));
+            for number in members.clone() {
+                neighborhood.insert(number as u32);
+            }
             for number in members {
                 let is_one_in =
                     |many: usize, place: usize| many > 0 && number % many == place % many;
@@ -303,7 +307,9 @@ impl World {
         for (cache, request) in pulls {
             self.enqueue(origin, cache, request);
         }
-        refused.into_iter().for_each(|transfer| self.end(transfer, Outcome::Busy));
+        for transfer in refused {
+            self.end(transfer, Outcome::Busy);
+        }
     }
 
     /// Divides each sender's link evenly among its transfers. If a receiver cannot take that much,
@@ -356,9 +362,9 @@ impl World {
             .links
             .iter_mut()
             .flat_map(|link| link.uploads.extract_if(.., |transfer| transfer.left < 1.0));
-        done.collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|transfer| self.end(transfer, Outcome::Received));
+        for transfer in done.collect::<Vec<_>>() {
+            self.end(transfer, Outcome::Received);
+        }
     }
 
     fn end(&mut self, Transfer { to, request, .. }: Transfer, outcome: Outcome) {
@@ -378,7 +384,8 @@ impl World {
             if !target.has_unannounced || self.now < target.announced_at + ANNOUNCE_EVERY_MS {
                 continue;
             }
-            (target.has_unannounced, target.announced_at) = (false, self.now);
+            target.has_unannounced = false;
+            target.announced_at = self.now;
             let has = target.selector.pieces().clone();
             for neighbor in target.neighbors.clone() {
                 let neighbor = &mut self.targets[neighbor as usize];

@@ -77,10 +77,10 @@ fn row(argument: &Arg) -> Vec<String> {
     if let Some(variable) = argument.get_env() {
         meaning += &format!(" Variable: `{}`.", variable.to_string_lossy());
     }
-    let short = argument
-        .get_short()
-        .filter(|_| argument.get_long().is_some())
-        .map(|short| format!("-{short}, "));
+    let short = match argument.get_short() {
+        Some(short) if argument.get_long().is_some() => Some(format!("-{short}, ")),
+        _ => None,
+    };
     vec![format!("`{}{argument}`", short.unwrap_or_default()), meaning]
 }
 

@@ -61,10 +61,10 @@ fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>
     for (inner, header) in sections {
         // Some descriptions begin with the table's header.
         let about = description(inner);
-        let about = about
-            .split_once("`: ")
-            .filter(|_| about.starts_with('`'))
-            .map_or(about, |(_, rest)| rest);
+        let about = match about.split_once("`: ") {
+            Some((_, rest)) if about.starts_with('`') => rest,
+            _ => about,
+        };
         let level = if prefix.is_empty() { "##" } else { "###" };
         blocks.extend([format!("{level} `{header}`"), prose(&capitalized(about))]);
         describe(root, &format!("{}.", header.trim_matches(['[', ']'])), inner, blocks);

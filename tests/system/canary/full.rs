@@ -61,7 +61,9 @@ fn six_targets_behind_two_gateways_end_right_though_the_leader_is_killed_during_
     servers.add_runner(1, None);
     servers.add_gateway(Some(one));
     servers.add_gateway_at("second-gateway", second, Some(other));
-    (1..=6).for_each(|number| servers.add_agent(number, None));
+    for number in 1..=6 {
+        servers.add_agent(number, None);
+    }
     let client = servers.at(one);
     client.wait_for_agents(6);
     let mut shop = Shop::deployed(&client);
@@ -81,14 +83,18 @@ fn six_targets_behind_two_gateways_end_right_though_the_leader_is_killed_during_
         let rollout = shop.ended(&client);
         if behavior.failing > 0.0 {
             assert_failed_first_bake(&rollout, "failed");
-            users.iter().for_each(|users| shop.assert_gone(&client, users));
+            for users in &users {
+                shop.assert_gone(&client, users);
+            }
         } else {
             assert_eq!(
                 (&rollout["state"], &rollout["not_judged"]),
                 (&"deployed".into(), &Value::Null),
                 "{rollout:#}"
             );
-            users.iter().for_each(|users| assert_all_get(&client, users, &shop.page()));
+            for users in &users {
+                assert_all_get(&client, users, &shop.page());
+            }
             assert_eq!(users.each_ref().map(|users| users.so_far().failures.len()), failures);
         }
         servers.restart(leader);
@@ -146,7 +152,9 @@ fn user_changes_release_once_and_only_testers_choose_theirs() {
         };
         let rollout = shop.rollout_when(&dev, &format!("{share}% of the traffic"), is_baking);
         for _ in 0..3 {
-            (0..200).for_each(|user| met.entry(user).or_default().push(page_of(&dev, user)));
+            for user in 0..200 {
+                met.entry(user).or_default().push(page_of(&dev, user));
+            }
         }
         on_new.push(met.values().filter(|pages| pages.last().unwrap() == "shop 2\n").count());
 

@@ -154,7 +154,10 @@ auto = ["main"]
         client.wait_until(&format!("the rollout of {release} has {what}"), |client| {
             let listed = client.try_get("/v1/rollouts?pipeline=shop&limit=1").unwrap_or_default();
             let newest = &listed["items"][0];
-            let id = newest["id"].as_str().filter(|_| newest["release"] == release);
+            if newest["release"] != release {
+                return false;
+            }
+            let id = newest["id"].as_str();
             let Some(shown) = id.and_then(|id| client.try_get(&format!("/v1/rollouts/{id}")))
             else {
                 return false;
@@ -235,13 +238,14 @@ pub fn assert_all_get(client: &Client, users: &Traffic, page: &str) {
         let met = users.so_far();
         (met.pages.get(page).copied().unwrap_or(0), met.requests())
     };
-    let mut since = count();
+    let (mut matching_before, mut all_before) = count();
     client.wait_until(&format!("100 answers in a row are `{page}`"), |_| {
-        let now = count();
-        if now.0 - since.0 != now.1 - since.1 {
-            since = now;
+        let (matching, all) = count();
+        if matching - matching_before != all - all_before {
+            matching_before = matching;
+            all_before = all;
         }
-        now.0 - since.0 >= 100
+        matching - matching_before >= 100
     });
 }
 

@@ -49,14 +49,14 @@ impl Fleet {
     pub fn of_one_zone(setup: Setup, agents: u8, upload_rate: &str) -> Self {
         let mut fleet = Self::start(setup);
         fleet.add("cache", "eu", "a", &format!("--cache=100MiB --upload-rate={upload_rate}"));
-        (1..=agents).for_each(|number| {
+        for number in 1..=agents {
             fleet.add(
                 &format!("web-{number}"),
                 "eu",
                 "a",
                 &format!("--label=role=web --upload-rate={upload_rate}"),
-            )
-        });
+            );
+        }
         fleet.wait_for_agents();
         fleet
     }

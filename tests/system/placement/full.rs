@@ -144,14 +144,18 @@ impl Databases {
 
     fn lose_targets(&self, servers: &Servers) {
         let targets = self.targets();
-        targets.iter().for_each(|target| servers.kill_machine(target));
+        for target in &targets {
+            servers.kill_machine(target);
+        }
         servers.wait_until("both targets are lost", |_| {
             self.store.health()["summary"].as_str().unwrap().matches("which is lost").count() == 2
         });
         assert_eq!(self.store.health()["state"], "down");
         assert_eq!(self.counts(), [None, None]);
 
-        targets.iter().for_each(|target| servers.restart(target.as_str()));
+        for target in &targets {
+            servers.restart(target.as_str());
+        }
         servers.wait_until("both answer", |_| !self.counts().contains(&None));
         self.assert_intact("a loss");
     }

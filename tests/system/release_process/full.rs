@@ -17,12 +17,14 @@ fn with_restarts(servers: &Servers, test: impl FnOnce()) {
             while ended.recv_timeout(std::time::Duration::from_millis(500))
                 == Err(mpsc::RecvTimeoutError::Timeout)
             {
-                servers
-                    .numbers()
-                    .into_iter()
-                    .filter(|server| servers.exit(*server).is_some())
-                    .for_each(|server| servers.restart(server));
-                servers.exit("web-1").into_iter().for_each(|_| servers.restart("web-1"));
+                for server in
+                    servers.numbers().into_iter().filter(|server| servers.exit(*server).is_some())
+                {
+                    servers.restart(server);
+                }
+                if servers.exit("web-1").is_some() {
+                    servers.restart("web-1");
+                }
             }
         });
         let _alive = alive;
@@ -76,13 +78,17 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
         // Each server in turn dies before or after it commits a start. Then the leader dies while
         // the command runs.
         for point in ["task::before_step", "task::after_step"] {
-            servers.numbers().into_iter().for_each(|server| servers.inject(server, point, 1));
+            for server in servers.numbers() {
+                servers.inject(server, point, 1);
+            }
             let rollout = shop.deploy(&file(""));
             let call = ledger.next();
             servers.kill(servers.leader());
             call.exit(0);
             ends(&rollout);
-            servers.numbers().into_iter().for_each(|server| servers.wait_ready(server));
+            for server in servers.numbers() {
+                servers.wait_ready(server);
+            }
         }
 
         let rollout = shop.deploy(&file(""));
@@ -171,7 +177,9 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
     dev.swell(&["env", "create", "production"]);
     let shop = Project::create(&dev, "shop");
     let file = format!("{IDLE}[deploy.production]\nauto = ['main']\n");
-    (0..2).for_each(|_| shop.deployed(&file));
+    for _ in 0..2 {
+        shop.deployed(&file);
+    }
     assert!(
         dev.fails(&["run", "shop", "--", "true"], 1)
             .contains("this target's policy forbids `swell run`")
@@ -256,7 +264,9 @@ fn openfeature_sdk_sees_changes_keeps_its_value_without_servers_and_reads_only_i
     fs::write(out.join("reader.py"), FLAG_READER).unwrap();
     let file = "[service.app]\ncommand = ['python3', 'reader.py']\nports.http = 'auto'\nhealth = { command = ['true'], min_healthy = '3s' }";
     let file = file.replace("ports.http", "env.PORT = '${port.http}'\nports.http");
-    ["shop", "blog"].into_iter().for_each(|name| Project::create(&client, name).deployed(&file));
+    for name in ["shop", "blog"] {
+        Project::create(&client, name).deployed(&file);
+    }
     let target = client.get("/v1/targets/web-1");
     let port_of = |name: &str| {
         let observed = target["observations"]

@@ -87,9 +87,9 @@ impl Authority {
 
 impl Drop for Authority {
     fn drop(&mut self) {
-        self.processes
-            .iter_mut()
-            .for_each(|process| _ = process.kill().and_then(|()| process.wait()));
+        for process in &mut self.processes {
+            _ = process.kill().and_then(|()| process.wait());
+        }
     }
 }
 

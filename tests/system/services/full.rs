@@ -77,13 +77,13 @@ fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects(
 fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_lost_one() {
     require_root();
     let servers = Servers::start(Setup { servers: 1, gateway: true, ..Setup::default() });
-    (1..=4).for_each(|number| {
+    for number in 1..=4 {
         servers.add_agent_with(
             number,
             &[if number <= 2 { "--label=role=jobs" } else { "--label=role=web" }],
             None,
-        )
-    });
+        );
+    }
     let client = servers.at(1);
     let shop = Shop::create(&servers.at(1));
     client.wait_for_agents(4);

@@ -108,7 +108,9 @@ fn show(options: &Options) -> Result<()> {
     )?;
     let repository = Repository::create(&root.join("examples/hello"), &folder.join("hello"))?;
     let unisolated = isolation(&cluster);
-    unisolated.iter().for_each(|line| println!("  !! {line}"));
+    for line in &unisolated {
+        println!("  !! {line}");
+    }
 
     let is_watched = std::io::stdout().is_terminal();
     print_dashboard_link(&cluster)?;
@@ -168,7 +170,9 @@ fn show(options: &Options) -> Result<()> {
     let versions =
         [(first_page, first), ("hello 2".to_owned(), second), ("hello 3".to_owned(), bad)];
     show_placement(&cluster, &versions, &met)?;
-    unisolated.iter().for_each(|line| println!("  !! {line}"));
+    for line in &unisolated {
+        println!("  !! {line}");
+    }
     let other = met
         .failures
         .iter()
@@ -311,8 +315,8 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
         let build = &builds["items"][0];
         let rollouts = cluster.get("/v1/rollouts?limit=100")?;
         let rollouts = rollouts["items"].as_array().cloned().unwrap_or_default();
-        let now = match rollouts.first().filter(|_| rollouts.len() > before) {
-            Some(listed) => {
+        let now = match rollouts.first() {
+            Some(listed) if rollouts.len() > before => {
                 let rollout = cluster.get(&format!("/v1/rollouts/{}", text(listed, "id")))?;
                 format!(
                     "rollout {}: {}{}",
@@ -321,8 +325,8 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
                     wave(&rollout)
                 )
             }
-            None if build.is_null() => String::new(),
-            None => format!("build {}: {}", text(build, "id"), text(build, "state")),
+            _ if build.is_null() => String::new(),
+            _ => format!("build {}: {}", text(build, "id"), text(build, "state")),
         };
 
         if now != last {

@@ -63,9 +63,12 @@ pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Res
     steps::run(inside("cp -r -t .").args(SHIPPED.map(|name| steps::root().join(name))))?;
     write_help(binary, &folder.join("share"))?;
 
-    let libseccomp = (!loads_libseccomp(binary)?)
-        .then(|| steps::output(&mut inside("pkg-config --modversion libseccomp")));
-    let sbom = sbom::create(&version, contents, libseccomp.transpose()?)?;
+    let libseccomp = if loads_libseccomp(binary)? {
+        None
+    } else {
+        Some(steps::output(&mut inside("pkg-config --modversion libseccomp"))?)
+    };
+    let sbom = sbom::create(&version, contents, libseccomp)?;
     fs::write(folder.join("sbom.cdx.json"), format!("{sbom:#}\n"))?;
     fs::write(folder.join(licenses::FILE), licenses::create(&sbom, contents)?)?;
     steps::run(inside("openssl pkey -pubout -out release.pub -in").arg(key))?;

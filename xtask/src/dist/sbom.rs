@@ -14,9 +14,11 @@ pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) ->
     let mut add = |kind: &str, name: &str, version: &str, license: &str| {
         let purl =
             format!("pkg:{kind}/{}@{}", name.replace('@', "%40"), version.replace('+', "%2B"));
-        let licenses = Vec::from_iter(
-            (!license.is_empty()).then(|| json!({ "expression": license.replace('/', " OR ") })),
-        );
+        let licenses = if license.is_empty() {
+            Vec::new()
+        } else {
+            vec![json!({ "expression": license.replace('/', " OR ") })]
+        };
         components.insert(
             purl.clone(),
             json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licenses }),

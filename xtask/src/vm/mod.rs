@@ -36,9 +36,13 @@ impl Options {
         loop {
             match arguments {
                 [] => return Ok(options),
-                ["--short", rest @ ..] => (options.is_short, arguments) = (true, rest),
+                ["--short", rest @ ..] => {
+                    options.is_short = true;
+                    arguments = rest;
+                }
                 ["--binary", path, rest @ ..] => {
-                    (options.binary, arguments) = (Some(absolute(path)?), rest)
+                    options.binary = Some(absolute(path)?);
+                    arguments = rest;
                 }
                 [other, ..] => {
                     return Err(

@@ -70,9 +70,9 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
         scope.spawn(|| {
             let ended = ended;
             while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
-                [2, 3]
-                    .into_iter()
-                    .for_each(|gateway| drop(visit(&root, at(gateway, https)).unwrap()));
+                for gateway in [2, 3] {
+                    drop(visit(&root, at(gateway, https)).unwrap());
+                }
             }
         });
         let _keep_going = keep_going;
@@ -84,7 +84,9 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
     assert_eq!(servers.log("pebble").matches("Issued certificate serial").count(), 2);
 
     let renewed = served();
-    servers.numbers().into_iter().for_each(|server| servers.kill(server));
+    for server in servers.numbers() {
+        servers.kill(server);
+    }
     servers.restart("gateway-2");
     client.wait_until("it serves again", |_| served() == renewed);
     for name in ["gateway-4", "gateway-5"] {

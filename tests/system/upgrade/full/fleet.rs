@@ -141,8 +141,12 @@ impl Site {
         }
 
         self.servers.install(SWELL.into());
-        (1..=3).for_each(|server| self.servers.upgrade(server));
-        (1..=3).for_each(|server| self.servers.wait_ready(server));
+        for server in 1..=3 {
+            self.servers.upgrade(server);
+        }
+        for server in 1..=3 {
+            self.servers.wait_ready(server);
+        }
     }
 
     #[track_caller]
@@ -178,7 +182,9 @@ fn first_version() -> (Site, Repo) {
     let api = site.service("shop", "api", "instances = 1");
     let shop = site.create("shop", &[web, store, api].concat());
     let blog = site.create("blog", &site.service("blog", "web", ""));
-    GATEWAYS.into_iter().for_each(|gateway| site.send_users(gateway));
+    for gateway in GATEWAYS {
+        site.send_users(gateway);
+    }
     site.get(STORE, "/rows/1");
 
     run(&client, "backup keygen key");
@@ -223,7 +229,9 @@ fn assert_old_machines_are_waited_for(site: &Site, target: &str) {
 }
 
 fn restore_first_backup(site: &Site) {
-    (1..=3).for_each(|server| site.servers.empty(server));
+    for server in 1..=3 {
+        site.servers.empty(server);
+    }
     let restore = offline(&site.servers, 1, "backup restore backup --key key --yes");
     assert_ends(restore, 0, "is the only one of generation");
 
@@ -284,7 +292,9 @@ fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
     wait_until_shop_is_attached(&site);
     assert_eq!(site.get(STORE, "/rows"), "/1/2");
     assert_eq!(site.get(WEB, "/secret"), SECRET);
-    GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
+    for gateway in GATEWAYS {
+        site.withdraw_users(gateway);
+    }
 }
 
 #[test]
@@ -296,11 +306,15 @@ fn backup_of_the_first_version_is_restored_before_its_fleet_is_upgraded() {
     site.servers.install(SWELL.into());
     restore_first_backup(&site);
     site.upgrade_gateway(GATEWAYS[0]);
-    TARGETS.into_iter().for_each(|target| site.upgrade_agent(target));
+    for target in TARGETS {
+        site.upgrade_agent(target);
+    }
     site.upgrade_gateway(GATEWAYS[1]);
     wait_until_shop_is_attached(&site);
 
     assert_eq!(site.shop_processes(), processes);
     assert_eq!(site.get(STORE, "/rows"), "/1");
-    GATEWAYS.into_iter().for_each(|gateway| site.withdraw_users(gateway));
+    for gateway in GATEWAYS {
+        site.withdraw_users(gateway);
+    }
 }
