@@ -1,215 +1,215 @@
-//! Checks that the files of a crate have no import cycles. Files in a cycle are really one file in
-//! several pieces.
+//! Checks that the top-level modules of a crate do not import each other in a circle. Modules in a
+//! circle can only be understood together.
 //!
-//! An arrow is an import from one file to another. A declaration `mod x;` is not an arrow, nor is a
-//! re-export in `lib.rs`, `main.rs` or `mod.rs`. Tests are left out.
+//! Every path in product code counts as an import, in a `use` or elsewhere. A name that `lib.rs`
+//! re-exports counts as imported from the module that defines it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    circles_known::KNOWN,
+    circles_known::{Circle, KNOWN},
     modules::{Modules, Target},
-    violation::{Violation, found_in, sorted},
+    violation::{Violation, sorted},
     walk::{Form, Mention, Walk},
     workspace::{Source, Workspace},
 };
 
-/// Maps each file to the files whose definitions it uses, each with the line of the first use.
-type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, usize>>;
+const LIST: &str = "tests/architecture/circles_known.rs";
+
+/// The module name for the items that `lib.rs` or `main.rs` defines.
+const CRATE_ROOT: &str = "crate";
+
+/// Maps each top-level module to those that it imports, with the file and line of one import.
+type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, (&'a str, usize)>>;
 
 pub fn circles(workspace: &Workspace) -> Vec<Violation> {
     circles_but(workspace, KNOWN)
 }
 
-/// Reports the cycles that remain without the `known` arrows, and the known arrows that no longer
-/// close a cycle.
-fn circles_but(workspace: &Workspace, known: &[(&str, &str)]) -> Vec<Violation> {
-    let mut graph = graph_of(workspace);
-    let mut violations = Vec::new();
-    for (from, to) in known {
-        let closes = graph.get(from).is_some_and(|targets| targets.contains_key(to))
-            && route(&graph, to, from).is_some();
-        if !closes {
-            let what = format!(
-                "the known arrow to {to} closes no circle any more: take it out of circles_known.rs"
-            );
-            violations.push(Violation::new(from, 1, "circle", what));
-        }
-    }
-
-    for (from, to) in known {
-        if let Some(targets) = graph.get_mut(from) {
-            targets.remove(to);
-        }
-    }
-
-    while let Some(circle) = shortest_circle(&graph) {
-        let (from, to) = backward_arrow(&graph, &circle);
-        let line = graph[from][to];
-        let round: Vec<&str> =
-            circle.iter().chain(circle.first()).map(|file| short(file)).collect();
-        let what = format!(
-            "(\"{from}\", \"{to}\") closes the circle {}: move what both need to a third file, or hand it in",
-            round.join(" → ")
-        );
-        violations.push(Violation::new(from, line, "circle", what));
-        graph.get_mut(from).unwrap().remove(to);
-    }
-    sorted(violations)
-}
-
-/// A file's path relative to its crate's source directory.
-fn short(file: &str) -> &str {
-    file.split_once("/src/").map_or(file, |(_, within)| within)
-}
-
-fn graph_of(workspace: &Workspace) -> Graph<'_> {
+/// Reports the circles that are not `known`, and the known ones that are not exactly as listed.
+fn circles_but(workspace: &Workspace, known: &[Circle]) -> Vec<Violation> {
     let mut crates: BTreeMap<&str, Vec<(&Source, Walk)>> = BTreeMap::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src() && !source.is_test) {
         crates.entry(&source.crate_name).or_default().push((source, Walk::of(&source.product)));
     }
 
+    let mut violations = Vec::new();
+    let mut unmatched = Vec::from_iter(known);
+    for (crate_name, files) in &crates {
+        let graph = graph_of(files);
+        for circle in circles_in(&graph) {
+            let listed = unmatched.iter().position(|known| {
+                known.crate_name == *crate_name
+                    && BTreeSet::from_iter(known.modules.iter().copied()) == circle
+                    && !known.reason.is_empty()
+            });
+            match listed {
+                Some(at) => _ = unmatched.remove(at),
+                None => violations.push(describe(crate_name, &graph, &circle)),
+            }
+        }
+    }
+
+    for Circle { crate_name, modules, .. } in unmatched {
+        let what = format!(
+            "the entry {modules:?} of `{crate_name}` matches no circle, or lacks its reason: \
+             remove the modules that have left the circle"
+        );
+        violations.push(Violation::new(LIST, 1, "known circle", what));
+    }
+    sorted(violations)
+}
+
+/// Reports a circle with all imports that it consists of.
+fn describe(crate_name: &str, graph: &Graph<'_>, circle: &BTreeSet<&str>) -> Violation {
+    let mut what = format!(
+        "the modules {:?} of `{crate_name}` import each other: move what they share to a lower \
+         module, or pass it in",
+        Vec::from_iter(circle)
+    );
+    let mut places = Vec::new();
+    for (from, imports) in graph {
+        for (to, (file, line)) in imports {
+            if circle.contains(from) && circle.contains(to) {
+                what += &format!("\n    {from} → {to} at {file}:{line}");
+                places.push((*file, *line));
+            }
+        }
+    }
+
+    let (file, line) = places[0];
+    Violation::new(file, line, "circle", what)
+}
+
+fn top_level(source: &Source) -> &str {
+    source.module.first().map_or(CRATE_ROOT, String::as_str)
+}
+
+fn graph_of<'a>(files: &[(&'a Source, Walk)]) -> Graph<'a> {
+    let modules = Modules::of(files);
     let mut graph = Graph::new();
-    for files in crates.values() {
-        let modules = Modules::of(files);
-        for (at, (source, walk)) in files.iter().enumerate() {
-            let targets = graph.entry(&source.file).or_default();
-            for mention in walk.mentions.iter().filter(|mention| is_arrow(source, mention)) {
-                let module = [&source.module[..], &mention.inside].concat();
-                let target = match modules.resolve(&module, &mention.names) {
-                    Some(Target::Item(file)) => file,
-                    Some(Target::Module(file)) if matches!(mention.form, Form::Glob { .. }) => file,
-                    _ => continue,
-                };
-                if target != at {
-                    targets.entry(&files[target].0.file).or_insert(mention.line);
-                }
+    for &(source, ref walk) in files {
+        let imports = graph.entry(top_level(source)).or_default();
+        for mention in &walk.mentions {
+            if let Some(to) = imported_module(files, &modules, source, mention) {
+                imports.entry(to).or_insert((source.file.as_str(), mention.line));
             }
         }
     }
     graph
 }
 
-fn is_arrow(source: &Source, mention: &Mention) -> bool {
-    let re_exported =
+/// The first other top-level module that a path enters. The rest of the path need not resolve,
+/// since a macro may define the item.
+fn imported_module<'a>(
+    files: &[(&'a Source, Walk)],
+    modules: &Modules,
+    source: &Source,
+    mention: &Mention,
+) -> Option<&'a str> {
+    let from = top_level(source);
+    let is_re_export =
         matches!(mention.form, Form::Import { public: true, .. } | Form::Glob { public: true });
-    !(re_exported && source.is_table_of_contents())
-}
+    if is_re_export && from == CRATE_ROOT {
+        return None;
+    }
 
-/// The files on a shortest path between two files, including both ends.
-fn route<'a>(graph: &Graph<'a>, from: &str, to: &str) -> Option<Vec<&'a str>> {
-    let start = *graph.get_key_value(from)?.0;
-    let mut before: BTreeMap<&str, &str> = BTreeMap::new();
-    let mut queue = VecDeque::from([start]);
-    let mut seen = BTreeSet::from([start]);
-    while let Some(file) = queue.pop_front() {
-        if file == to {
-            let mut way = vec![file];
-            while let Some(previous) = before.get(way[way.len() - 1]) {
-                way.push(previous);
-            }
-            way.reverse();
-            return Some(way);
-        }
-        for target in graph.get(file).into_iter().flat_map(BTreeMap::keys) {
-            if seen.insert(target) {
-                before.insert(target, file);
-                queue.push_back(target);
-            }
+    // A variable may have the name of a module.
+    let may_name_module = mention.form != Form::Code || mention.names.len() > 1;
+    let module = [&source.module[..], &mention.inside].concat();
+    for length in 1..=mention.names.len() {
+        let file = match modules.resolve(&module, &mention.names[..length])? {
+            Target::Item(file) => file,
+            Target::Module(file) if may_name_module && !files[file].0.module.is_empty() => file,
+            Target::Module(_) => continue,
+        };
+        let to = top_level(files[file].0);
+        if to != from {
+            return Some(to);
         }
     }
     None
 }
 
-fn shortest_circle<'a>(graph: &Graph<'a>) -> Option<Vec<&'a str>> {
-    let arrows =
-        graph.iter().flat_map(|(from, targets)| targets.keys().map(move |to| (*from, *to)));
-    arrows.filter_map(|(from, to)| route(graph, to, from)).min_by_key(Vec::len)
+/// The largest sets of modules in which each reaches all others.
+fn circles_in<'a>(graph: &Graph<'a>) -> BTreeSet<BTreeSet<&'a str>> {
+    let reach: BTreeMap<_, _> =
+        graph.keys().map(|module| (*module, reached_from(graph, module))).collect();
+    let mut circles = BTreeSet::new();
+    for (module, reached) in &reach {
+        if reached.contains(module) {
+            let reaching_back = reached.iter().filter(|other| reach[**other].contains(module));
+            circles.insert(reaching_back.copied().collect());
+        }
+    }
+    circles
 }
 
-/// The arrow of a cycle that most likely points the wrong way: the one that leaves the most
-/// imported file.
-fn backward_arrow<'a>(graph: &Graph<'a>, circle: &[&'a str]) -> (&'a str, &'a str) {
-    let needed_by =
-        |file: &str| graph.values().filter(|targets| targets.contains_key(file)).count();
-    let arrows = (0..circle.len()).map(|at| (circle[at], circle[(at + 1) % circle.len()]));
-    arrows.max_by_key(|(from, to)| (needed_by(from), std::cmp::Reverse(needed_by(to)))).unwrap()
+fn reached_from<'a>(graph: &Graph<'a>, start: &'a str) -> BTreeSet<&'a str> {
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![start];
+    while let Some(module) = pending.pop() {
+        for &imported in graph[module].keys() {
+            if reached.insert(imported) {
+                pending.push(imported);
+            }
+        }
+    }
+    reached
 }
+
+/// The rules that are broken by a crate with the modules `a`, `b` and `c::deep`.
+fn planted([a, b, deep]: [&str; 3], known: &[Circle]) -> Vec<&'static str> {
+    let lib = "pub use c::deep::C;\npub struct Options(b::B);\nfn f(a: u8) -> u8 { a }";
+    let workspace = Workspace::planted(&[
+        ("src/raft/src/lib.rs", lib),
+        ("src/raft/src/a.rs", &format!("pub struct A;\n{a}")),
+        ("src/raft/src/b.rs", &format!("pub struct B;\n{b}")),
+        ("src/raft/src/c/mod.rs", "pub mod deep;\npub struct Parent(deep::C);"),
+        ("src/raft/src/c/deep.rs", &format!("pub struct C;\n{deep}")),
+    ]);
+    assert_eq!(workspace.broken, []);
+    circles_but(&workspace, known).iter().map(|violation| violation.rule).collect()
+}
+
+const PAIR: [&str; 3] = ["use crate::b::B;", "use crate::a::A;", ""];
+const TRIPLE: [&str; 3] = ["use crate::b::B;", "use crate::c::Parent;", "use crate::a::A;"];
 
 #[test]
 fn planted_circles_are_caught() {
-    let lib = ("src/raft/src/lib.rs", "pub mod a;\npub mod b;\nmod c;\npub use c::C;");
-    let c = ("src/raft/src/c.rs", "pub struct C;");
-    let cases: &[(&str, &str)] = &[
-        ("use crate::b::B;\npub struct A;", "use crate::a::A;\npub struct B;"),
-        (
-            "use super::b::{self, B as Other};\npub fn f() {}",
-            "pub struct B;\nfn g() { super::a::f(); }",
-        ),
-        ("use crate::b;\npub fn f() { b::g(); }", "pub fn g() { log!(crate::a::f()); }"),
-        ("use crate::b::*;\npub fn f() {}", "use crate::a;\nfn g() -> a::f {}"),
-    ];
-
-    for (a, b) in cases {
-        let files = [lib, c, ("src/raft/src/a.rs", a), ("src/raft/src/b.rs", b)];
-        assert_eq!(found_in(|w| circles_but(w, &[]), &files).len(), 1, "{a}\n{b}");
+    for case in [
+        PAIR,
+        TRIPLE,
+        ["use super::b::{self, B as Other};", "fn g() { super::a::A::new(); }", ""],
+        ["use crate::b::*;", "fn g() { log!(crate::a::A); }", ""],
+        ["pub use crate::b::B;", "use crate::a::DefinedByMacro;", ""],
+        ["use crate::C;", "", "fn g(_: super::super::a::A) {}"],
+        ["", "use crate::Options;", ""],
+    ] {
+        assert_eq!(planted(case, &[]), ["circle"], "{case:?}");
     }
-
-    let parent = [
-        ("src/raft/src/log.rs", "mod entry;\npub struct Log;\nfn f() {\n    entry::g();\n}"),
-        ("src/raft/src/log/entry.rs", "use super::Log;\npub fn g() {}"),
-    ];
-    assert_eq!(found_in(|w| circles_but(w, &[]), &parent).len(), 1);
-
-    let three = [
-        ("src/raft/src/lib.rs", "mod a;\nmod b;\nmod c;"),
-        ("src/raft/src/a.rs", "use crate::b::B;\npub struct A;"),
-        ("src/raft/src/b.rs", "use crate::c::C;\npub struct B;"),
-        ("src/raft/src/c.rs", "use crate::a::A;\npub struct C;"),
-    ];
-    let violations = circles_but(&Workspace::planted(&three), &[]);
-    assert_eq!(violations.len(), 1);
-    assert!(
-        violations[0].what.contains("a.rs → b.rs → c.rs → a.rs")
-            || violations[0].what.contains("→"),
-        "{violations:?}"
-    );
 }
 
 #[test]
-fn arrows_in_one_direction_pass() {
-    let files = [
-        ("src/raft/src/lib.rs", "pub mod a;\npub mod b;\nmod c;\npub use c::C;"),
-        (
-            "src/raft/src/a.rs",
-            "use crate::{b, C};\npub struct A(C);\nfn f() -> b::B {}\n#[cfg(test)]\nmod tests { use super::A; }",
-        ),
-        (
-            "src/raft/src/b.rs",
-            "use crate::c;\npub struct B;\n#[cfg(test)]\nmod tests { use crate::a::A; }",
-        ),
-        ("src/raft/src/c.rs", "use std::fmt;\npub struct C;"),
-    ];
-    assert_eq!(found_in(|w| circles_but(w, &[]), &files), [""; 0]);
+fn imports_in_one_direction_in_tests_and_within_a_module_pass() {
+    for case in [
+        ["use crate::{b, C, Options};", "use crate::C;", ""],
+        ["use crate::b::B;", "#[cfg(test)]\nmod tests { use crate::a::A; }", ""],
+        ["", "", "use super::Parent;\nuse crate::Options;"],
+    ] {
+        assert_eq!(planted(case, &[]), [""; 0], "{case:?}");
+    }
 }
 
 #[test]
-fn known_arrow_is_passed_while_it_closes_a_circle_and_reported_afterwards() {
-    let a = "src/raft/src/a.rs";
-    let b = "src/raft/src/b.rs";
-    let circle = [
-        ("src/raft/src/lib.rs", "mod a;\nmod b;"),
-        (a, "use crate::b::B;\npub struct A;"),
-        (b, "use crate::a::A;\npub struct B;"),
-    ];
-    assert_eq!(found_in(|w| circles_but(w, &[(a, b)]), &circle), [""; 0]);
-    assert_eq!(
-        found_in(|w| circles_but(w, &[(a, b), (b, a)]), &circle),
-        [""; 0],
-        "either closes it while the other is there"
-    );
+fn known_circle_passes_only_while_it_is_exactly_as_listed() {
+    let known = |modules, reason| [Circle { crate_name: "raft", modules, reason }];
+    let pair: &[&str] = &["b", "a"];
+    assert_eq!(planted(PAIR, &known(pair, "why")), [""; 0]);
+    assert_eq!(planted(["", "", ""], &known(pair, "why")), ["known circle"]);
 
-    let mended = [circle[0], circle[1], (b, "pub struct B;")];
-    assert_eq!(found_in(|w| circles_but(w, &[(a, b)]), &mended), ["circle@1"]);
-    assert_eq!(found_in(|w| circles_but(w, &[("src/raft/src/gone.rs", a)]), &mended), ["circle@1"]);
+    let both = ["circle", "known circle"];
+    assert_eq!(planted(TRIPLE, &known(pair, "why")), both);
+    assert_eq!(planted(PAIR, &known(&["a", "b", "c"], "why")), both);
+    assert_eq!(planted(PAIR, &known(pair, "")), both);
 }

@@ -26,7 +26,8 @@ const MEANINGS: &str = "src/api/error_codes.toml";
 /// contains a file applies.
 const TABLES: &[(&str, &str)] = &[
     ("src/cli/", "command_line"),
-    ("src/model/src/pipeline_file/", "pipeline_file"),
+    ("src/client/", "command_line"),
+    ("src/model/pipeline-file/src/", "pipeline_file"),
     ("src/", "api"),
 ];
 
@@ -306,7 +307,7 @@ pub fn unexplained(workspace: &Workspace) -> Vec<Violation> {
 fn planted_code_is_caught_until_it_has_a_meaning() {
     let http = "src/http/src/x.rs";
     let cli = "src/cli/src/x.rs";
-    let file = "src/model/src/pipeline_file/x.rs";
+    let file = "src/model/pipeline-file/src/x.rs";
     for (table, path, text) in [
         ("api", http, r#"fn f() { Problem::new(GONE, "lost", "detail", "hint"); }"#),
         (
@@ -322,7 +323,7 @@ fn planted_code_is_caught_until_it_has_a_meaning() {
         ("api", http, r#"fn f() { Refusal::Rejected { code: "lost".to_owned(), reason }; }"#),
         (
             "api",
-            "src/model/src/x.rs",
+            "src/model/records/src/x.rs",
             r#"impl XRejection { fn code(&self) { match self { A => "lost", B(b) => b.code() } } }"#,
         ),
         (

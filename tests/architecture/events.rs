@@ -8,7 +8,7 @@ use syn::visit::Visit;
 
 use crate::{
     violation::{Violation, assert_each},
-    workspace::{Source, Workspace},
+    workspace::{MODEL_FOLDER, Source, Workspace},
 };
 
 /// What an event can be about: the part of its kind before the dot.
@@ -40,9 +40,8 @@ const FILE_ENDS: &[&str] = &[
     "txt", "zst",
 ];
 
-/// Modules of `model` that may spell kinds as strings: the table of kinds, and the pipeline file,
-/// whose keys look similar (`build.image`).
-const EXEMPT: &[&str] = &["event", "event_kind", "pipeline_file"];
+/// The modules of the model that define the kinds.
+const EXEMPT: &[&str] = &["event", "event_kind"];
 
 pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -51,9 +50,7 @@ pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
         let mut finder = Finder(Vec::new());
         finder.visit_file(&source.product);
         for (line, text) in finder.0.iter().filter(|(_, text)| is_kind(text)) {
-            let what = format!(
-                "\"{text}\" is an event's kind as text: use `EventKind`, which is rendered in `model::event` alone"
-            );
+            let what = format!("\"{text}\" is an event's kind as text: use `EventKind`");
             violations.push(Violation::new(&source.file, *line, "event", what));
         }
     }
@@ -61,8 +58,10 @@ pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
 }
 
 fn is_exempt(source: &Source) -> bool {
-    source.crate_name == "model"
-        && source.module.iter().any(|module| EXEMPT.contains(&module.as_str()))
+    let defines_kinds = source.file.starts_with(MODEL_FOLDER)
+        && source.module.iter().any(|module| EXEMPT.contains(&module.as_str()));
+    // The keys of the pipeline file only look like kinds, as `build.image` does.
+    defines_kinds || source.crate_name == "pipeline-file"
 }
 
 fn is_kind(text: &str) -> bool {
@@ -111,7 +110,11 @@ fn planted_event_kinds_are_caught() {
                 "fn f() { matches!(kind, \"rollout.cancel_requested\"); }",
                 &["event@2"],
             ),
-            ("src/model/src/build/apply.rs", "const KIND: &str = \"build.state\";", &["event@2"]),
+            (
+                "src/model/rules/src/build/apply.rs",
+                "const KIND: &str = \"build.state\";",
+                &["event@2"],
+            ),
             (
                 "src/cli/src/x.rs",
                 "fn f() {\n    match k {\n        \"target.joined\" => {}\n    }\n}",
@@ -136,8 +139,8 @@ fn other_text_of_that_shape_passes() {
                 "fn f() { \"build.State\"; \"build. state\"; \"the build.state\"; \"build.\"; }",
                 &[],
             ),
-            ("src/model/src/event.rs", "fn f() { \"build.state\"; }", &[]),
-            ("src/model/src/pipeline_file/check.rs", "fn f() { \"build.image\"; }", &[]),
+            ("src/model/records/src/event.rs", "fn f() { \"build.state\"; }", &[]),
+            ("src/model/pipeline-file/src/check.rs", "fn f() { \"build.image\"; }", &[]),
             (
                 "src/actors/src/x.rs",
                 "/// build.state\n#[cfg(test)]\nmod tests { fn f() { \"build.state\"; } }",

@@ -1,7 +1,5 @@
 //! Checks that each source file begins with a head comment, is short enough to read in one sitting,
 //! and has no overlong comment lines. Also reports stray files among the sources.
-//!
-//! comments.rs checks the wording of the comments.
 
 use crate::{
     violation::{Violation, found_in},

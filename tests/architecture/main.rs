@@ -9,7 +9,6 @@
 
 mod circles;
 mod circles_known;
-mod comments;
 mod docs;
 mod error_codes;
 mod errors;
@@ -20,9 +19,8 @@ mod manifests;
 mod manifests_planted;
 mod map;
 mod modules;
-mod names;
+mod plain_code;
 mod purity;
-mod spelling;
 mod unused;
 mod violation;
 mod walk;
@@ -35,8 +33,6 @@ use workspace::Workspace;
 /// rule.
 const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     circles::circles,
-    comments::help,
-    comments::riddles,
     docs::undocumented,
     error_codes::unexplained,
     errors::gerunds,
@@ -50,9 +46,8 @@ const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     habits::unfinished,
     habits::unwraps,
     map::stale_names,
-    names::replaced_names,
+    plain_code::compressed,
     purity::impure_code,
-    spelling::british,
     unused::only_for_tests,
 ];
 

@@ -5,29 +5,36 @@
 //! Reading manifests is enough, because the compiler ensures that code uses only declared
 //! dependencies.
 
+use std::collections::BTreeSet;
+
 use crate::{
     violation::{Violation, enforce_manifests},
     workspace::{LEAVES, Manifest, ROOT, Workspace},
 };
 
 /// The crates that each crate may import, in product code and in tests. Every crate in `src/` must
-/// be listed here.
+/// be listed here. `model` stands for all of [`LOWER_LAYERS`].
 pub const MAY_IMPORT: &[(&str, &[&str])] = &[
-    ("model", &["analysis"]),
+    ("values", &["analysis"]),
+    ("pipeline-file", &["values", "analysis"]),
+    ("records", &["values", "pipeline-file", "analysis"]),
+    ("wire", &["values", "pipeline-file", "records", "analysis"]),
+    ("rules", &["model", "analysis"]),
+    ("simulation", &["model", "rules", "analysis"]),
     ("system", &[]),
     ("analysis", &[]),
     ("dashboard", &[]),
-    ("storage", &["model", "system"]),
+    ("storage", &["model", "rules", "system"]),
     ("security", &["model", "system"]),
     ("session", &["model", "security", "system"]),
     ("peers", &["system"]),
     ("sandbox", &["model", "system"]),
-    ("raft", &["model", "peers", "storage", "system"]),
-    ("projections", &["model", "raft"]),
+    ("raft", &["model", "rules", "peers", "storage", "system"]),
+    ("projections", &["model", "rules", "raft"]),
     ("artifacts", &["model", "peers", "system"]),
-    ("backup", &["model", "storage", "raft", "artifacts", "system"]),
+    ("backup", &["model", "rules", "storage", "raft", "artifacts", "system"]),
     ("git", &["model", "system"]),
-    ("repositories", &["model", "security", "git", "artifacts", "raft", "system"]),
+    ("repositories", &["model", "rules", "security", "git", "artifacts", "raft", "system"]),
     ("runner", &["model", "security", "session", "artifacts", "git", "sandbox", "system"]),
     ("distribution", &["model", "security", "session", "artifacts", "system"]),
     ("agent", &["model", "security", "session", "artifacts", "distribution", "sandbox", "system"]),
@@ -37,6 +44,7 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
         "actors",
         &[
             "model",
+            "rules",
             "analysis",
             "peers",
             "raft",
@@ -52,8 +60,10 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
         "http",
         &[
             "model",
+            "rules",
             "analysis",
             "api",
+            "views",
             "backup",
             "integrations",
             "peers",
@@ -65,9 +75,17 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
             "system",
         ],
     ),
+    ("views", &["model", "rules", "api", "analysis", "system"]),
     ("api", &["model", "analysis", "system"]),
-    ("cli", &["model", "api", "analysis", "security", "system"]),
+    ("client", &["model", "api", "security", "system"]),
+    ("cli", &["model", "api", "client", "analysis", "security", "system"]),
 ];
+
+/// The layers of the model below its rules.
+const LOWER_LAYERS: &[&str] = &["values", "pipeline-file", "records", "wire"];
+
+/// The crates that a changed rule must not compile again, nor their tests.
+const WITHOUT_RULES: &[&str] = &["agent", "gateway", "runner", "sandbox", "cli"];
 
 /// Crates outside `src/` that may import none of our crates. The binary, the benchmarks and the
 /// load generator may import all of them.
@@ -213,6 +231,11 @@ fn allowed(crate_name: &str) -> Vec<&'static str> {
     }
 }
 
+/// Whether an import in [`MAY_IMPORT`] stands for the crate `name`.
+fn covers(import: &str, name: &str) -> bool {
+    import == name || (import == "model" && LOWER_LAYERS.contains(&name))
+}
+
 fn is_wiring(crate_name: &str) -> bool {
     crate_name == ROOT || LEAVES.contains(&crate_name)
 }
@@ -227,7 +250,7 @@ pub fn arrows(workspace: &Workspace) -> Vec<Violation> {
             let mut report = |what| {
                 violations.push(Violation::new(&manifest.file, dependency.line, "arrow", what))
             };
-            if !allowed.contains(&target) {
+            if !allowed.iter().any(|import| covers(import, target)) {
                 let may = if allowed.is_empty() {
                     "nothing of ours".to_owned()
                 } else {
@@ -235,7 +258,7 @@ pub fn arrows(workspace: &Workspace) -> Vec<Violation> {
                 };
                 report(format!(
                     "`{name}` may not import `{target}` (it may import {may}): let the binary hand it in through a trait of \
-                     `model::interfaces`, or move what is shared to `model`; a test that needs both belongs in tests/"
+                     the model's `interfaces`, or move what is shared to the model; a test that needs both belongs in tests/"
                 ));
             }
 
@@ -249,6 +272,39 @@ pub fn arrows(workspace: &Workspace) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// Reports each dependency through which a crate of [`WITHOUT_RULES`] reaches `rules`.
+pub fn reach_of_rules(workspace: &Workspace) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for manifest in WITHOUT_RULES.iter().filter_map(|name| workspace.manifest_of(name)) {
+        for Dependency { package, line, .. } in dependencies(manifest, workspace) {
+            if compiled_with(workspace, &package).contains("rules") {
+                let what = format!(
+                    "`{}` depends on the rules through `{package}`: move what it needs to a lower layer",
+                    manifest.crate_name
+                );
+                violations.push(Violation::new(&manifest.file, line, "rules", what));
+            }
+        }
+    }
+    violations
+}
+
+/// Our crates that are compiled for a user of `package`, including the package itself.
+fn compiled_with(workspace: &Workspace, package: &str) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let mut pending = vec![package.to_owned()];
+    while let Some(package) = pending.pop() {
+        if let Some(name) = package.strip_prefix("swell-")
+            && found.insert(name.to_owned())
+            && let Some(manifest) = workspace.manifest_of(name)
+        {
+            let below = product_dependencies(manifest, workspace);
+            pending.extend(below.into_iter().map(|dependency| dependency.package));
+        }
+    }
+    found
 }
 
 pub fn places(workspace: &Workspace) -> Vec<Violation> {
@@ -278,7 +334,7 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
             manifest.toml.get("package").and_then(|package| package.get("name")?.as_str());
         if package != Some(format!("swell-{name}").as_str()) {
             let what = format!(
-                "the crate in src/{name} is named `swell-{name}`, so that its folder is found by its name"
+                "this crate must be named `swell-{name}`, so that its folder is found by its name"
             );
             violations.push(Violation::new(
                 &manifest.file,
@@ -372,6 +428,7 @@ pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
             continue;
         }
 
+        let name = name.strip_prefix("model/").unwrap_or(name);
         missing.retain(|other| *other != name);
         let mut documented: Vec<&str> =
             imports.split(", ").filter(|import| *import != "nothing of ours").collect();
@@ -383,7 +440,7 @@ pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
                 && !workspace.crates.contains_key(import)
         };
         documented.retain(|import| !is_planned(import));
-        allowed.retain(|import| workspace.crates.contains_key(*import));
+        allowed.retain(|import| workspace.crates.keys().any(|name| covers(import, name)));
         documented.sort_unstable();
         allowed.sort_unstable();
         if documented != allowed {
@@ -399,7 +456,7 @@ pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
         report(
             1,
             format!(
-                "`src/{name}/` has no row in the table of crates: say what it is for and what it may import"
+                "`{name}` has no row in the table of crates: say what it is for and what it may import"
             ),
         );
     }
@@ -416,6 +473,11 @@ fn table_of_imports_is_documented() {
 #[test]
 fn manifests_follow_the_table_of_imports() {
     enforce_manifests(arrows);
+}
+
+#[test]
+fn machines_and_the_command_line_do_not_depend_on_the_rules() {
+    enforce_manifests(reach_of_rules);
 }
 
 #[test]
@@ -441,7 +503,9 @@ fn table_of_imports_has_no_circle() {
     while !left.is_empty() {
         let names: Vec<&str> = left.iter().map(|(name, _)| *name).collect();
         let before = left.len();
-        left.retain(|(_, imports)| imports.iter().any(|import| names.contains(import)));
+        left.retain(|(_, imports)| {
+            imports.iter().any(|import| names.iter().any(|name| covers(import, name)))
+        });
         assert!(left.len() < before, "these import one another: {names:?}");
     }
 }

@@ -2,7 +2,7 @@
 //! accept legal manifests.
 
 use crate::{
-    manifests::{arrows, documentation, homes, inheritance, places},
+    manifests::{arrows, documentation, homes, inheritance, places, reach_of_rules},
     violation::{Violation, found_in, sorted},
     workspace::Workspace,
 };
@@ -63,22 +63,29 @@ fn planted_imports_are_caught() {
         ),
         (
             arrows,
-            "src/model/Cargo.toml",
+            "src/model/values/Cargo.toml",
             "[dependencies]\nswell-system.workspace = true",
             "arrow@2",
         ),
         (
             arrows,
             "src/cellar/Cargo.toml",
-            "[dependencies]\nswell-model.workspace = true",
+            "[dependencies]\nswell-values.workspace = true",
             "arrow@2",
         ),
         (arrows, "src/raft/Cargo.toml", "[dependencies]\nswell-xtask.workspace = true", "arrow@2"),
-        (arrows, "xtask/Cargo.toml", "[dependencies]\nswell-model.workspace = true", "arrow@2"),
+        (arrows, "xtask/Cargo.toml", "[dependencies]\nswell-values.workspace = true", "arrow@2"),
         (
             arrows,
             "src/raft/Cargo.toml",
-            "[dependencies]\nswell-model = { workspace = true, features = [\"testing\"] }",
+            "[dependencies]\nswell-values = { workspace = true, features = [\"testing\"] }",
+            "arrow@2",
+        ),
+        (arrows, "src/agent/Cargo.toml", "[dependencies]\nswell-rules.workspace = true", "arrow@2"),
+        (
+            arrows,
+            "src/model/records/Cargo.toml",
+            "[dependencies]\nswell-wire.workspace = true",
             "arrow@2",
         ),
         (places, "src/cellar/Cargo.toml", "[package]\nname = \"swell-cellar\"", "place@1"),
@@ -147,7 +154,10 @@ fn planted_versions_and_lints_are_caught() {
         ),
         (format!("{PACKAGE}[dev-dependencies]\nserde.version = \"1\""), "inherit@10"),
         (format!("{PACKAGE}[dependencies.serde]\ngit = \"https://example.org\""), "inherit@9"),
-        (format!("{PACKAGE}[dependencies]\nswell-model = {{ path = \"../model\" }}"), "inherit@10"),
+        (
+            format!("{PACKAGE}[dependencies]\nswell-values = {{ path = \"../model\" }}"),
+            "inherit@10",
+        ),
     ];
 
     for (text, expected) in cases {
@@ -161,9 +171,9 @@ fn planted_versions_and_lints_are_caught() {
 fn legal_manifests_pass() {
     let raft = format!(
         "{}[dependencies]\nserde = {{ workspace = true, features = [\"rc\"] }}\nopenraft.workspace = true\n\
-         swell-model.workspace = true\nswell-storage.workspace = true\n[dev-dependencies]\n\
-         swell-model = {{ workspace = true, features = [\"testing\"] }}\nrocksdb.workspace = true\n\
-         [features]\ntesting = [\"swell-model/testing\"]\n",
+         swell-values.workspace = true\nswell-storage.workspace = true\n[dev-dependencies]\n\
+         swell-values = {{ workspace = true, features = [\"testing\"] }}\nrocksdb.workspace = true\n\
+         [features]\ntesting = [\"swell-values/testing\"]\n",
         PACKAGE.replace("[package]", "[package]\nname = \"swell-raft\"")
     );
     let root = format!(
@@ -183,22 +193,22 @@ fn message_names_place_rule_and_way_out() {
     let manifest = "[dependencies]\nswell-raft.workspace = true";
     let violations = arrows(&Workspace::planted(&[("src/gateway/Cargo.toml", manifest)]));
     let message = violations[0].to_string();
-    for part in [
-        "src/gateway/Cargo.toml:2",
-        "[arrow]",
-        "`gateway` may not import `raft`",
-        "model::interfaces",
-    ] {
+    for part in
+        ["src/gateway/Cargo.toml:2", "[arrow]", "`gateway` may not import `raft`", "`interfaces`"]
+    {
         assert!(message.contains(part), "{part} is missing in: {message}");
     }
 }
 
 #[test]
 fn documented_table_that_differs_is_caught() {
-    let files =
-        [("src/model/Cargo.toml", ""), ("src/raft/Cargo.toml", ""), ("src/roles/mod.rs", "")];
+    let files = [
+        ("src/model/values/Cargo.toml", ""),
+        ("src/raft/Cargo.toml", ""),
+        ("src/roles/mod.rs", ""),
+    ];
     let found = |text: &str| found_in(|workspace| documentation(workspace, text), &files);
-    let model = "| `src/model/` | the rules | nothing of ours |";
+    let model = "| `src/model/values/` | ids and units | nothing of ours |";
     assert_eq!(found(&format!("{model}\n| `src/raft/` | agreement | model |")), [""; 0]);
     assert_eq!(
         found(&format!(
@@ -216,4 +226,24 @@ fn documented_table_that_differs_is_caught() {
         ["table@2"]
     );
     assert_eq!(found(model), ["table@1"]);
+}
+
+#[test]
+fn planted_ways_to_the_rules_are_caught() {
+    let found = |agent: &str, security: &str| {
+        let files = [
+            ("src/agent/Cargo.toml", agent),
+            ("src/session/Cargo.toml", "[dependencies]\nswell-security.workspace = true"),
+            ("src/security/Cargo.toml", security),
+        ];
+        found_in(reach_of_rules, &files)
+    };
+    let rules = "[dependencies]\nswell-rules.workspace = true";
+    let rules_in_tests = "[dev-dependencies]\nswell-rules.workspace = true";
+    let session = "[dependencies]\nswell-session.workspace = true";
+
+    assert_eq!(found(rules, ""), ["rules@2"]);
+    assert_eq!(found(rules_in_tests, ""), ["rules@2"]);
+    assert_eq!(found(session, rules), ["rules@2"]);
+    assert_eq!(found(session, rules_in_tests), [""; 0], "tests of a dependency are not compiled");
 }

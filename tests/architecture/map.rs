@@ -128,7 +128,7 @@ fn head(source: &Source) -> String {
         .collect()
 }
 
-/// Splits a module path such as `model::rollout::decide` into its names, ignoring a trailing `()`.
+/// Splits a module path such as `rules::rollout::decide` into its names, ignoring a trailing `()`.
 fn module_path(span: &str) -> Option<Vec<String>> {
     let span = span.strip_suffix("()").unwrap_or(span);
     let is_name = |name: &str| {
@@ -162,8 +162,10 @@ impl<'a> Crates<'a> {
                 Some(source.is_test || modules.resolve(&source.module, names).is_some())
             }
             (ROOT, _) => None,
+            // The model is a directory of crates, so a path must begin with one of its layers.
+            ("model", _) => Some(false),
             _ => {
-                let modules = self.0.get(first)?;
+                let modules = self.0.get(first.replace('_', "-").as_str())?;
                 let inside = [&["crate".to_owned()], &names[1..]].concat();
                 Some(modules.resolve(&[], &inside).is_some())
             }
@@ -257,38 +259,42 @@ fn stale_lines(document: &str, files: &[(&str, &str)]) -> Vec<usize> {
 
 #[cfg(test)]
 const TREE: &[(&str, &str)] = &[
-    ("src/model/src/lib.rs", "//! The rules.\npub mod rollout;\npub use rollout::plan::Plan;"),
-    ("src/model/src/rollout/mod.rs", "//! Rollouts.\npub mod plan;"),
     (
-        "src/model/src/rollout/plan.rs",
-        "//! Plans.\npub struct Plan;\nfn f() { at(\"model::planned\"); }",
+        "src/model/rules/src/lib.rs",
+        "//! The rules.\npub mod rollout;\npub use rollout::plan::Plan;",
+    ),
+    ("src/model/rules/src/rollout/mod.rs", "//! Rollouts.\npub mod plan;"),
+    (
+        "src/model/rules/src/rollout/plan.rs",
+        "//! Plans.\npub struct Plan;\nfn f() { at(\"rules::planned\"); }",
     ),
 ];
 
 #[test]
 fn planted_documents_that_name_what_is_gone_are_caught() {
     let cases = [
-        "walks `src/model/rollout/plan.rs`",
-        "reads\n`src/model/src/decide.rs`",
+        "walks `src/model/rules/rollout/plan.rs`",
+        "reads\n`src/model/rules/src/decide.rs`",
         "in `src/http/`",
         "in `config/ROLE.yaml`",
-        "asks `model::plan`",
-        "asks `model::rollout::decide` and `model::rollout::plan`",
-        "asks `swell_model::planning::Plan`",
-        "asks `model::rollout::plan::Waves`",
+        "asks `rules::plan`",
+        "asks `model::rollout`",
+        "asks `rules::rollout::decide` and `rules::rollout::plan`",
+        "asks `swell_rules::planning::Plan`",
+        "asks `rules::rollout::plan::Waves`",
     ];
 
     for case in cases {
         assert_eq!(stale_lines(case, TREE).len(), 1, "{case}");
     }
-    assert_eq!(stale_lines("one\n\n`src/gone.rs` and `model::gone`", TREE), [3, 3]);
+    assert_eq!(stale_lines("one\n\n`src/gone.rs` and `rules::gone`", TREE), [3, 3]);
 
     for head in [
-        "//! As `model::plan` says.",
+        "//! As `rules::plan` says.",
         "//! See [`super::gone`].",
-        "//! Head.\n//! In `src/model/plan.rs`.",
+        "//! Head.\n//! In `src/model/rules/plan.rs`.",
     ] {
-        let with_head = [TREE, &[("src/model/src/rollout/apply.rs", head)]].concat();
+        let with_head = [TREE, &[("src/model/rules/src/rollout/apply.rs", head)]].concat();
         assert_eq!(stale_lines("", &with_head).len(), 1, "{head}");
     }
 }
@@ -296,9 +302,9 @@ fn planted_documents_that_name_what_is_gone_are_caught() {
 #[test]
 fn documents_that_name_what_is_there_pass() {
     let document = "
-        `src/model/`, `src/model/src/rollout/plan.rs`, `docs/adr/`, `src/model/src/ENTITY/plan.rs`, `config/ROLE.toml`,
-        `model::rollout`, `model::rollout::plan::Plan`, `model::Plan::new()`, `swell_model::rollout::plan`, `cargo nextest run -p x`,
-        `std::fmt`, `apply::Check`, `model::planned`, `swell fleet rm`, `refs/heads/main`
+        `src/model/rules/`, `src/model/rules/src/rollout/plan.rs`, `docs/adr/`, `src/model/rules/src/ENTITY/plan.rs`, `config/ROLE.toml`,
+        `rules::rollout`, `rules::rollout::plan::Plan`, `rules::Plan::new()`, `swell_rules::rollout::plan`, `cargo nextest run -p x`,
+        `std::fmt`, `apply::Check`, `rules::planned`, `swell fleet rm`, `refs/heads/main`
         ```text
         `src/gone.rs`
         ```
@@ -308,8 +314,8 @@ fn documents_that_name_what_is_there_pass() {
     let heads = [
         TREE,
         &[(
-            "src/model/src/rollout/apply.rs",
-            "//! Uses [`super::plan`], `crate::Plan` and `src/model/src/lib.rs`.",
+            "src/model/rules/src/rollout/apply.rs",
+            "//! Uses [`super::plan`], `crate::Plan` and `src/model/rules/src/lib.rs`.",
         )],
     ]
     .concat();

@@ -5,10 +5,11 @@ use crate::{
     manifests::product_dependencies,
     violation::{Violation, assert_each, enforce_manifests, found_in},
     walk::{Form, Walk},
-    workspace::Workspace,
+    workspace::{MODEL_FOLDER, Workspace},
 };
 
-const PURE: &[&str] = &["model", "analysis"];
+/// The directories whose crates are pure.
+const PURE: &[&str] = &[MODEL_FOLDER, "src/analysis/"];
 
 /// Paths that a pure crate may not use, each with advice on what to do instead.
 const IMPURE_PATHS: &[(&[&str], &str)] = &[
@@ -59,11 +60,13 @@ const IMPURE_PACKAGES: &[&str] = &[
     "tracing",
 ];
 
+fn must_be_pure(file: &str) -> bool {
+    PURE.iter().any(|folder| file.starts_with(folder))
+}
+
 pub fn impure_code(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for source in
-        workspace.sources.iter().filter(|source| PURE.contains(&source.crate_name.as_str()))
-    {
+    for source in workspace.sources.iter().filter(|source| must_be_pure(&source.file)) {
         for mention in Walk::of(&source.product).mentions {
             let names: Vec<&str> = mention.names.iter().map(String::as_str).collect();
             if names.len() < 2 && mention.form == Form::Code {
@@ -103,9 +106,7 @@ fn impurity(names: &[&str], form: &Form) -> Option<&'static str> {
 
 fn impure_packages(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for manifest in
-        workspace.manifests.iter().filter(|manifest| PURE.contains(&manifest.crate_name.as_str()))
-    {
+    for manifest in workspace.manifests.iter().filter(|manifest| must_be_pure(&manifest.file)) {
         for dependency in product_dependencies(manifest, workspace) {
             let is_impure = |package: &&&str| {
                 let rest = dependency.package.strip_prefix(**package);
@@ -130,7 +131,7 @@ fn pure_crates_depend_on_no_package_that_acts() {
 
 #[test]
 fn planted_impurity_is_caught() {
-    let model = "src/model/src/x.rs";
+    let model = "src/model/rules/src/x.rs";
     let analysis = "src/analysis/src/x.rs";
     assert_each(
         impure_code,
@@ -152,8 +153,8 @@ fn planted_impurity_is_caught() {
             (analysis, "use std::collections::HashMap;", &["pure@2"]),
         ],
     );
-    let manifest = "[package]\nname = \"swell-model\"\n[dependencies]\ntokio-util.workspace = true\nrandomize = \"1\"";
-    assert_eq!(found_in(impure_packages, &[("src/model/Cargo.toml", manifest)]), ["pure@4"]);
+    let manifest = "[package]\nname = \"swell-rules\"\n[dependencies]\ntokio-util.workspace = true\nrandomize = \"1\"";
+    assert_eq!(found_in(impure_packages, &[("src/model/rules/Cargo.toml", manifest)]), ["pure@4"]);
 }
 
 #[test]
@@ -162,19 +163,23 @@ fn pure_code_passes() {
         impure_code,
         &[
             (
-                "src/model/src/x.rs",
+                "src/model/rules/src/x.rs",
                 "use std::{collections::BTreeMap, net::{IpAddr, SocketAddr}, time::Duration};",
                 &[],
             ),
-            ("src/model/src/x.rs", "#[cfg(all(test, unix))]\nmod tests { use std::fs; }", &[]),
-            ("src/model/src/x.rs", "fn f(now: u64) -> u64 { now + 1 }", &[]),
+            (
+                "src/model/rules/src/x.rs",
+                "#[cfg(all(test, unix))]\nmod tests { use std::fs; }",
+                &[],
+            ),
+            ("src/model/rules/src/x.rs", "fn f(now: u64) -> u64 { now + 1 }", &[]),
             ("src/agent/src/x.rs", "use std::{fs, time::Instant};", &[]),
         ],
     );
 
     let manifest =
         "[dependencies]\nserde.workspace = true\n[dev-dependencies]\ntokio.workspace = true";
-    assert_eq!(found_in(impure_packages, &[("src/model/Cargo.toml", manifest)]), [""; 0]);
+    assert_eq!(found_in(impure_packages, &[("src/model/rules/Cargo.toml", manifest)]), [""; 0]);
     assert_eq!(
         found_in(impure_packages, &[("src/agent/Cargo.toml", "[dependencies]\ntokio = \"1\"")]),
         [""; 0]

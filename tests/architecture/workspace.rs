@@ -18,11 +18,14 @@ pub const ROOT: &str = "root";
 /// The crates whose directories are beside `src/`.
 pub const LEAVES: &[&str] = &["xtask", "benches", "loadgen"];
 
+/// The directory of the model, which holds one crate for each layer.
+pub const MODEL_FOLDER: &str = "src/model/";
+
 /// A source file.
 pub struct Source {
     /// Relative to the repository.
     pub file: String,
-    /// `model` for `src/model/src/ids.rs`, `xtask` for `xtask/src/main.rs`, [`ROOT`] for the
+    /// `raft` for `src/raft/src/node.rs`, `xtask` for `xtask/src/main.rs`, [`ROOT`] for the
     /// binary.
     pub crate_name: String,
     /// The module path within the crate: `["log"]` for `src/raft/src/log/mod.rs`, `[]` for
@@ -40,11 +43,6 @@ impl Source {
     /// tool.
     pub fn is_in_src(&self) -> bool {
         self.file.starts_with("src/")
-    }
-
-    /// Whether this is a `lib.rs`, `main.rs` or `mod.rs`, which declares other files.
-    pub fn is_table_of_contents(&self) -> bool {
-        ["lib.rs", "main.rs", "mod.rs"].contains(&self.file.rsplit('/').next().unwrap_or_default())
     }
 }
 
@@ -73,10 +71,14 @@ impl Workspace {
     /// Loads the repository that the tests are compiled from. Parsing every source takes seconds,
     /// so `with_sources` can turn it off.
     pub fn of_this_repository(with_sources: bool) -> Self {
+        Self::of_folders(&[&["src"], LEAVES].concat(), with_sources)
+    }
+
+    /// Loads some top-level directories of this repository, and its root manifest.
+    pub fn of_folders(folders: &[&str], with_sources: bool) -> Self {
         let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
         let mut files = Vec::new();
-        let mut folders: Vec<PathBuf> =
-            [&["src"], LEAVES].concat().iter().map(|folder| root.join(folder)).collect();
+        let mut folders: Vec<PathBuf> = folders.iter().map(|folder| root.join(folder)).collect();
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let path = entry.unwrap().path();
@@ -217,26 +219,24 @@ fn is_data(path: &Path) -> bool {
 
 /// The crate that a file, named relative to the repository, belongs to.
 pub fn crate_of(file: &str) -> &str {
-    let mut parts = file.split('/');
-    match (parts.next(), parts.next(), parts.next()) {
-        (Some("src"), Some("roles"), _) => ROOT,
-        (Some("src"), Some(name), Some(_)) => name,
-        (Some(leaf), Some(_), _) if LEAVES.contains(&leaf) => leaf,
-        _ => ROOT,
-    }
+    let (name, _) = locate(file);
+    name
+}
+
+/// Splits a file's path into the name of its crate, and the path within that crate's directory.
+fn locate(file: &str) -> (&str, &str) {
+    let below = |folder: &str| file.strip_prefix(folder)?.split_once('/');
+    below(MODEL_FOLDER)
+        .filter(|(layer, _)| *layer != "src")
+        .or(below("src/").filter(|(name, _)| *name != "roles"))
+        .or(below("").filter(|(name, _)| LEAVES.contains(name)))
+        .unwrap_or((ROOT, file))
 }
 
 /// The path of a file's module within its crate.
 fn module_of(file: &str) -> Vec<String> {
-    let name = crate_of(file);
-    let within = if name == ROOT {
-        file.strip_prefix("src/").unwrap_or(file)
-    } else {
-        let start = file.find(name).map_or(0, |at| at + name.len() + 1);
-        let within = file.get(start..).unwrap_or(file);
-        within.strip_prefix("src/").unwrap_or(within)
-    };
-
+    let (_, within) = locate(file);
+    let within = within.strip_prefix("src/").unwrap_or(within);
     let within = within.strip_suffix(".rs").unwrap_or(within);
     let mut module: Vec<String> = within.split('/').map(str::to_owned).collect();
     let is_root = module.len() == 1 && ["lib", "main"].contains(&module[0].as_str());
@@ -247,13 +247,8 @@ fn module_of(file: &str) -> Vec<String> {
 }
 
 fn is_below_a_folder_of_tests(file: &str) -> bool {
-    let mut parts = file.split('/');
-    let is_crate = match parts.next() {
-        Some("src") => parts.next().is_some_and(|folder| folder != "roles"),
-        Some(leaf) => LEAVES.contains(&leaf),
-        None => false,
-    };
-    is_crate && matches!(parts.next(), Some("tests" | "benches" | "examples"))
+    let (_, within) = locate(file);
+    matches!(within.split('/').next(), Some("tests" | "benches" | "examples"))
 }
 
 /// Finds `#[cfg(test)] mod name;`.
@@ -344,9 +339,10 @@ pub fn attributes_of(item: &syn::Item) -> &[syn::Attribute] {
 #[test]
 fn files_belong_to_the_crate_and_the_module_that_their_path_names() {
     let cases: &[(&str, &str, &[&str])] = &[
-        ("src/model/src/lib.rs", "model", &[]),
-        ("src/model/src/rollout/mod.rs", "model", &["rollout"]),
-        ("src/model/src/rollout/plan.rs", "model", &["rollout", "plan"]),
+        ("src/raft/src/lib.rs", "raft", &[]),
+        ("src/model/pipeline-file/src/lib.rs", "pipeline-file", &[]),
+        ("src/model/rules/src/rollout/mod.rs", "rules", &["rollout"]),
+        ("src/model/rules/src/rollout/plan.rs", "rules", &["rollout", "plan"]),
         ("src/main.rs", ROOT, &[]),
         ("src/roles/mod.rs", ROOT, &["roles"]),
         ("src/roles/server.rs", ROOT, &["roles", "server"]),
