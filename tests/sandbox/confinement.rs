@@ -23,7 +23,7 @@ async fn the_sandbox_is_closed() {
         ls /dev | sort | tr '\n' ' '; echo
         unshare -U true 2>&1 && echo namespace made
         unshare -T true 2>&1 && echo time namespace made
-        setarch -R true 2>&1 && echo randomisation off
+        setarch -R true 2>&1 && echo randomization off
         mount -t tmpfs t /tmp 2>/dev/null && echo mounted
         cat /run/secrets/token; echo
         (echo x > /run/secrets/token) 2>/dev/null && echo written: token
@@ -66,7 +66,7 @@ async fn the_sandbox_is_closed() {
     has("unshare: unshare failed: Operation not permitted");
     assert!(
         printed.contains("personality"),
-        "randomisation was not refused by the filter: {printed}"
+        "randomization was not refused by the filter: {printed}"
     );
 
     has("told");

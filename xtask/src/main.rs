@@ -14,6 +14,7 @@ mod mutants;
 mod product;
 mod setup;
 mod simulate;
+mod skips;
 mod steps;
 mod table;
 mod test;
@@ -38,6 +39,7 @@ Test:
   setup [--full]              Install the tools that building and testing need
   test                        Run what CI runs: setup, lints and the quick tests
   test --full                 Also run the slow tests, and test the package in a virtual machine
+  advisories                  Check the dependencies for known vulnerabilities (needs the internet)
   vm [--binary FILE] [--short]
                               Test the Debian package in a virtual machine; --short skips reboot and upgrade
   simulate [--seed N] [--histories 10000]
@@ -79,6 +81,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["setup", "--full"] => test::set_up(test::Tier::Full),
         ["test"] => test::run(test::Tier::Quick),
         ["test", "--full"] => test::run(test::Tier::Full),
+        ["advisories"] => test::advisories(),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
         ["install"] => install::run(None),
         ["install", "--to", directory] => install::run(Some(directory)),

@@ -90,7 +90,7 @@ pub fn cargo(line: &str) -> Result<Command> {
 
 /// PATH with our tools first and cargo's own program directory last. Unless PATH lists that
 /// directory, cargo would search it before PATH.
-fn tool_path() -> Result<OsString> {
+pub fn tool_path() -> Result<OsString> {
     let inherited = env::var_os("PATH").unwrap_or_default();
     let inherited: Vec<PathBuf> = env::split_paths(&inherited).collect();
     let own = cargo_bin_dir().filter(|bin| !inherited.contains(bin));

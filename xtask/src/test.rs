@@ -1,15 +1,19 @@
 //! Runs the lints and tests, cheapest first, in one of two tiers.
 
-use std::{env, fs};
+use std::{env, fs, path, process::Command};
 
 use anyhow::{Context as _, Result};
 
 use crate::{
     product::{self, RocksDbBuilds, SELECTION},
     setup,
+    skips::{self, Skipped},
     steps::{self, Steps},
     tools, ui, upgrade, vm,
 };
+
+/// The variable that names the directory of recorded data, which is not part of the repository.
+const TESTDATA: &str = "GROUNDSWELL_TESTDATA";
 
 /// How much is tested. `.config/nextest.toml` says which tests belong to each tier.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -34,6 +38,7 @@ pub fn run(tier: Tier) -> Result<()> {
     let rocksdb = RocksDbBuilds::watch();
     steps.step("set-up", || set_up(tier))?;
     steps.step("format", || cargo("fmt --all --check"))?;
+    steps.step("spelling", || steps::run(&mut tools::TYPOS.command()?))?;
     steps.step("dependencies", deny)?;
     steps.step("types and format of the dashboard", ui::check)?;
     steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
@@ -53,12 +58,25 @@ pub fn run(tier: Tier) -> Result<()> {
         })?,
     }
 
-    steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
-    let profile = if tier == Tier::Full { "full" } else { "default" };
+    // This runs rustdoc on every crate, and our doc comments rarely have an example in Rust.
+    if tier == Tier::Full {
+        steps
+            .step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
+    }
+
+    let data = env::var_os(TESTDATA).filter(|folder| !folder.is_empty());
+    if let Some(folder) = &data {
+        steps.step("tests with recorded data", || {
+            let mut tests = nextest(tier, "test(::corpus_)")?;
+            steps::run(tests.args(["--run-ignored", "only"]).env(TESTDATA, path::absolute(folder)?))
+        })?;
+    }
+
     // The tests run last, so that the test runner's summary is near the end of the output.
+    let skipped = skips::of_this_machine();
     steps.step("tests", || {
-        let line = format!("nextest run {SELECTION} --profile {profile} --no-fail-fast");
-        let mut tests = steps::cargo_without_ccache(&line)?;
+        let left_out = skipped.as_ref().map_or("none()", |skipped| skipped.filter);
+        let mut tests = nextest(tier, &format!("not ({left_out})"))?;
         if tier == Tier::Full {
             tests.env(upgrade::VARIABLE, upgrade::first_program()?);
         }
@@ -66,12 +84,27 @@ pub fn run(tier: Tier) -> Result<()> {
     })?;
 
     println!("\nall passed: {}", steps.summary());
+    if data.is_none() {
+        println!("The tests with recorded data were skipped, because {TESTDATA} is not set.");
+    }
+    if let Some(Skipped { need, .. }) = skipped {
+        println!("The tests that need {need} were skipped.");
+    }
     if tier == Tier::Quick {
         println!(
             "The slow tests and the virtual machine were left out. `cargo xtask test --full` runs them too."
         );
     }
     Ok(())
+}
+
+/// A command that runs the tests of `tier` that match `filter`.
+fn nextest(tier: Tier, filter: &str) -> Result<Command> {
+    let profile = if tier == Tier::Full { "full" } else { "default" };
+    let line = format!("nextest run {SELECTION} --profile {profile} --no-fail-fast");
+    let mut command = steps::cargo_without_ccache(&line)?;
+    command.args(["-E", filter]);
+    Ok(command)
 }
 
 /// Builds the tests in a separate step, so that ccache serves this compilation but not the
@@ -108,5 +141,13 @@ fn deny() -> Result<()> {
     let path = steps::target_dir()?.join("deny-advisories.toml");
     fs::write(&path, format!("{rules}\ndb-path = {database:?}\n"))
         .with_context(|| format!("cannot write {}", path.display()))?;
-    steps::run(steps::cargo("deny --locked check advisories --disable-fetch --config")?.arg(&path))
+    steps::run(
+        steps::cargo("deny --locked --offline --config")?.arg(&path).args(["check", "advisories"]),
+    )
+}
+
+/// Downloads the RustSec database, and checks the dependencies against it.
+pub fn advisories() -> Result<()> {
+    tools::install(&[&tools::DENY])?;
+    cargo("deny --locked check advisories")
 }

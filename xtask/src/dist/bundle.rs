@@ -13,8 +13,16 @@ use super::{Contents, licenses, sbom};
 use crate::steps;
 
 /// The files and directories of the checkout that are shipped.
-const SHIPPED: [&str; 7] =
-    ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "LICENSE", "config", "docs", "examples"];
+const SHIPPED: [&str; 8] = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "LICENSE",
+    "config",
+    "docs",
+    "examples",
+];
 
 /// Each shell, and the path below `share` at which Debian's build of it looks for completions.
 const COMPLETIONS: [(&str, &str); 3] = [

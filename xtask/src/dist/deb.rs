@@ -12,11 +12,12 @@ use super::bundle::{Bundle, loads_libseccomp, sign};
 use crate::steps;
 
 const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
-const DOCUMENTS: [&str; 8] = [
+const DOCUMENTS: [&str; 9] = [
     "README.md",
     "CONTRIBUTING.md",
     super::licenses::FILE,
     "CHANGELOG.md",
+    "SECURITY.md",
     "sbom.cdx.json",
     "config",
     "docs",
