@@ -185,7 +185,10 @@ fn wrong_certificates_are_refused_on_both_ports_told_why_and_recorded() {
     let foreign = ServerIdentity::found(&servers.data("foreign"), 2).unwrap();
     assert_has(whoami(foreign.identity.client_config(), api), "UnknownIssuer");
     for tls in [foreign.peer_configs().1, own.peer_configs().1] {
-        assert_has(whoami(tls, api), "no agent, runner or gateway of this cluster");
+        assert_has(
+            whoami(tls, api),
+            "does not belong to an agent, runner or gateway of this cluster",
+        );
     }
     wait_for_denial(&servers, "unknown-certificate", "/v1/whoami");
     assert_has(

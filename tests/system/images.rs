@@ -132,7 +132,10 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
 
     // An image has the same digest, no matter where it comes from.
     let pulled = format!("{address}/team/os:1");
-    refused(&["image", "pull", "127.0.0.1:1/team/os:1"], "is no registry of this server");
+    refused(
+        &["image", "pull", "127.0.0.1:1/team/os:1"],
+        "is not a configured registry on this server",
+    );
     client.ok(&["secret", "set", "registry", "--file", &path("wrong-login")]);
     refused(&["image", "pull", &pulled], "Not authorized");
     client.ok(&["secret", "set", "registry", "--file", &path("login")]);

@@ -166,7 +166,7 @@ fn servers_are_replaced_and_leave_but_never_at_the_cost_of_the_majority() {
     });
     assert_says(
         &members(&servers, 1)[2].to_string(),
-        &["has other events", "swell cluster remove 4"],
+        &["has a different event history", "swell cluster remove 4"],
     );
     assert!(servers.stop(3).success());
     first.ok(&["cluster", "remove", "4"]);

@@ -68,7 +68,8 @@ impl RoundView {
     /// measurement. `earlier` has the readings before that, and may include `last`.
     pub fn new(
         rollout: &RolloutHead,
-        (wave, step): (u32, u32),
+        wave: u32,
+        step: u32,
         verdict: Option<Verdict>,
         earlier: &[SeriesPoint],
         last: &TrafficEvidence,

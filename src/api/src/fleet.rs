@@ -477,7 +477,7 @@ impl GatewayView {
             (false, false) => GatewayState::Disconnected,
             (false, true) => GatewayState::Lost,
         };
-        let disconnected_at = gateway.disconnected_at.filter(|_| !connected).map(|at| at.0);
+        let disconnected_at = if connected { None } else { gateway.disconnected_at.map(|at| at.0) };
         Self {
             name: gateway.name,
             connected,

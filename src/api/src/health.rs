@@ -122,7 +122,8 @@ impl HealthView {
         if health.lacks_gateway {
             summary += "; none of its gateways is connected";
         }
-        let advice = health.blames_release().then(|| Advice::of(tables, deployment)).transpose()?;
+        let advice =
+            if health.blames_release() { Some(Advice::of(tables, deployment)?) } else { None };
         let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
             release: release.to_string(),
             targets: of.targets,
@@ -176,7 +177,10 @@ fn hint(
 ) -> Option<String> {
     let mut hints = Vec::from_iter(services.iter().find_map(|service| service.remedy.clone()));
     let is_said = !hints.is_empty() && advice == Some(&Advice::RestoreInstances);
-    if let Some(advice) = advice.filter(|_| health.failing.is_some() && !is_said) {
+    if let Some(advice) = advice
+        && health.failing.is_some()
+        && !is_said
+    {
         hints.push(condition::advice(advice, &deployment.id()));
     }
     if health.lacks_gateway {

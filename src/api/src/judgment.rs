@@ -180,7 +180,8 @@ pub fn silent_gateways(names: &[String], count: u64) -> String {
 /// succeed.
 pub fn http(
     path: &str,
-    (failed, all): (u64, u64),
+    failed: u64,
+    all: u64,
     success: BasisPoints,
     last_failure: Option<&str>,
     new: &str,

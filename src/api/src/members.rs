@@ -127,7 +127,8 @@ pub(crate) fn explain(
 ) -> (String, String) {
     match problem {
         ServerProblem::Diverged => (
-            "has other events than the rest, so its state cannot be trusted".into(),
+            "has a different event history from the other servers, so its state cannot be trusted"
+                .into(),
             format!(
                 "run `swell cluster remove {id}`, keep its directory for a report of this defect, and join it with an empty one"
             ),
@@ -146,7 +147,7 @@ pub(crate) fn explain(
             };
             (
                 format!("does not answer: {cause}"),
-                format!("start it, or open the way to {address}{removal}"),
+                format!("start it, or allow connections to {address}{removal}"),
             )
         }
         ServerProblem::Stopping => {

@@ -262,11 +262,11 @@ pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
 /// started. Returns `None` if there is none.
 pub fn why(rollout: &RolloutHead) -> Option<String> {
     let compared = &Compared::of(rollout);
-    let ended = rollout
-        .end_reason
-        .as_ref()
-        .filter(|_| rollout.rollback_reason.is_none())
-        .map(|reason| end(reason, compared));
+    let ended = if rollout.rollback_reason.is_none() {
+        rollout.end_reason.as_ref().map(|reason| end(reason, compared))
+    } else {
+        None
+    };
     let started = match &rollout.start_reason {
         StartReason::Requested(text) => text.clone(),
         StartReason::Branch(branch) => Some(format!("pushes to {branch} deploy automatically")),
@@ -379,7 +379,8 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
         Evidence::GatewaysSilent { names, count } => judgment::silent_gateways(names, *count),
         Evidence::Http { path, requests, failed, success, last_failure } => judgment::http(
             path,
-            (*failed, *requests),
+            *failed,
+            *requests,
             *success,
             last_failure.as_deref(),
             &compared.new,
@@ -466,7 +467,7 @@ fn event_sentence(event: &Event) -> Option<String> {
         EventKind::ReleaseDeploySkipped if data(DataKey::Reason) == REF_MOVED => {
             let commit = data(DataKey::Commit).get(..12).unwrap_or_default();
             format!(
-                "{} is at {commit} by now: deploy the release by hand if it is meant",
+                "{} is at {commit} by now: deploy the release by hand if you still want it",
                 data(DataKey::Ref)
             )
         }
@@ -474,7 +475,7 @@ fn event_sentence(event: &Event) -> Option<String> {
             if data(DataKey::Reason) == SkipReason::RefDeleted.name() =>
         {
             format!(
-                "{} was deleted, or the source changed: deploy the release by hand if it is meant",
+                "{} was deleted, or the source changed: deploy the release by hand if you still want it",
                 data(DataKey::Ref)
             )
         }

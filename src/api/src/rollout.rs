@@ -326,8 +326,8 @@ impl RolloutView {
 
         // Show the current stable release, because other rollouts may have changed it while this
         // one was blocked.
-        if let Some(deployment) =
-            deployment.as_ref().filter(|_| rollout.state == RolloutState::Blocked)
+        if let Some(deployment) = deployment.as_ref()
+            && rollout.state == RolloutState::Blocked
         {
             view.stable = deployment.stable.as_ref().map(ToString::to_string);
         }
@@ -341,9 +341,8 @@ impl RolloutView {
             view.failures.push(failed_target(tables, kept)?);
         }
 
-        if let Some(environment) = tables
-            .get::<Environment>(&key(rollout.environment.as_str()))?
-            .filter(|_| rollout.state == RolloutState::Blocked)
+        if let Some(environment) = tables.get::<Environment>(&key(rollout.environment.as_str()))?
+            && rollout.state == RolloutState::Blocked
         {
             view.approvals_missing = approvals_missing(&environment.policy.protection, rollout);
         }
@@ -419,7 +418,7 @@ impl RolloutView {
         else {
             return;
         };
-        let shown = SplitView::present(deployment).filter(|_| split.rollout == rollout.id);
+        let shown = if split.rollout == rollout.id { SplitView::present(deployment) } else { None };
         self.traffic = shown.map(|split| RolloutTrafficView { split, new: None, old: None });
         self.traffic_returned = rollout.purpose == Purpose::Rollback
             && rollout.id > split.rollout
@@ -458,7 +457,7 @@ impl RolloutView {
             ended: rollout.state.is_end(),
             wait_code: wait.as_ref().map(|wait| wait.code.to_owned()),
             needs_person,
-            next_step: next_step(rollout).filter(|_| !needs_person),
+            next_step: if needs_person { None } else { next_step(rollout) },
             waits_for: wait.map(|wait| wait.text),
             paused: rollout.paused.as_ref().map(|pause| PauseView {
                 why: reason::pause(&pause.reason, compared),
@@ -473,13 +472,11 @@ impl RolloutView {
             wave: rollout.wave + 1,
             wave_count: rollout.plan.waves.len() as u32,
             step: rollout.step + 1,
-            checks: rollout
-                .pending
-                .iter()
-                .filter(|_| at_gate)
-                .copied()
-                .map(|gate| Open::Known(gate.into()))
-                .collect(),
+            checks: if at_gate {
+                rollout.pending.iter().copied().map(|gate| Open::Known(gate.into())).collect()
+            } else {
+                Vec::new()
+            },
             not_judged: judgment::not_judged(rollout),
             traffic: None,
             traffic_returned: false,

@@ -153,11 +153,10 @@ pub fn replaced_secrets<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,
 ) -> Result<Vec<String>, TablesError> {
-    let release = rollout
-        .stable
-        .as_ref()
-        .filter(|_| rollout.rollback_reason.is_some())
-        .unwrap_or(&rollout.release);
+    let release = match &rollout.stable {
+        Some(stable) if rollout.rollback_reason.is_some() => stable,
+        _ => &rollout.release,
+    };
     let sentence = |Replacement { name, revoked, current }| {
         format!(
             "version {revoked} of secret `{name}` is revoked: new instances of {release} get version {current}"

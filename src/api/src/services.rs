@@ -50,7 +50,7 @@ impl ServiceHealthView {
         name: &ServiceName,
         health: &ServiceHealth,
     ) -> Result<Self, TablesError> {
-        let data = deployment.placement.data.get(name).filter(|_| health.has_data);
+        let data = if health.has_data { deployment.placement.data.get(name) } else { None };
         let data = data.map(|data| TargetSet::of(tables, &data.owners(), SAMPLE_NAMES_MAX));
         let shortfall = health.shortfall.as_ref();
         Ok(Self {

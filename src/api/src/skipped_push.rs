@@ -44,11 +44,8 @@ pub fn skipped_pushes(
     tables: &impl ReadTables,
     pipeline: &Pipeline,
 ) -> Result<Vec<SkippedPushView>, TablesError> {
-    let (Source::Hosted(repository), Some(default)) =
-        (&pipeline.source, default_ref(tables, pipeline)?)
-    else {
-        return Ok(Vec::new());
-    };
+    let Some(default) = default_ref(tables, pipeline)? else { return Ok(Vec::new()) };
+    let Source::Hosted(repository) = &pipeline.source else { return Ok(Vec::new()) };
     let mut considered: Vec<ConsideredRef> =
         tables.scan(&Scan::prefix(key(pipeline.name.as_str())), READ_MAX)?;
     considered.retain(|other| other.git_ref != default);

@@ -47,7 +47,9 @@ pub fn circumstance_hint<T: ReadTables>(
         return Ok(None);
     };
 
-    if let Some(earlier) = deployment.rollout.filter(|_| deployment.next == Some(rollout.id)) {
+    if let Some(earlier) = deployment.rollout
+        && deployment.next == Some(rollout.id)
+    {
         let then = match rollout.start_reason {
             StartReason::Requested(_) => String::new(),
             _ => format!(", which holds automatic deploys, and then run {deploy}"),

@@ -47,7 +47,9 @@ impl DashboardFiles {
             .get(ACCEPT_ENCODING)
             .and_then(|list| list.to_str().ok())
             .is_some_and(|list| list.contains("gzip"));
-        Some(match takes_gzip.then(|| compressed.get_or_init(|| gzip(bytes)).clone()).flatten() {
+        let smaller =
+            if takes_gzip { compressed.get_or_init(|| gzip(bytes)).clone() } else { None };
+        Some(match smaller {
             Some(smaller) => {
                 (fixed, [(CONTENT_ENCODING, HeaderValue::from_static("gzip"))], smaller)
                     .into_response()

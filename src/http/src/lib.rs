@@ -7,11 +7,13 @@
 //! - `resources`: the handlers, one file for each kind of resource
 //! - `app`: the state that handlers share
 //! - `input`, `problem`: parsing of requests, and error responses
-//! - `auth`: authentication, authorization, and the record of refused requests
+//! - `auth`: callers, their credentials, the access rules, and the record of refused requests
+//! - `enforcement`: authenticates each request, and applies the access rules and limits to it
 //! - `limits`: limits on connections and requests
-//! - `reads`: consistent reads, pagination, the archive, and cached answers
-//! - `streams`: the event stream, the output of services, and the WebSocket of a session
-//! - `metrics`: metrics for Prometheus
+//! - `reads`: consistent reads, pagination, and cached answers
+//! - `history`: the event log and the archive, as pages or as a stream
+//! - `streams`: the newest events, the output of services, and the WebSocket of a session
+//! - `metrics`, `scrape`: metrics for Prometheus, and their current values
 //! - `secrets`: sealing and opening of secrets
 //! - `dashboard_files`: the files of the dashboard
 //! - `serve`, `tls`: the listening socket and its certificates
@@ -21,6 +23,8 @@ mod auth;
 mod constraints;
 mod dashboard_files;
 mod endpoints;
+mod enforcement;
+mod history;
 mod input;
 mod limits;
 mod metrics;
@@ -28,6 +32,7 @@ mod problem;
 mod reads;
 mod resources;
 mod routes;
+mod scrape;
 mod secrets;
 mod serve;
 mod streams;

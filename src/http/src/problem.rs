@@ -319,9 +319,11 @@ impl From<StoreError> for Problem {
             StoreError::Mismatch { .. } | StoreError::Incoming(_) | StoreError::Stalled(_) => {
                 (StatusCode::BAD_REQUEST, "broken_upload", "send it again")
             }
-            StoreError::Offset { .. } | StoreError::Busy(_) => {
-                (StatusCode::CONFLICT, "upload_conflict", "ask where the upload continues")
-            }
+            StoreError::Offset { .. } | StoreError::Busy(_) => (
+                StatusCode::CONFLICT,
+                "upload_conflict",
+                "request the upload's current offset, and resume from there",
+            ),
             StoreError::Unavailable { .. } | StoreError::HolderSilent(_) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "content_unavailable",

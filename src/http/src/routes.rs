@@ -33,11 +33,9 @@ use utoipa_axum::router::OpenApiRouter;
 
 use crate::{
     app::{Api, App},
-    auth::{
-        access,
-        access_rules::{Needs, Rule, Rules},
-    },
+    auth::access_rules::{Needs, Rule, Rules},
     constraints, endpoints,
+    enforcement::access,
     input::JSON_BYTES_MAX,
     limits::{
         framing,

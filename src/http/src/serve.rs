@@ -184,7 +184,8 @@ impl Front {
         prepare(&stream, self.idle_timeout)?;
         let (opening, is_agent) =
             self.before_requests(&connection, ending, self.opening(&mut stream)).await?;
-        let Some(threads) = self.agent_threads.clone().filter(|_| is_agent) else {
+        let threads = if is_agent { self.agent_threads.clone() } else { None };
+        let Some(threads) = threads else {
             return self.serve_opened(stream, opening, connection, ending).await;
         };
 

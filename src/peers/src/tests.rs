@@ -106,7 +106,13 @@ async fn server_that_is_no_longer_accepted_is_cut_off_with_the_reason() {
 async fn nothing_is_sent_to_another_server_or_cluster_at_the_address() {
     let (network, first, _) = pair();
     first.set_addresses([(3, network.addresses()[&2].clone())].into());
-    assert!(greet(&first, 3).await.unwrap_err().to_string().ends_with("its address belongs to server 2"));
+    assert!(
+        greet(&first, 3)
+            .await
+            .unwrap_err()
+            .to_string()
+            .ends_with("its address belongs to server 2")
+    );
     let (other_cluster, ..) = pair();
     first.set_addresses(other_cluster.addresses());
     assert!(matches!(greet(&first, 2).await, Err(PeerError::Unreachable { .. })));

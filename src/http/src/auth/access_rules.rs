@@ -63,7 +63,9 @@ impl Rules {
     /// Groups rules by path.
     pub fn new(rules: Vec<Rule>) -> Self {
         let mut by_path: HashMap<String, Vec<Rule>> = HashMap::new();
-        rules.into_iter().for_each(|rule| by_path.entry(rule.path.clone()).or_default().push(rule));
+        for rule in rules {
+            by_path.entry(rule.path.clone()).or_default().push(rule);
+        }
         Self(by_path)
     }
 

@@ -1,9 +1,6 @@
-//! Authentication, authorization, and the record of refused requests.
+//! Callers, their credentials, the access rules, and the record of refused requests.
 
-pub mod access;
 pub mod access_rules;
-pub mod admission;
-pub mod authentication;
 pub mod browser;
 pub mod caller;
 pub mod denials;

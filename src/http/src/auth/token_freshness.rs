@@ -34,7 +34,7 @@ impl TokenFreshness {
             node.linearizable_view().await.ok().map(drop)
         };
         timeout(WAIT_MAX, caught_up).await.ok().flatten().ok_or_else(|| {
-            let detail = "this server does not know the token or certificate to be valid, and cannot ask a leader now";
+            let detail = "this server cannot verify the token or certificate, because it cannot reach a leader";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_leader", detail, "retry in a moment, or use another server")
                 .retryable()
         })

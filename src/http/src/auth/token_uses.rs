@@ -123,7 +123,9 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
 
         if !sessions.may_serve() {
             let cut = std::mem::take(&mut lock(&uses).needing_majority);
-            cut.values().filter_map(Weak::upgrade).for_each(|peer| peer.cut());
+            for peer in cut.values().filter_map(Weak::upgrade) {
+                peer.cut();
+            }
         }
         sleep(FOLLOW_EVERY).await;
     }

@@ -127,21 +127,22 @@ impl Quotas {
             }
             Some(_) => (rate, concurrency.map(|concurrency| concurrency.min(places / 4))),
         };
-        self.count(sender, class, (rate, concurrency), now)
+        self.count(sender, class, rate, concurrency, now)
     }
 
     /// Counts a download by a regional cache. A cache downloads for a whole region, so it has no
     /// rate limit and may use half of the class.
     pub fn admit_cache(&self, sender: Option<&Principal>, now: Instant) -> Result<Share, Exceeded> {
         let half = u32::try_from(self.limits.of(RequestClass::Content) / 2).unwrap_or(u32::MAX);
-        self.count(sender, RequestClass::Content, (None, self.quota.concurrency.map(|_| half)), now)
+        self.count(sender, RequestClass::Content, None, self.quota.concurrency.map(|_| half), now)
     }
 
     fn count(
         &self,
         sender: Option<&Principal>,
         class: RequestClass,
-        (rate, concurrency): (Option<u32>, Option<u32>),
+        rate: Option<u32>,
+        concurrency: Option<u32>,
         now: Instant,
     ) -> Result<Share, Exceeded> {
         let shared = self.account(sender, class, now);
@@ -150,7 +151,9 @@ impl Quotas {
         if concurrency.is_some_and(|concurrency| in_flight >= concurrency.max(1)) {
             return Err(Exceeded::Concurrency { class, in_flight });
         }
-        if let Some(per_second) = rate.filter(|_| account.paid_at >= now + BURST) {
+        if let Some(per_second) = rate
+            && account.paid_at >= now + BURST
+        {
             return Err(Exceeded::Rate { per_second });
         }
 
@@ -169,9 +172,11 @@ impl Quotas {
     ) -> Arc<Mutex<Account>> {
         // All join tokens have the same name. Each gets its own account, so that an ended token
         // cannot lock the others out.
-        let token = sender
-            .and_then(|sender| sender.origin.as_ref()?.token)
-            .filter(|_| class == RequestClass::Certificates);
+        let token = if class == RequestClass::Certificates {
+            sender.and_then(|sender| sender.origin.as_ref()?.token)
+        } else {
+            None
+        };
         let key = self.hasher.hash_one(sender.map(|sender| (sender.role, &sender.name, token)));
         let mut accounts = lock(&self.accounts);
         if accounts.by_sender.len() >= ACCOUNTS_MIN.max(2 * accounts.active) {

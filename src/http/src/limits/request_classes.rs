@@ -136,7 +136,7 @@ impl RequestClass {
 
     /// The response to a request whose class is full.
     pub fn busy(self, version: Version) -> Response {
-        let detail = format!("this server serves as many {} as it can", self.name());
+        let detail = format!("this server has reached its limit of concurrent {}", self.name());
         let hint = "retry after the time in `Retry-After`, or use another server";
         let mut response = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, hint)
             .retryable()

@@ -2,8 +2,6 @@
 //!
 //! - `declarations`: the name, kind, labels and meaning of each metric
 //! - `meters`: the counters that this server keeps in memory
-//! - `scrape`: reads the current values
 
 pub mod declarations;
 pub mod meters;
-pub mod scrape;

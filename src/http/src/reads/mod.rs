@@ -1,6 +1,5 @@
-//! Reading state for handlers: consistency, pagination, the archive, and cached answers.
+//! Reading state for handlers: consistency, pagination, and cached answers.
 
-pub mod archive;
 pub mod consistency;
 pub mod memo;
 pub mod page;

@@ -29,15 +29,15 @@ pub async fn get(
 ) -> Result<Json<AnalysisView>, Problem> {
     let rollout = rollouts::live_or_archived(&app, id).await?;
     let mut rounds = Vec::new();
-    if let Some(now) = rollouts::measured(&app, &rollout)
-        .await?
-        .filter(|_| rollout.pending.contains(&Gate::Analysis))
+    if let Some(now) = rollouts::measured(&app, &rollout).await?
+        && rollout.pending.contains(&Gate::Analysis)
     {
         let key =
             SeriesKey { rollout: id, service: now.service.clone(), region: now.region.clone() };
         rounds.push(RoundView::new(
             &rollout,
-            (rollout.wave, rollout.step),
+            rollout.wave,
+            rollout.step,
             None,
             &app.sessions.bake_series(key).await,
             &now,
@@ -51,7 +51,8 @@ pub async fn get(
             let earlier = stored(&app, last.series).await.unwrap_or_default();
             rounds.push(RoundView::new(
                 &rollout,
-                (record.wave, record.step),
+                record.wave,
+                record.step,
                 Some(record.verdict),
                 &earlier,
                 last,

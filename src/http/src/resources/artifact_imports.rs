@@ -178,8 +178,9 @@ async fn store(
     });
 
     let stored = app.content.put(hashed.boxed(), None).await?;
-    let hasher = Arc::into_inner(hasher)
-        .ok_or_else(|| Problem::internal("the content store holds on to a stream"))?;
+    let hasher = Arc::into_inner(hasher).ok_or_else(|| {
+        Problem::internal("the content store did not release the upload's stream")
+    })?;
     let content = hasher.into_inner().unwrap_or_else(PoisonError::into_inner).finish();
     Ok((stored, content))
 }
@@ -205,7 +206,7 @@ fn not_unpacked(error: &UnpackError) -> Problem {
         UnpackError::TooLarge(most) => (
             "harmful_archive",
             format!(
-                "the archive unpacks to more than {}, the most for its size: none may grow over {} times; no release was made",
+                "the archive unpacks to more than {}, which is the limit: an archive may expand to at most {} times its size; no release was made",
                 ByteSize(*most),
                 unpack::EXPANSION_MAX
             ),

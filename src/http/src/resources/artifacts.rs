@@ -11,7 +11,8 @@ use hyper::{HeaderMap, Method, StatusCode, header::CONTENT_LENGTH};
 
 use crate::{
     app::{Answer, App, existing},
-    auth::{authentication::token_of, caller::Caller},
+    auth::caller::Caller,
+    enforcement::authentication::token_of,
     input::{At, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -130,7 +131,7 @@ pub async fn content(
         let busy = Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "busy",
-            "more urgent downloads come first",
+            "this server is busy with downloads of a higher priority",
             "retry in a moment",
         );
         return Err(busy.retryable());

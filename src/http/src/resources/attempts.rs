@@ -50,14 +50,15 @@ const ARCHIVE_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Returns the runner that `principal` identifies. An administrator is never a runner, even with
 /// the same name.
 pub fn runner_of(principal: &Principal) -> Result<RunnerName, Problem> {
-    principal.name.parse().ok().filter(|_| principal.role == Role::Runner).ok_or_else(|| {
-        Problem::new(
+    match principal.name.parse() {
+        Ok(name) if principal.role == Role::Runner => Ok(name),
+        _ => Err(Problem::new(
             StatusCode::FORBIDDEN,
             "forbidden",
             format!("{principal} is not a runner"),
             "use the token of a runner",
-        )
-    })
+        )),
+    }
 }
 
 /// Refuses a runner unless one of its attempts builds from `repository`.
@@ -252,9 +253,11 @@ async fn admit(
         return Err(stale(attempt));
     }
 
+    let (build, number) = attempt;
     if !app.attempt_uploads.admit(runner, &live, attempt, digest) {
-        let detail =
-            format!("attempt {} of {} has uploaded {OBJECTS_MAX} objects", attempt.1, attempt.0);
+        let detail = format!(
+            "attempt {number} of {build} has reached its limit of {OBJECTS_MAX} uploaded objects"
+        );
         return Err(Problem::new(
             StatusCode::CONFLICT,
             "too_many_uploads",
@@ -263,9 +266,7 @@ async fn admit(
         ));
     }
 
-    format!("{}-{}-{}", attempt.0, attempt.1, digest.hex())
-        .parse::<UploadId>()
-        .map_err(Problem::internal)
+    format!("{build}-{number}-{}", digest.hex()).parse::<UploadId>().map_err(Problem::internal)
 }
 
 /// The body as a stream that fails after `bytes_max` bytes. The content store aborts a stream that

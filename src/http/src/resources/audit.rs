@@ -3,7 +3,10 @@
 use axum::{Json, extract::State};
 
 use crate::{
-    app::App, input::Params, problem::Problem, reads::archive, streams::event_reads::read_events,
+    app::App,
+    history::{archive, event_reads::read_events},
+    input::Params,
+    problem::Problem,
 };
 use swell_api::cluster::{ChainQuery, ChainView};
 use swell_artifacts::segments::events::Wanted;

@@ -7,10 +7,10 @@ use axum::{Json, extract::State};
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
+    history::archive::{self, Part},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::{
-        archive::{self, Part},
         page::{self, Page},
         waits::Waits,
     },
@@ -98,8 +98,8 @@ fn live(
     let is_wanted = |state: BuildState| states.is_none_or(|states| states.contains(&state));
     let only_open = states.is_some_and(|states| states.iter().all(|state| !state.is_end()));
     let of = |id: BuildId| view.get::<Build>(&key(id.0));
-    let (items, more_below) = match pipeline.filter(|_| !only_open) {
-        Some(pipeline) => {
+    let (items, more_below) = match pipeline {
+        Some(pipeline) if !only_open => {
             let prefix = key(pipeline.as_str());
             let after = before.map(|id| prefix.clone().then(id.0));
             let scan = Scan { prefix, after, backwards: true };
@@ -109,7 +109,7 @@ fn live(
             let (builds, last) = page::collect_indexed(view, scan, limit, found)?;
             (builds, last.map(|listed: BuildByPipeline| listed.build))
         }
-        None => {
+        _ => {
             let scan = Scan { after: before.map(|id| key(id.0)), ..Scan::all().backwards() };
             if only_open {
                 let found = |open: &OpenBuild| match pipeline {
@@ -221,7 +221,9 @@ async fn created(app: &App, outcome: &Outcome) -> Result<Answer<BuildView>, Prob
 pub fn build_id(outcome: &Outcome) -> Result<BuildId, Problem> {
     match &outcome.subject {
         Subject::Build(id) => Ok(*id),
-        other => Err(Problem::internal(format_args!("a build's command was about {other}"))),
+        other => {
+            Err(Problem::internal(format_args!("the command returned {other} instead of a build")))
+        }
     }
 }
 

@@ -81,9 +81,9 @@ pub async fn call(
                 .ok_or(StoreError::NotFound(digest))?;
             Ok(read_small(&*app.content, digest, OBJECT_BYTES_MAX as u64).await?)
         }
-        _ if offer.scope.is_none() => Err(refused("this build saves no caches")),
+        _ if offer.scope.is_none() => Err(refused("this build is not allowed to save caches")),
         _ if app.read_here(|view| Ok(Cluster::load(view)?.content_level))? > Level::Normal => {
-            Err(refused("the content store is at a water mark"))
+            Err(refused("the content store is too full to accept caches"))
         }
         CacheCall::Missing => encode(&missing(&app, &header, decode(&body)?).await?),
         CacheCall::Put => put(&app, attempt, &header, body).await.map(|()| Bytes::new()),

@@ -8,7 +8,8 @@ use hyper::StatusCode;
 
 use crate::{
     app::App,
-    auth::{authentication::token_of, caller::Caller},
+    auth::caller::Caller,
+    enforcement::authentication::token_of,
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -144,7 +145,9 @@ pub async fn to_gateway(
     {
         let version = issued.as_ref().map(|issued| Digest::of(issued.chain.as_bytes()));
         let mut pem = None;
-        if let Some(issued) = issued.filter(|_| wanted.contains(&host)) {
+        if let Some(issued) = issued
+            && wanted.contains(&host)
+        {
             let key = app
                 .secrets
                 .seal_key()

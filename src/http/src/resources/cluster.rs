@@ -3,9 +3,7 @@
 use axum::{Json, extract::State};
 
 use crate::{
-    app::App,
-    auth::{authentication::token_of, caller::Caller},
-    problem::Problem,
+    app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
 use swell_api::{cluster::ClusterView, open::Open, token::WhoamiView};
 use swell_model::{

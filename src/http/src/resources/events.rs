@@ -23,18 +23,16 @@ use serde_json::json;
 use crate::{
     app::App,
     auth::browser,
+    history::{
+        archive,
+        event_pages::{Selection, newest_first, oldest_first},
+        event_stream::{EventStream, StreamItem, SubjectFilter},
+    },
     input::Params,
     limits::{quotas::Share, request_classes::Slot},
     problem::Problem,
-    reads::{
-        archive,
-        page::{self, Page},
-    },
-    streams::{
-        event_pages::{Selection, newest_first, oldest_first},
-        event_stream::{EventStream, StreamItem, SubjectFilter},
-        shared_event_tail::json_of,
-    },
+    reads::page::{self, Page},
+    streams::shared_event_tail::json_of,
 };
 use swell_api::{
     event::{EventQuery, EventView, Order, StreamNotice},

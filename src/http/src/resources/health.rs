@@ -3,7 +3,7 @@
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CONTENT_TYPE};
 
-use crate::{app::App, input::Params, metrics, problem::Problem};
+use crate::{app::App, input::Params, problem::Problem, scrape};
 use swell_api::cluster::{CheckView, ReadyQuery, ReadyView};
 use swell_artifacts::store::{Level, Usage};
 use swell_model::{
@@ -35,7 +35,7 @@ pub async fn ready(
         |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
 
     // Raft keeps reporting the last leader until a new one is elected.
-    let leader = status.leader.filter(|_| *app.node.in_touch().borrow());
+    let leader = if *app.node.in_touch().borrow() { status.leader } else { None };
     let mut checks = vec![
         check(
             "leader",
@@ -81,6 +81,6 @@ fn free_space(usage: Usage) -> String {
     responses((status = OK, body = String, content_type = "text/plain")),
 )]
 pub async fn figures(State(app): State<App>) -> Result<impl IntoResponse, Problem> {
-    let text = metrics::scrape::text(&app).await?;
+    let text = scrape::text(&app).await?;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
 }

@@ -23,7 +23,8 @@ use tokio::{
 
 use crate::{
     app::App,
-    auth::{authentication::line, denials::anonymous, peer::Peer},
+    auth::{denials::anonymous, peer::Peer},
+    enforcement::authentication::line,
     input::At,
     limits::request_classes::RequestClass,
     problem::Problem,

@@ -107,7 +107,7 @@ pub async fn pull(
         return Err(Problem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "no_registry",
-            format!("`{host}` is no registry of this server"),
+            format!("`{host}` is not a configured registry on this server"),
             hint,
         ));
     };

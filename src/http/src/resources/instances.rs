@@ -26,7 +26,7 @@ pub async fn scale(
     Body(ScaleServices { pipeline, instances, why }): Body<ScaleServices>,
 ) -> Impact {
     let deployment = DeploymentId { pipeline, environment };
-    change.make(PlacementAction::Scale { deployment, instances, why }.into()).await
+    change.make(PlacementAction::Scale { deployment, instances, why }).await
 }
 
 /// Binds an instance with data to another target, once it has stopped or its target is removed. No
@@ -42,7 +42,7 @@ pub async fn move_instance(
 ) -> Impact {
     let deployment = DeploymentId { pipeline, environment };
     let request = DataMove { deployment, service, from, to, data, why };
-    change.make(PlacementAction::Move(request).into()).await
+    change.make(PlacementAction::Move(request)).await
 }
 
 /// Changes the labels of a target. Its agent keeps running, with the same settings and token.
@@ -58,5 +58,5 @@ pub async fn relabel(
     let removed = remove.into_iter().map(|label| (label, None));
     let set = labels.into_iter().map(|(label, value)| (label, Some(value)));
     let labels = removed.chain(set).collect();
-    change.make(FleetAction::Relabel { name, labels, allow_outage }.into()).await
+    change.make(FleetAction::Relabel { name, labels, allow_outage }).await
 }

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::{
     app::{Answer, App},
-    auth::{authentication::token_of, caller::Caller, peer::Peer},
+    auth::{caller::Caller, peer::Peer},
+    enforcement::authentication::token_of,
     input::{Body, Guards},
     problem::Problem,
 };
@@ -108,12 +109,10 @@ pub async fn join(
         }
     };
 
-    let seal_key = app
-        .options
-        .identity
-        .as_ref()
-        .filter(|_| role == Role::Server)
-        .map(|server| server.seal_key.to_hex());
+    let seal_key = match &app.options.identity {
+        Some(server) if role == Role::Server => Some(server.seal_key.to_hex()),
+        _ => None,
+    };
     Ok(Json(JoinAnswer { credentials: certify(&app, key, role, name).await?, seal_key }))
 }
 
@@ -131,10 +130,9 @@ pub async fn renew(
 
 fn proved_key(peer: &Peer) -> Result<&PublicKey, Problem> {
     let hint = "connect by TLS with a client certificate, which may be self-signed";
-    peer.key
-        .as_ref()
-        .filter(|key| key.is_certifiable())
-        .ok_or_else(|| Problem::invalid("the connection proves no P-256 key", hint))
+    peer.key.as_ref().filter(|key| key.is_certifiable()).ok_or_else(|| {
+        Problem::invalid("the connection has no client certificate with a P-256 key", hint)
+    })
 }
 
 /// Proposes `action`, and waits until this server has applied it, whether or not it produced an

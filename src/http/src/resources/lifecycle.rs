@@ -55,7 +55,18 @@ impl FromRequestParts<App> for Change {
 }
 
 impl Change {
-    pub(super) async fn make(self, action: Action) -> Impact {
+    /// Checks the new name, and makes the change that `action` builds from it.
+    async fn rename<N: FromStr<Err = IdError>, A: Into<Action>>(
+        self,
+        rename: &Rename,
+        action: impl FnOnce(N) -> A,
+    ) -> Impact {
+        let action = action(parsed(&rename.to)?);
+        self.make(action).await
+    }
+
+    pub(super) async fn make(self, action: impl Into<Action>) -> Impact {
+        let action: Action = action.into();
         let Self { app, caller, guards, is_dry_run } = self;
         let tried = action.clone();
         let principal = caller.0.clone();
@@ -72,9 +83,11 @@ impl Change {
         });
 
         let impact = impact.await?;
-        let outcome =
-            if is_dry_run { None } else { Some(app.propose(caller, guards, action).await?) };
-        Ok(outcome.iter().fold(Answer::read(&app.node.view(), impact, None), Answer::after))
+        if is_dry_run {
+            return Ok(Answer::read(&app.node.view(), impact, None));
+        }
+        let outcome = app.propose(caller, guards, action).await?;
+        Ok(Answer::read(&app.node.view(), impact, None).after(&outcome))
     }
 }
 
@@ -99,21 +112,9 @@ pub async fn edit_environment(
 ) -> Impact {
     let EditEnvironment { selector, min_bake, max_first_wave, pause_inconclusive, allow_outage } =
         edit;
-    change
-        .make(
-            EnvironmentAction::Edit {
-                name,
-                edit: EnvironmentEdit {
-                    selector,
-                    min_bake,
-                    max_first_wave,
-                    pause_inconclusive,
-                    allow_outage,
-                },
-            }
-            .into(),
-        )
-        .await
+    let edit =
+        EnvironmentEdit { selector, min_bake, max_first_wave, pause_inconclusive, allow_outage };
+    change.make(EnvironmentAction::Edit { name, edit }).await
 }
 
 /// Renames an environment in which nothing is deployed.
@@ -126,7 +127,7 @@ pub async fn rename_environment(
     At(name): At<EnvironmentName>,
     Body(rename): Body<Rename>,
 ) -> Impact {
-    change.make(EnvironmentAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+    change.rename(&rename, |to| EnvironmentAction::Rename { name, to }).await
 }
 
 /// Removes an environment in which nothing is deployed. Its targets stay in the fleet.
@@ -135,7 +136,7 @@ pub async fn rename_environment(
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
 )]
 pub async fn remove_environment(change: Change, At(name): At<EnvironmentName>) -> Impact {
-    change.make(EnvironmentAction::Remove { name }.into()).await
+    change.make(EnvironmentAction::Remove { name }).await
 }
 
 /// Stops a pipeline in an environment. Its routes are removed first, and then its instances are
@@ -150,9 +151,7 @@ pub async fn undeploy_pipeline(
     Body(wanted): Body<Undeploy>,
 ) -> Impact {
     change
-        .make(
-            EnvironmentAction::Undeploy { name, pipeline: wanted.pipeline, why: wanted.why }.into(),
-        )
+        .make(EnvironmentAction::Undeploy { name, pipeline: wanted.pipeline, why: wanted.why })
         .await
 }
 
@@ -219,7 +218,7 @@ pub async fn edit_pipeline(
         retention_age,
         retention_history,
     };
-    change.make(PipelineAction::Edit { name, edit }.into()).await
+    change.make(PipelineAction::Edit { name, edit }).await
 }
 
 /// Renames a pipeline that is not deployed anywhere, with its builds, rollouts and releases.
@@ -232,7 +231,7 @@ pub async fn rename_pipeline(
     At(name): At<PipelineName>,
     Body(rename): Body<Rename>,
 ) -> Impact {
-    change.make(PipelineAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+    change.rename(&rename, |to| PipelineAction::Rename { name, to }).await
 }
 
 /// Removes a pipeline that is not deployed anywhere, with its builds, rollouts, releases and
@@ -242,7 +241,7 @@ pub async fn rename_pipeline(
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
 )]
 pub async fn remove_pipeline(change: Change, At(name): At<PipelineName>) -> Impact {
-    change.make(PipelineAction::Remove { name }.into()).await
+    change.make(PipelineAction::Remove { name }).await
 }
 
 /// Changes the default branch of a hosted repository.
@@ -255,9 +254,7 @@ pub async fn edit_repository(
     At(name): At<RepositoryName>,
     Body(edit): Body<EditRepository>,
 ) -> Impact {
-    change
-        .make(RepositoryAction::SetDefaultBranch { name, branch: edit.default_branch }.into())
-        .await
+    change.make(RepositoryAction::SetDefaultBranch { name, branch: edit.default_branch }).await
 }
 
 /// Renames a hosted repository. Its pipelines are updated, but existing clones need the new
@@ -271,7 +268,7 @@ pub async fn rename_repository(
     At(name): At<RepositoryName>,
     Body(rename): Body<Rename>,
 ) -> Impact {
-    change.make(RepositoryAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+    change.rename(&rename, |to| RepositoryAction::Rename { name, to }).await
 }
 
 /// Removes a hosted repository that no pipeline builds, with all of its commits.
@@ -280,7 +277,7 @@ pub async fn rename_repository(
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
 )]
 pub async fn remove_repository(change: Change, At(name): At<RepositoryName>) -> Impact {
-    change.make(RepositoryAction::Remove { name }.into()).await
+    change.make(RepositoryAction::Remove { name }).await
 }
 
 /// Stops the instances of a target, once their replacements serve. The target stays drained until
@@ -297,7 +294,7 @@ pub async fn drain_target(
     if change.caller.0.role == Role::Agent && change.caller.0.name != name.as_str() {
         return Err(forbidden("an agent may drain only its own target"));
     }
-    change.make(FleetAction::Drain { name, why, allow_outage }.into()).await
+    change.make(FleetAction::Drain { name, why, allow_outage }).await
 }
 
 /// Renames a target while its agent is stopped. Its instances keep serving.
@@ -310,7 +307,7 @@ pub async fn rename_target(
     At(name): At<TargetName>,
     Body(rename): Body<Rename>,
 ) -> Impact {
-    change.make(FleetAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+    change.rename(&rename, |to| FleetAction::Rename { name, to }).await
 }
 
 /// Removes a target that is drained, cordoned or lost. Its agent must be stopped. If an agent with
@@ -320,7 +317,7 @@ pub async fn rename_target(
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
 )]
 pub async fn remove_target(change: Change, At(name): At<TargetName>) -> Impact {
-    change.make(FleetAction::Remove { name }.into()).await
+    change.make(FleetAction::Remove { name }).await
 }
 
 /// Shows the work that remains after an undeploy, a drain, a rename or a removal of the named

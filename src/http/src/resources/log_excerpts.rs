@@ -87,7 +87,9 @@ async fn read(
         let Ok(turn) = timeout_at(deadline, SEARCHING.acquire()).await else { break };
         let searched = spawn_blocking(move || {
             let _turn = turn;
-            batch.into_iter().for_each(|chunk| filter.push(chunk));
+            for chunk in batch {
+                filter.push(chunk);
+            }
             filter
         });
         filter = searched.await.map_err(Problem::internal)?;

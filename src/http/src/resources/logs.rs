@@ -145,12 +145,14 @@ async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecD
     while let Some(chunk) = before_silence(live).await {
         let is_present = chunk.at.0 >= asked_at;
         let its_lines = line_count(&chunk);
-        (lines, bytes) = (lines + its_lines, bytes + chunk.bytes());
+        lines += its_lines;
+        bytes += chunk.bytes();
         last.push_back((its_lines, chunk));
         while let Some((gone, first)) =
             last.front().filter(|(first, _)| lines - first >= count || bytes > LIVE_TAIL_BYTES_MAX)
         {
-            (lines, bytes) = (lines - gone, bytes - first.bytes());
+            lines -= gone;
+            bytes -= first.bytes();
             last.pop_front();
         }
         if is_present {
@@ -227,7 +229,7 @@ async fn kept(
 pub(super) fn unreadable(error: LogError) -> Problem {
     match error {
         LogError::Store(StoreError::NotFound(_)) => {
-            let detail = "the log was deleted when its build left state for the archive";
+            let detail = "the log was deleted when its build was archived";
             no_log(
                 detail.to_owned(),
                 "`swell pipeline edit NAME --retention-history` sets how long logs are kept",

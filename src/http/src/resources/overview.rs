@@ -76,10 +76,14 @@ fn read(
     let mut open_rollouts = Vec::new();
     let mut open_builds = Vec::new();
     view.for_each(Scan::all(), |open: OpenRollout| {
-        open_rollouts.extend(query.matches(open.pipeline.as_str()).then_some(open.rollout))
+        if query.matches(open.pipeline.as_str()) {
+            open_rollouts.push(open.rollout);
+        }
     })?;
     view.for_each(Scan::all(), |open: OpenBuild| {
-        open_builds.extend(query.matches(open.pipeline.as_str()).then_some(open.build.0))
+        if query.matches(open.pipeline.as_str()) {
+            open_builds.push(open.build.0);
+        }
     })?;
     open_rollouts.sort();
     let heads = open_rollouts

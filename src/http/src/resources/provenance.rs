@@ -73,11 +73,12 @@ pub(super) async fn store(
     manifest: &Manifest,
     file: &str,
 ) -> Result<Option<Digest>, Problem> {
-    let (Some(signer), Some(attempt), false) =
-        (signing_key(app)?, build.live_attempt(), build.is_of_fork())
-    else {
+    let Some(signer) = signing_key(app)? else { return Ok(None) };
+    let Some(attempt) = build.live_attempt() else { return Ok(None) };
+    if build.is_of_fork() {
         return Ok(None);
-    };
+    }
+
     let name = &build.pipeline;
     let pipeline: Pipeline = app.read_here(|view| {
         existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))

@@ -5,12 +5,10 @@ use hyper::StatusCode;
 
 use crate::{
     app::{Answer, App, existing},
+    history::archive::{self, Part},
     input::{At, Params},
     problem::Problem,
-    reads::{
-        archive::{self, Part},
-        page::{self, Page},
-    },
+    reads::page::{self, Page},
 };
 use swell_api::release::{ReleaseFilter, ReleaseView};
 use swell_artifacts::segments::records::Order;
@@ -83,11 +81,9 @@ pub async fn list(
 /// archive has nothing to add. Gaps arise because a release that is in use stays in state while
 /// newer ones are archived. The newest release always stays in state.
 fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
-    let (Order::Number { before, .. }, Some(first), Some(last)) =
-        (order, live.items.first(), &live.more_below)
-    else {
-        return false;
-    };
+    let Order::Number { before, .. } = order else { return false };
+    let Some(first) = live.items.first() else { return false };
+    let Some(last) = &live.more_below else { return false };
     let end = if *before == u64::MAX { first.id.number + 1 } else { *before };
     last.number + live.items.len() as u64 == end
 }

@@ -9,10 +9,10 @@ use super::releases;
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
+    history::archive::{self, Part},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::{
-        archive::{self, Part},
         page::{self, Page},
         waits::Waits,
     },
@@ -389,7 +389,9 @@ pub async fn started(app: &App, outcome: &Outcome) -> Result<Answer<RolloutView>
 fn rollout_id(outcome: &Outcome) -> Result<RolloutId, Problem> {
     match &outcome.subject {
         Subject::Rollout(id) => Ok(*id),
-        other => Err(Problem::internal(format_args!("a rollout's command was about {other}"))),
+        other => Err(Problem::internal(format_args!(
+            "the command returned {other} instead of a rollout"
+        ))),
     }
 }
 

@@ -7,9 +7,7 @@ use hyper::StatusCode;
 
 use super::attempts::{runner_of, stale};
 use crate::{
-    app::App,
-    auth::{authentication::token_of, caller::Caller},
-    input::At,
+    app::App, auth::caller::Caller, enforcement::authentication::token_of, input::At,
     problem::Problem,
 };
 use swell_model::{

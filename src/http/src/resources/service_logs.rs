@@ -124,7 +124,7 @@ fn targets(
             existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
         if !is_member(view, environment, target.index)? {
             return Err(no_log(
-                format!("{name} is no target of {environment}"),
+                format!("{name} is not a target of {environment}"),
                 format!("`swell fleet ls --env {environment}` lists them"),
             ));
         }
@@ -185,7 +185,7 @@ pub async fn answer(
         Problem::new(
             StatusCode::NOT_FOUND,
             "not_asked",
-            "nobody waits for this output",
+            "no request is waiting for this page of service logs",
             "send output only when asked, and once",
         )
     })?;
@@ -196,7 +196,7 @@ pub async fn answer(
         bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).filter(LogPage::is_bounded);
     let page = page.ok_or_else(|| {
         Problem::invalid(
-            "the body is no page of output, or too large",
+            "the body is not a valid page of service logs, or is too large",
             "run the server's version of the agent",
         )
     })?;

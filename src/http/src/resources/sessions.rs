@@ -13,7 +13,8 @@ use tokio::time::timeout;
 use super::attempts::runner_of;
 use crate::{
     app::App,
-    auth::{admission::Admission, caller::Caller, peer::Peer},
+    auth::{caller::Caller, peer::Peer},
+    enforcement::admission::Admission,
     limits::request_classes::Slot,
     problem::Problem,
     streams::{

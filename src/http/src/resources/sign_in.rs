@@ -16,11 +16,11 @@ use hyper::{
 use crate::{
     app::App,
     auth::{
-        authentication::{prove, token_of},
         browser::{self, Pass, PassKind},
         caller::Caller,
         peer::Peer,
     },
+    enforcement::authentication::{prove, token_of},
     input::Body,
     problem::Problem,
 };

@@ -176,7 +176,7 @@ pub async fn cordon(
     if why.trim().is_empty() {
         return Err(Problem::unprocessable(
             "`why` is empty",
-            "say why the target is cordoned, for whoever finds it so",
+            "say why the target is cordoned, so that other operators know",
         ));
     }
     let outcome =

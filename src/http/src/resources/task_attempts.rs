@@ -8,9 +8,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use super::secret_deliveries::encode;
 use crate::{
-    app::App,
-    auth::{authentication::token_of, caller::Caller},
-    input::At,
+    app::App, auth::caller::Caller, enforcement::authentication::token_of, input::At,
     problem::Problem,
 };
 use swell_artifacts::store::stream_of;

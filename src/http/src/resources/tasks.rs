@@ -134,7 +134,7 @@ pub async fn create(
 
     let outcome = app.propose(caller, guards, action).await?;
     let Subject::Task(id) = outcome.subject else {
-        return Err(Problem::internal("a task's command was about no task"));
+        return Err(Problem::internal("the command did not return a task"));
     };
     Ok(shown(&app, id)?.after(&outcome).created(format!("/v1/tasks/{id}")))
 }
@@ -196,15 +196,15 @@ pub async fn output(
         return Err(not_own(&run, "and admins may read its output"));
     }
 
-    let (part, ended) = match run.output.filter(|_| run.exit.is_some()) {
-        Some(stored) => {
+    let (part, ended) = match run.output {
+        Some(stored) if run.exit.is_some() => {
             let bytes = read_small(&*app.content, stored.digest, OUTPUT_BYTES_MAX as u64).await?;
             let whole = OutputPart { offset: stored.skipped, bytes: bytes.to_vec() };
             let page = whole.page(offset);
             let is_last = page.end() == whole.end();
             (page, is_last)
         }
-        None => {
+        _ => {
             let live =
                 exchange(&app, &run, TaskExchange::Read { id, attempt: run.attempt, offset }).await;
             (live.unwrap_or(OutputPart { offset, bytes: Vec::new() }), run.exit.is_some())
@@ -239,7 +239,10 @@ pub async fn input(
 
     let bytes = STANDARD.decode(&input.data).ok().filter(|bytes| bytes.len() <= INPUT_BYTES_MAX);
     let bytes = bytes.ok_or_else(|| {
-        Problem::invalid("`data` is not up to 16 KiB in base64", "send it in smaller parts")
+        Problem::invalid(
+            "`data` is not valid base64, or exceeds 16 KiB",
+            "send it in smaller parts",
+        )
     })?;
     let write = TaskExchange::Write {
         id,
@@ -253,7 +256,7 @@ pub async fn input(
         Problem::new(
             StatusCode::CONFLICT,
             "no_input",
-            format!("{id} takes no input now"),
+            format!("{id} is not accepting input now"),
             "send it while the command is running",
         )
     })?;
@@ -272,7 +275,10 @@ fn not_own(run: &TaskRun, what: &str) -> Problem {
 /// Sends `exchange` to the agent that runs the command. Returns `None` if the command is not
 /// running, or the agent does not respond.
 async fn exchange(app: &App, run: &TaskRun, exchange: TaskExchange) -> Option<OutputPart> {
-    let (target, _) = AssignedTask::of(run).filter(|_| run.state != TaskState::Queued)?;
+    if run.state == TaskState::Queued {
+        return None;
+    }
+    let (target, _) = AssignedTask::of(run)?;
     let deployment = DeploymentId::new(&run.release.pipeline, &run.environment);
     app.log_relay.task(target, deployment, exchange).await
 }

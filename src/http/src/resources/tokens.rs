@@ -102,7 +102,8 @@ pub(super) fn granted_environments(
 ) -> Result<Option<BTreeSet<EnvironmentName>>, Rejection> {
     let environments: BTreeSet<EnvironmentName> = parsed("environments", names)?;
     if all_environments != (role == Role::Gateway && environments.is_empty()) {
-        let why = "tokens of gateways, and only those, are either for some environments (--env) or for all (--all-envs)";
+        let why =
+            "a gateway's token needs either --env or --all-envs, and other tokens take neither";
         return Err(Rejection::Invalid { what: "environments".into(), why: why.into() });
     }
     Ok((!environments.is_empty()).then_some(environments))

@@ -66,7 +66,7 @@ pub async fn set(
     if !settings
         .may_replace(&before.map(|before| before.settings).unwrap_or_default(), caller.0.role)
     {
-        let detail = "only an admin may let the code of strangers onto the runners";
+        let detail = "only an admin may enable builds of forks, because they run untrusted code";
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
             "forbidden",

@@ -62,11 +62,11 @@ fn of_build(
     let id = build.id;
     let state = build.state;
     let shown = builds::full(view, waits, build)?;
-    let failure = shown
-        .attempts
-        .last()
-        .and_then(|attempt| attempt.failure.as_ref())
-        .filter(|_| state.is_failure());
+    let failure = if state.is_failure() {
+        shown.attempts.last().and_then(|attempt| attempt.failure.as_ref())
+    } else {
+        None
+    };
     let because = shown
         .waits_for
         .as_ref()
@@ -99,16 +99,16 @@ fn of_rollout(
 ) -> Result<WhyView, Problem> {
     let id = rollout.id;
     let shown = rollouts::full(view, waits, rollout, measured)?;
-    let failing = shown.why.as_ref().filter(|_| rollout.has_failed_a_gate());
+    let failing = if rollout.has_failed_a_gate() { shown.why.as_ref() } else { None };
     let is_stuck = matches!(rollout.end_reason, Some(EndReason::NotRestored { .. }));
     let stuck =
-        is_stuck.then(|| TargetSample::of(view, &rollout.sets.restore_failed)).transpose()?;
+        if is_stuck { Some(TargetSample::of(view, &rollout.sets.restore_failed)?) } else { None };
     let not_restored = stuck.map(|stuck| reason::not_restored(rollout, &stuck));
-    let waiting = shown
-        .waits_for
-        .as_ref()
-        .filter(|_| rollout.state != RolloutState::Blocked)
-        .map(|reason| format!("waiting for {reason}"));
+    let waiting = if rollout.state == RolloutState::Blocked {
+        None
+    } else {
+        shown.waits_for.as_ref().map(|reason| format!("waiting for {reason}"))
+    };
     let because = not_restored
         .as_ref()
         .or(failing)
@@ -117,10 +117,11 @@ fn of_rollout(
         .or(shown.why.as_ref());
 
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
-    let hint = is_stuck
-        .then(|| reason::not_restored_hint(rollout))
-        .or(circumstance_hint(view, rollout)?)
-        .or_else(|| reason::verdict_hint(rollout));
+    let hint = if is_stuck {
+        Some(reason::not_restored_hint(rollout))
+    } else {
+        circumstance_hint(view, rollout)?.or_else(|| reason::verdict_hint(rollout))
+    };
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
     let now =
         shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));

@@ -75,7 +75,7 @@ impl MergedLog {
     /// Polls the targets that are due, and returns the entries that are next in time order,
     /// possibly none. Returns `None` at the end of the log.
     pub async fn next(&mut self) -> Option<Vec<ServiceLogEntry>> {
-        let due = |source: &Source| source.due.filter(|_| source.lines.is_empty());
+        let due = |source: &Source| if source.lines.is_empty() { source.due } else { None };
         sleep_until(self.sources.iter().filter_map(due).min()?).await;
         let now = Instant::now();
         let reader = &self.reader;
@@ -92,9 +92,9 @@ impl MergedLog {
         if self.sources.iter().all(|source| source.full_pages == 0) {
             // Poll the targets together next time, so that their new lines are merged too.
             let soon = now + FOLLOW_EVERY;
-            self.sources
-                .iter_mut()
-                .for_each(|source| source.due = source.due.map(|due| due.max(soon)));
+            for source in self.sources.iter_mut() {
+                source.due = source.due.map(|due| due.max(soon));
+            }
         }
         Some(entries)
     }
@@ -141,9 +141,11 @@ impl Source {
 
         let remark = match page {
             Ok(LogPage { lines, next, has_more, .. }) => {
-                (self.lines, self.start) = (lines.into(), LogStart::After(next));
+                self.lines = lines.into();
+                self.start = LogStart::After(next);
                 if has_more && full_pages < FULL_PAGES_MAX {
-                    (self.full_pages, self.due) = (full_pages + 1, Some(now));
+                    self.full_pages = full_pages + 1;
+                    self.due = Some(now);
                 }
                 (has_more && self.due.is_none())
                     .then_some("has more output than is shown at once")?

@@ -32,7 +32,8 @@ impl ServerList {
         if read_at.is_none_or(|at| at.elapsed() >= READ_EVERY)
             && let Ok(servers) = Servers::load(&self.node.view())
         {
-            (*read_at, *list) = (Some(Instant::now()), servers.api_addresses().join("\n").into());
+            *read_at = Some(Instant::now());
+            *list = servers.api_addresses().join("\n").into();
         }
         (list != sent).then(|| {
             *sent = list.clone();

@@ -116,7 +116,7 @@ pub enum ReceiveError {
     Io(#[from] io::Error),
     #[error("a frame of {0} bytes exceeds the limit")]
     TooLarge(u64),
-    #[error("a frame is not binary, masked and whole")]
+    #[error("a WebSocket frame must be binary, masked and not fragmented")]
     Malformed,
 }
 
@@ -288,7 +288,9 @@ fn unmask(payload: &mut [u8], mask: [u8; 4]) {
     for word in words {
         *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(mask)).to_ne_bytes();
     }
-    rest.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
+    for (byte, mask) in rest.iter_mut().zip(mask) {
+        *byte ^= mask;
+    }
 }
 
 fn closed(error: impl std::fmt::Display) -> LinkClosed {

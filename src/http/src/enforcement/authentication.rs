@@ -105,7 +105,7 @@ fn unknown(proof: Proof, usage: Usage) -> (Denial, Problem) {
     let (denial, detail, hint) = match (proof, usage) {
         (Proof::Key(_), _) => (
             Denial::UnknownCertificate,
-            "the certificate is that of no agent, runner or gateway of this cluster",
+            "the certificate does not belong to an agent, runner or gateway of this cluster",
             JOIN_AGAIN,
         ),
         (_, Usage::Join) => (
@@ -148,9 +148,9 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
         (Denial::CertificateNeeded, _) => {
             ("unauthorized", "is valid only on the machine of a server", join)
         }
-        (_, Usage::Join) => ("forbidden", "is no join token", join),
-        (_, Usage::Renewal) => ("forbidden", "is no certificate", renew.as_str()),
-        (_, Usage::Other) => ("forbidden", "allows nothing but joining", join),
+        (_, Usage::Join) => ("forbidden", "is not a join token", join),
+        (_, Usage::Renewal) => ("forbidden", "is not a certificate", renew.as_str()),
+        (_, Usage::Other) => ("forbidden", "can only be used to join the cluster", join),
     };
 
     let status =

@@ -7,9 +7,7 @@ use futures::{SinkExt as _, StreamExt as _, stream};
 use tokio::time::timeout;
 
 use crate::{
-    app::App,
-    auth::{authentication::token_of, caller::Caller},
-    problem::Problem,
+    app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
 use swell_model::{
     interfaces::{Link, Outgoing},

@@ -21,10 +21,10 @@ use crate::{
     App,
     auth::{
         access_rules::{Needs, Rule},
-        authentication::{Authenticated, authenticate, line, token_of},
         browser,
         caller::Caller,
     },
+    enforcement::authentication::{Authenticated, authenticate, line, token_of},
     input,
     limits::request_classes::{RequestClass, hold},
     problem::Problem,
@@ -48,14 +48,7 @@ pub async fn guard(
     let method =
         if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
     let Some(rule) = app.rules.find(&method, matched.as_str()) else {
-        let detail = format!("{method} {} has no access rule", request.uri().path());
-        return Problem::new(
-            StatusCode::FORBIDDEN,
-            "forbidden",
-            detail,
-            "`/openapi.json` lists the endpoints",
-        )
-        .into_response();
+        return without_rule(&method, request.uri().path()).into_response();
     };
 
     let (head, body) = request.into_parts();
@@ -78,11 +71,7 @@ pub async fn guard(
     }
 
     if rule.class.needs_majority() && !app.sessions.may_serve() {
-        let detail = "this server has lost touch with the majority";
-        let hint = "use another server; see `swell cluster status`";
-        return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint)
-            .retryable()
-            .into_response();
+        return no_majority().into_response();
     }
 
     let sender = request.extensions().get::<Caller>().map(|caller| &caller.0);
@@ -91,11 +80,12 @@ pub async fn guard(
             .and_then(|sender| token_of(&app, sender).ok()?.grant.target)
             .is_some_and(|target| is_cache(&target.labels));
     let now = Instant::now();
-    let share = match if is_from_cache {
+    let admitted = if is_from_cache {
         app.quotas.admit_cache(sender, now)
     } else {
         app.quotas.admit(sender, rule.class, now)
-    } {
+    };
+    let share = match admitted {
         Ok(share) => Arc::new(share),
         Err(exceeded) => return exceeded.answer(sender),
     };
@@ -119,6 +109,17 @@ pub async fn guard(
         response = authenticated.answered(&app, response);
     }
     hold(response, slot)
+}
+
+fn without_rule(method: &Method, path: &str) -> Problem {
+    let detail = format!("{method} {path} has no access rule");
+    Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "`/openapi.json` lists the endpoints")
+}
+
+fn no_majority() -> Problem {
+    let detail = "this server cannot reach a majority of the servers";
+    let hint = "use another server; see `swell cluster status`";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint).retryable()
 }
 
 async fn answer(app: &App, rule: &Rule, request: Request, next: Next) -> Response {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::declarations as metric;
-use crate::{app::App, problem::Problem};
+use crate::{app::App, metrics::declarations as metric, problem::Problem};
 use swell_model::{
     backup::BackupStatus,
     build::{

@@ -4,15 +4,13 @@ use axum::Json;
 
 use crate::{
     app::App,
-    problem::Problem,
-    reads::{
+    history::{
         archive,
-        page::{self, Page},
-    },
-    streams::{
         event_reads::{read_audited, read_events, read_newest, read_subject},
         event_stream::SubjectFilter,
     },
+    problem::Problem,
+    reads::page::{self, Page},
 };
 use swell_api::event::{EventView, Only};
 use swell_artifacts::segments::events::Wanted;
@@ -95,7 +93,10 @@ pub async fn oldest_first(
         let mut wanted = read.events.into_iter().filter(|event| selection.matches(event));
         let found: Vec<Event> = wanted.by_ref().take(limit).collect();
         let is_cut = wanted.next().is_some();
-        let next = found.last().filter(|_| is_cut).map_or(read.up_to, |last| last.seq);
+        let next = match found.last() {
+            Some(last) if is_cut => last.seq,
+            _ => read.up_to,
+        };
         let as_of = app.node.view().applied();
         return Ok(Json(Page {
             items: found.into_iter().map(EventView::from).collect(),
@@ -111,8 +112,11 @@ pub async fn oldest_first(
             Wanted::All => None,
         };
         if let Some(found) = indexed {
-            let next =
-                found.last().filter(|_| found.len() >= limit).map(|event| event.seq.to_string());
+            let next = if found.len() >= limit {
+                found.last().map(|event| event.seq.to_string())
+            } else {
+                None
+            };
             let wanted = found.into_iter().filter(|event| selection.matches(event));
             return Ok(Json(Page {
                 items: wanted.map(EventView::from).collect(),
@@ -205,7 +209,8 @@ async fn earlier(
             read_newest(
                 &events,
                 wanted.index(),
-                (archive::sealed_up_to(view)?, before),
+                archive::sealed_up_to(view)?,
+                before,
                 READ_EVENTS_MAX,
             )?,
         ))

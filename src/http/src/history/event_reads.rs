@@ -42,7 +42,8 @@ pub fn read_audited(
 pub fn read_newest(
     events: &EventStore,
     wanted: Wanted<'_>,
-    (after, before): (EventSeq, EventSeq),
+    after: EventSeq,
+    before: EventSeq,
     limit: usize,
 ) -> Result<Vec<Event>, Problem> {
     let found = match wanted {
@@ -51,9 +52,11 @@ pub fn read_newest(
     };
     let mut found = found.map_err(Problem::internal)?;
     found.retain(|event| event.seq > after);
-    if events.is_fetching_after(
-        found.last().filter(|_| found.len() == limit).map_or(after, |oldest| oldest.seq),
-    ) {
+    let covered_after = match found.last() {
+        Some(oldest) if found.len() == limit => oldest.seq,
+        _ => after,
+    };
+    if events.is_fetching_after(covered_after) {
         return Err(problem(events, EventsError::Fetching));
     }
     Ok(found)

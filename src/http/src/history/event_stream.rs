@@ -8,13 +8,13 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{
     app::App,
+    history::{
+        archive,
+        event_reads::{read_events, read_subject},
+    },
     limits::quotas::Share,
     problem::Problem,
-    reads::archive,
-    streams::{
-        event_reads::{read_events, read_subject},
-        shared_event_tail::encode,
-    },
+    streams::shared_event_tail::encode,
 };
 use hyper::StatusCode;
 use swell_artifacts::segments::events::Wanted;

@@ -84,12 +84,12 @@ impl<'a> ArchiveRead<'a> {
 fn problem(error: SegmentError) -> Problem {
     match error {
         SegmentError::OverLimit { .. } => {
-            let hint = "ask for fewer items, or for those of one pipeline or subject; what is newer is read without the archive";
+            let hint = "ask for fewer items, or for those of one pipeline or subject; recent items are read without the archive";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, OVER_LIMIT, error.to_string(), hint)
         }
         SegmentError::Damaged { .. } | SegmentError::UnknownFormat { .. } => {
             tracing::error!(%error, "archive cannot be read");
-            let hint = "what is newer than the archive is not concerned";
+            let hint = "records that are not archived yet can still be read";
             Problem::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "archive_unreadable",

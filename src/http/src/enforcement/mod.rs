@@ -1,0 +1,5 @@
+//! Authenticates each request and session, and applies the access rules and limits to it.
+
+pub mod access;
+pub mod admission;
+pub mod authentication;
